@@ -1,0 +1,83 @@
+"""`Peers`: the interface of the links between the brokers of a cluster. Knows no sockets; `kbroker.peers` has them.
+
+Every broker keeps a link to each voter. So a voter reaches every broker, and a broker without a vote reaches the voters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from enum import IntEnum
+from typing import Protocol
+from uuid import UUID
+
+from kbroker.model import BrokerId
+
+# The largest payload. Anything larger, such as a snapshot, is sent in pieces.
+PAYLOAD_BYTES_MAX = 16 << 20
+# Bytes that may wait to be sent to one peer. Beyond it the link is closed, and opened again.
+QUEUED_BYTES_MAX = 64 << 20
+
+Receive = Callable[[BrokerId, bytes], None]
+PeerEvent = Callable[[BrokerId], None]
+
+
+class Channel(IntEnum):
+    """The receiver of a message. The numbers are on the wire."""
+
+    RAFT = 1
+    FORMING = 2
+    CONTROL = 3
+
+
+class Peers(Protocol):
+    """Authenticated links to the other brokers.
+
+    Between a peer's `on_connected` and its `on_disconnected`, its messages arrive once each, in the order in which they
+    were sent, over all channels. The last messages before `on_disconnected` may be lost. Callbacks run on the loop, and
+    never inside a call of these methods.
+    """
+
+    @property
+    def node_id(self) -> BrokerId:
+        """This broker."""
+
+    @property
+    def voters(self) -> tuple[BrokerId, ...]:
+        """The ids of the voters, sorted. Every connected peer has the same ones."""
+
+    @property
+    def connected(self) -> Collection[BrokerId]:
+        """The brokers that have a link to this one now, with or without a vote. This broker is not among them."""
+
+    def send(self, to: BrokerId, channel: Channel, payload: bytes) -> bool:
+        """Queue a message. Return False, and drop the message, if `to` is not connected."""
+
+    def on_message(self, channel: Channel, receive: Receive) -> None:
+        """Call `receive(sender, payload)` with each message of a channel. A ProtocolError from it closes the link.
+
+        A channel has one receiver: a further call replaces it. Messages of a channel without a receiver are dropped.
+        """
+
+    def on_connected(self, call: PeerEvent) -> None:
+        """Call `call` when a peer becomes connected, before its first message."""
+
+    def on_disconnected(self, call: PeerEvent) -> None:
+        """Call `call` when a peer's link has ended. A peer that restarts is always disconnected in between."""
+
+    def on_gone(self, call: PeerEvent) -> None:
+        """Call `call` once after `on_disconnected` if the peer's address refuses connections: its process has ended."""
+
+    def incarnation_of(self, peer: BrokerId) -> UUID | None:
+        """Return the id of a connected peer's process, or None if the peer is not connected."""
+
+    def version_of(self, peer: BrokerId) -> int:
+        """Return the highest version of messages that this broker and a connected peer both know; 0 if not connected."""
+
+    def why_missing(self, peer: BrokerId) -> str:
+        """Return why a peer is not connected, for a log line: "kafka-1:9093 refuses connections"."""
+
+    def set_cluster_id(self, cluster_id: str) -> None:
+        """Name the cluster that this broker has formed or joined. Peers of another cluster are refused from now on.
+
+        A broker without a cluster id is accepted by all, and accepts all.
+        """
