@@ -12,25 +12,46 @@ from typing import Any, Final, Protocol
 BOUNDS: Final = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0,
 ]  # fmt: skip
-_BOUNDS_TO_INFINITY: Final = [*BOUNDS, float("inf")]
+_EDGES: Final = [float("-inf"), *BOUNDS, float("inf")]
 
 
 class Durations:
-    """A histogram of seconds."""
+    """A histogram of seconds.
 
-    __slots__ = ("counts", "sum")
+    Most durations fall into the bucket of the one before. They are counted in a field, which touches no list.
+    """
+
+    __slots__ = ("_bucket", "_counts", "_high", "_in_a_row", "_low", "sum")
 
     def __init__(self) -> None:
-        self.counts = [0] * len(_BOUNDS_TO_INFINITY)  # for each bucket, without those before it
         self.sum = 0.0
+        self._low = _EDGES[0]
+        self._high = _EDGES[1]
+        self._in_a_row = 0  # durations in `_bucket` that `_counts` lacks
+        self._bucket = 0  # that of the last duration: above `_low`, up to `_high`
+        self._counts = [0] * (len(BOUNDS) + 1)
+
+    @property
+    def counts(self) -> list[int]:
+        """The number of durations in each bucket, without those before it."""
+        counts = self._counts.copy()
+        counts[self._bucket] += self._in_a_row
+        return counts
 
     def add(self, seconds: float) -> None:
         """Count one duration."""
-        bucket = 0
-        while seconds > _BOUNDS_TO_INFINITY[bucket]:  # quicker than bisect: frequent durations are short
-            bucket += 1
-        self.counts[bucket] += 1
+        if not self._low < seconds <= self._high:
+            self._change_bucket(seconds)
+        self._in_a_row += 1
         self.sum += seconds
+
+    def _change_bucket(self, seconds: float) -> None:
+        self._counts[self._bucket] += self._in_a_row
+        self._in_a_row = 0
+        bucket = 0
+        while seconds > _EDGES[bucket + 1]:  # quicker than bisect: frequent durations are short
+            bucket += 1
+        self._bucket, self._low, self._high = bucket, _EDGES[bucket], _EDGES[bucket + 1]
 
 
 class TopicTraffic:
