@@ -146,30 +146,33 @@ class Dispatcher:
             row = self._load_api(connection, buffer, start, end)
             if row is None:
                 return
-        body = start + _HEADER.size
-        if client_size > 0:
-            client = buffer[body : body + client_size]
-            body += client_size
-            if client != peer.client_bytes:
-                peer.client_bytes = bytes(client)
-                peer.client_id = decode_request_header(buffer, start, end).client_id
-        elif peer.client_bytes:
-            peer.client_bytes, peer.client_id = b"", None
-        if row.flexible:
-            if body < end and buffer[body] == 0:
-                body += 1
-            else:
-                body = decode_request_header(buffer, start, end).body
-        elif body > end:  # the bytes behind a frame belong to another one
-            raise ProtocolError(f"client id of {client_size} bytes in a request of {end - start} bytes")
+        body = _read_header(peer, buffer, start, end, client_size, row.flexible)
         call = Call(row.version, peer, connection)
+        request = self._handle(connection, call, row, correlation_id, buffer[body:end])
+        if request is not None and row.fast_path_of is not None and self._allows_fast_path(peer, call):
+            peer.fast_path = row.fast_path_of(self._services, row.version, request, buffer, start, end)
+            if peer.fast_path is not None:
+                peer.fast_path.measure(row.meter)
+
+    def _allows_fast_path(self, peer: Peer, call: Call) -> bool:
+        return (
+            peer.fast_path is None
+            and peer.fast_paths_lost < FAST_PATHS_LOST_MAX
+            and not (self._quotas.active and self._quotas.concerns(call))  # a fast path knows no quotas
+            and self._tracer is None  # nor headers of records
+        )
+
+    def _handle(
+        self, connection: Connection, call: Call, row: _ServedApi, correlation_id: int, body: memoryview
+    ) -> Any:
+        """Call the handler and queue its answer. Return the request if the answer is a slot, else None."""
         responses = connection.responses
         quotas = self._quotas
         began = quotas.now() if quotas.timed else 0.0
         meter = row.meter
         arrived = 0.0 if meter is None else meter.now()
         try:
-            request = row.decode(buffer[body:end])
+            request = row.decode(body)
             if meter is not None and self._tracer is not None:
                 meter = _begin_trace(self._tracer, meter, call, request, arrived)
             answer = row.handler(self._services, call, request)
@@ -182,43 +185,29 @@ class Dispatcher:
                 if meter is not None:
                     meter.count_errors(answer)
                     meter.ended(arrived)
-                return
+                return None
         except ProtocolError:
             _count_failure(meter, arrived, ErrorCode.INVALID_REQUEST)
             raise
         except KafkaError as error:
             _count_failure(meter, arrived, error.code)
-            return self._close_after_refusal(connection, call, row, error)
+            self._close_after_refusal(connection, call, row, error)
+            return None
         except Exception as error:  # noqa: BLE001 - a door: one request's failure ends its connection, nothing else
             _count_failure(meter, arrived, ErrorCode.UNKNOWN_SERVER_ERROR)
-            return self._close_after_failure(connection, call, row, error)
+            self._close_after_failure(connection, call, row, error)
+            return None
         if began and (type(answer) is Slot or answer is NO_RESPONSE):
             quotas.handled(call, quotas.now() - began)
         if type(answer) is Slot:
             if meter is not None:
                 answer.measure(meter, arrived)
-            if answer.on_lost is not None or answer.response is not None:
-                self._bind(connection, row.version, correlation_id, answer)
-            else:
-                answer.queue = responses
-                answer.version = row.version
-                answer.correlation_id = correlation_id
-            responses.put(answer)
-            if (
-                row.fast_path_of is not None
-                and peer.fast_path is None
-                and peer.fast_paths_lost < FAST_PATHS_LOST_MAX
-                and not (quotas.active and quotas.concerns(call))  # a fast path knows no quotas
-                and self._tracer is None  # nor headers of records
-            ):
-                peer.fast_path = row.fast_path_of(self._services, row.version, request, buffer, start, end)
-                if peer.fast_path is not None:
-                    peer.fast_path.measure(meter)
-        elif answer is not NO_RESPONSE:
+            self._put_slot(connection, row.version, correlation_id, answer)
+            return request
+        if answer is not NO_RESPONSE:
             slot = Slot()
             slot.measure(meter, arrived)
-            slot.bind(responses, row.version, correlation_id)
-            responses.put(slot)
+            self._put_slot(connection, row.version, correlation_id, slot)
             work: Any = answer
             if began:
                 work = quotas.measured(call, work)
@@ -227,6 +216,11 @@ class Dispatcher:
             )
         elif meter is not None:
             meter.ended(arrived)
+        return None
+
+    def _put_slot(self, connection: Connection, version: int, correlation_id: int, slot: Slot) -> None:
+        self._bind(connection, version, correlation_id, slot)
+        connection.responses.put(slot)
 
     def _bind(self, connection: Connection, version: int, correlation_id: int, slot: Slot) -> None:
         if slot.on_lost is not None:
@@ -336,6 +330,28 @@ class Dispatcher:
                         error,
                         peer=connection.peer,
                     )
+
+
+def _read_header(
+    peer: Peer, buffer: memoryview, start: int, end: int, client_size: int, flexible: bool
+) -> int:
+    """Note the request's client id in `peer`. Return where the request's body begins."""
+    body = start + _HEADER.size
+    if client_size > 0:
+        client = buffer[body : body + client_size]
+        body += client_size
+        if client != peer.client_bytes:
+            peer.client_bytes = bytes(client)
+            peer.client_id = decode_request_header(buffer, start, end).client_id
+    elif peer.client_bytes:
+        peer.client_bytes, peer.client_id = b"", None
+    if flexible:
+        return (
+            body + 1 if body < end and buffer[body] == 0 else decode_request_header(buffer, start, end).body
+        )
+    if body > end:  # the bytes behind a frame belong to another one
+        raise ProtocolError(f"client id of {client_size} bytes in a request of {end - start} bytes")
+    return body
 
 
 def _begin_trace(tracer: Tracer, meter: RequestMeter, call: Call, request: Any, began: float) -> RequestMeter:
