@@ -7,7 +7,7 @@ random generator, threads, data files or sockets directly.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 T = TypeVar("T")
 
@@ -136,6 +136,18 @@ class Lock(Protocol):
     def release(self) -> None: ...
 
 
+class SocketBuffers(NamedTuple):
+    """Sizes of the system's buffers for each connection; -1: the system adapts them to the traffic."""
+
+    send: int = -1
+    receive: int = -1
+
+
+SYSTEMS_CHOICE = SocketBuffers()
+
+OnConnected = Callable[[Any, OSError | None], None]
+
+
 class Net(Protocol):
     """Non-blocking sockets on the event loop. `read` and `write` are called whenever the socket is ready for them.
 
@@ -154,6 +166,19 @@ class Net(Protocol):
 
     def accept(self, listening: Any, on_socket: Callable[[Any, Any], None]) -> None:
         """Call `on_socket(sock, (ip, port))` for each connection to a listening socket. An IP address has one spelling."""
+
+    def listen(self, host: str, port: int, buffers: SocketBuffers = SYSTEMS_CHOICE) -> list[Any]:
+        """Return the listening sockets for a host, all on one port, or raise OSError. Port 0: any free port."""
+
+    def connect(self, ip: str, port: int, done: OnConnected) -> Timer:
+        """Connect to an IP address. Later, on the loop, `done(sock, None)` or `done(None, error)` is called.
+
+        The socket does not block and is not watched. ConnectionRefusedError means that nothing listens there. An
+        address that does not answer takes minutes to fail: `cancel` gives the attempt up, and `done` is not called.
+        """
+
+    def resolve(self, host: str) -> list[str]:
+        """Return the IP addresses of a name or an address, or raise OSError. Blocks: run it through `Threads`."""
 
 
 class Random(Protocol):

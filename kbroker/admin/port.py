@@ -10,10 +10,9 @@ from typing import Any
 
 from kbroker.admin import http
 from kbroker.errors import StartError
-from kbroker.model import Endpoint, host_port
+from kbroker.model import host_port
 from kbroker.observe import logs
 from kbroker.seams import Clock, Net, Timer
-from kbroker.server.listeners import open_all
 
 logger = logs.get_logger("admin")
 
@@ -48,7 +47,7 @@ class AdminPort:
     def open(self) -> None:
         """Bind, and answer requests until `close`. StartError where that cannot be."""
         try:
-            self._sockets = open_all(Endpoint("ADMIN", self._host, self.port, "PLAINTEXT"))
+            self._sockets = self._net.listen(self._host, self.port)
         except OSError as error:
             raise StartError(self._why_not(error)) from None
         self.port = self._sockets[0].getsockname()[1]

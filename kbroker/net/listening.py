@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import errno
 import socket
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
 
 from kbroker.config.addresses import plain
 from kbroker.model import host_port
+from kbroker.net.connecting import resolve
 from kbroker.observe import logs
-from kbroker.seams import Net
+from kbroker.seams import SYSTEMS_CHOICE, Net, SocketBuffers
 
 logger = logs.get_logger("net")
 
@@ -18,6 +20,8 @@ ACCEPTS_PER_WAKE_MAX = 64
 LISTEN_BACKLOG = 4096
 # Out of descriptors: the listener rests this long instead of spinning on a connection it cannot take.
 ACCEPT_REST_SECONDS = 0.1
+# Errors of `bind` where a machine has no IPv6.
+NO_IPV6 = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
 OnReady = Callable[[], None]
 
@@ -58,14 +62,30 @@ def accept_all(
     go_on()
 
 
-class SocketBuffers(NamedTuple):
-    """Sizes of the system's buffers for each connection; -1: the system adapts them to the traffic."""
+def listen(host: str, port: int, buffers: SocketBuffers = SYSTEMS_CHOICE) -> list[Any]:
+    """Bind a listener's sockets. localhost stands for 127.0.0.1 and ::1, no host for every IPv4 and IPv6 address."""
+    if host == "localhost":
+        first = bind("127.0.0.1", port, buffers)
+        return [first, *_bind_ipv6_loopback("::1", first.getsockname()[1], first, buffers)]
+    if host in ("", "0.0.0.0", "::"):
+        try:
+            return [bind("0.0.0.0" if host == "0.0.0.0" else "::", port, buffers)]
+        except OSError as error:
+            if error.errno not in NO_IPV6 or host == "::":
+                raise
+            return [bind("0.0.0.0", port, buffers)]
+    return [bind(resolve(host)[0], port, buffers)]
 
-    send: int = -1
-    receive: int = -1
 
-
-SYSTEMS_CHOICE = SocketBuffers()
+def _bind_ipv6_loopback(host: str, port: int, first: Any, buffers: SocketBuffers) -> list[Any]:
+    """Bind the port on the IPv6 loopback too, if there is one: clients resolve localhost to it first."""
+    try:
+        return [bind(host, port, buffers)]
+    except OSError as error:
+        if error.errno in NO_IPV6:
+            return []
+        first.close()
+        raise
 
 
 def bind(host: str, port: int, buffers: SocketBuffers = SYSTEMS_CHOICE) -> socket.socket:

@@ -12,9 +12,10 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.net.listening import OnReady, accept_all, broke
+from kbroker.net.connecting import ConnectAttempt, resolve
+from kbroker.net.listening import OnReady, accept_all, broke, listen
 from kbroker.observe import logs
-from kbroker.seams import Net, Timer
+from kbroker.seams import SYSTEMS_CHOICE, Net, OnConnected, SocketBuffers, Timer
 from kbroker.turn import Turn
 
 if sys.platform == "linux":
@@ -73,6 +74,20 @@ class LoopNet:
     def accept(self, listening: socket.socket, on_socket: Callable[[Any, Any], None]) -> None:
         """Call `on_socket` with each connection to a socket from `bind`."""
         accept_all(self, listening, on_socket, self._loop.call_later)
+
+    def listen(self, host: str, port: int, buffers: SocketBuffers = SYSTEMS_CHOICE) -> list[Any]:
+        """Return the listening sockets for a host."""
+        return listen(host, port, buffers)
+
+    def connect(self, ip: str, port: int, done: OnConnected) -> Timer:
+        """Begin to connect to an IP address; `done` gets the socket or the error."""
+        attempt = ConnectAttempt(self, done)
+        attempt.begin(ip, port, self._loop.call_soon)
+        return attempt
+
+    def resolve(self, host: str) -> list[str]:
+        """Return the IP addresses of a host. Blocks."""
+        return resolve(host)
 
 
 class LoopClock:

@@ -14,10 +14,13 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, cast
 
-from kbroker.net.listening import OnReady, accept_all, broke
+from kbroker.net.connecting import ConnectAttempt, resolve
+from kbroker.net.listening import OnReady, accept_all, broke, listen
 from kbroker.observe import logs
+from kbroker.seams import SYSTEMS_CHOICE, OnConnected, SocketBuffers, Timer
 from kbroker.turn import Turn
 
 assert sys.platform == "linux"
@@ -89,6 +92,20 @@ class SelectorNet(selectors.EpollSelector):
     def accept(self, listening: socket.socket, on_socket: Callable[[Any, Any], None]) -> None:
         """Call `on_socket` with each connection to a socket from `bind`."""
         accept_all(self, listening, on_socket, _call_later)
+
+    def listen(self, host: str, port: int, buffers: SocketBuffers = SYSTEMS_CHOICE) -> list[Any]:
+        """Return the listening sockets for a host."""
+        return listen(host, port, buffers)
+
+    def connect(self, ip: str, port: int, done: OnConnected) -> Timer:
+        """Begin to connect to an IP address; `done` gets the socket or the error."""
+        attempt = ConnectAttempt(self, done)
+        attempt.begin(ip, port, partial(_call_later, 0))
+        return attempt
+
+    def resolve(self, host: str) -> list[str]:
+        """Return the IP addresses of a host. Blocks."""
+        return resolve(host)
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Wait for events: serve the broker's ready sockets, run the end of the turn, return the events of asyncio's own.

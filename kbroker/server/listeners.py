@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, Any
 from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.model import Endpoint, host_port
-from kbroker.net.listening import SYSTEMS_CHOICE, SocketBuffers, bind
 from kbroker.observe import logs
-from kbroker.seams import Clock, Net
+from kbroker.seams import Clock, Net, SocketBuffers
 from kbroker.server.connections import Connections
 from kbroker.server.dispatch import FrameHandler
 
@@ -23,9 +22,6 @@ if TYPE_CHECKING:
     from kbroker.server.tls_listener import TlsListener
 
 logger = logs.get_logger("server")
-
-# Errors of `bind` where a machine has no IPv6.
-NO_IPV6 = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
 
 class Listeners:
@@ -56,7 +52,7 @@ class Listeners:
         bound = []
         try:
             for endpoint in settings.listeners:
-                sockets = bind_all(endpoint, buffers)
+                sockets = bind_all(self._net, endpoint, buffers)
                 self._sockets += ((endpoint.listener, sock) for sock in sockets)
                 port = sockets[0].getsockname()[1]
                 bound.append(Endpoint(endpoint.listener, endpoint.host, port, endpoint.protocol))
@@ -99,46 +95,12 @@ class Listeners:
         self._sockets.clear()
 
 
-def bind_all(endpoint: Endpoint, buffers: SocketBuffers = SYSTEMS_CHOICE) -> list[Any]:
-    """Bind an endpoint's sockets as `open_all` does. An error becomes a StartError that names the cure."""
+def bind_all(net: Net, endpoint: Endpoint, buffers: SocketBuffers) -> list[Any]:
+    """Bind an endpoint's sockets. An error becomes a StartError that names the cure."""
     try:
-        return open_all(endpoint, buffers)
+        return net.listen(endpoint.host, endpoint.port, buffers)
     except OSError as error:
         raise StartError(_sentence_of(endpoint, error)) from None
-
-
-def open_all(endpoint: Endpoint, buffers: SocketBuffers = SYSTEMS_CHOICE) -> list[Any]:
-    """Bind an endpoint's sockets. localhost stands for 127.0.0.1 and ::1, no host for every IPv4 and IPv6 address."""
-    if endpoint.host == "localhost":
-        first = bind("127.0.0.1", endpoint.port, buffers)
-        return [first, *_bind_ipv6_loopback("::1", first.getsockname()[1], first, buffers)]
-    if endpoint.host in ("", "0.0.0.0", "::"):
-        try:
-            return [bind("0.0.0.0" if endpoint.host == "0.0.0.0" else "::", endpoint.port, buffers)]
-        except OSError as error:
-            if error.errno not in NO_IPV6 or endpoint.host == "::":
-                raise
-            return [bind("0.0.0.0", endpoint.port, buffers)]
-    return [bind(_address_of(endpoint.host), endpoint.port, buffers)]
-
-
-def _bind_ipv6_loopback(host: str, port: int, first: Any, buffers: SocketBuffers) -> list[Any]:
-    """Bind the port on the IPv6 loopback too, if there is one: clients resolve localhost to it first."""
-    try:
-        return [bind(host, port, buffers)]
-    except OSError as error:
-        if error.errno in NO_IPV6:
-            return []
-        first.close()
-        raise
-
-
-def _address_of(host: str) -> str:
-    _, percent, zone = host.partition("%")
-    try:
-        return f"{socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)[0][4][0]}{percent}{zone}"
-    except UnicodeError:  # an empty or overlong label
-        raise socket.gaierror(socket.EAI_NONAME, "not a valid host name") from None
 
 
 def _sentence_of(endpoint: Endpoint, error: OSError) -> str:

@@ -10,12 +10,15 @@ import pytest
 
 from kbroker.config import Settings
 from kbroker.errors import StartError
+from kbroker.net.listening import listen
 from kbroker.server.listeners import Listeners
 from tests.support.storage import ManualClock
 
 
 class Net:
     """Notes what it is to watch, and what no more."""
+
+    listen = staticmethod(listen)
 
     def __init__(self) -> None:
         self.watched: dict[Any, Any] = {}
