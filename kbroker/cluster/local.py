@@ -16,7 +16,7 @@ import msgspec
 
 from kbroker.cluster import commands, journal
 from kbroker.cluster.commands import Command, FormCluster
-from kbroker.cluster.log import Done, LogStatus
+from kbroker.cluster.log import Done, LogStatus, MemberStatus
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId
@@ -95,7 +95,10 @@ class LocalLog:
     def status(self) -> LogStatus:
         """The log's position and size, and why it refuses commands, if it does."""
         why = None if self._refusal is None else self._refusal.message
-        return LogStatus(self._index, TERM, len(self._pending), self._file.size, self._snapshot_index, why)
+        voters = (MemberStatus(self.leader, self._index, 0, 0),)
+        return LogStatus(
+            self._index, TERM, len(self._pending), self._file.size, self._snapshot_index, why, voters
+        )
 
     def on_change(self, call: Callable[[Change], None]) -> None:
         """Call `call` after each command that changed something, before its `done`."""
@@ -108,6 +111,10 @@ class LocalLog:
             return
         self._pending.append(_Pending(command, done))
         self._write_next_group()
+
+    def propose_as_leader(self, command: Command, done: Done) -> None:
+        """Propose a command: a single broker always leads."""
+        self.propose(command, done)
 
     def barrier(self, done: Done) -> None:
         """Call `done(None, None)` once all that was proposed before is applied."""

@@ -14,6 +14,16 @@ Done = Callable[[Any, BaseException | None], None]
 
 
 @dataclass(frozen=True, slots=True)
+class MemberStatus:
+    """A broker's copy of the log, as the leader last saw it. -1 stands for unknown."""
+
+    id: int
+    index: int = -1  # last entry on its disk
+    heard_ms_ago: int = -1
+    caught_up_ms_ago: int = -1  # since it last held all of the leader's entries
+
+
+@dataclass(frozen=True, slots=True)
 class LogStatus:
     """Position and size of a `ReplicatedLog`, for metrics and DescribeQuorum."""
 
@@ -23,6 +33,9 @@ class LogStatus:
     journal_bytes: int
     snapshot_index: int
     failed: str | None  # why commands are refused
+    voters: tuple[MemberStatus, ...] = ()  # all of them, by id
+    observers: tuple[MemberStatus, ...] = ()  # brokers without a vote that are connected to the leader
+    learning: bool = False  # this voter lost entries with its disk, and does not vote until it has caught up
 
 
 class ReplicatedLog(Protocol):
@@ -42,6 +55,12 @@ class ReplicatedLog(Protocol):
         """Call `done(result, None)` on the loop once the command is durable and applied, or `done(None, KafkaError)`.
 
         After REQUEST_TIMED_OUT the command may still be applied.
+        """
+
+    def propose_as_leader(self, command: Command, done: Done) -> None:
+        """Propose a decision of the controller. It is never forwarded to another leader.
+
+        NOT_CONTROLLER if this broker does not lead or stops leading; in the second case it may still be applied.
         """
 
     def barrier(self, done: Done) -> None:
