@@ -19,6 +19,7 @@ from kbroker.protocol.records import decode_records, split_batches
 from tests.support.clients import require
 from tests.support.peers import Peer
 from tests.support.raw_client import RawClient, address_of, fetch_request
+from tests.support.routing import coordinator_of, leader_of
 from tools import kafka
 
 PROGRAMS = Path(__file__).parent / "applications"
@@ -114,7 +115,7 @@ class Looker:
     """
 
     def __init__(self, peer: Peer) -> None:
-        self._address = address_of(peer.plain.servers)
+        self._at = peer.plain
 
     def values(self, topic: str, partition: int = 0) -> list[bytes | None]:
         """Every value in a partition, in order; nothing where the topic is not there yet."""
@@ -124,7 +125,7 @@ class Looker:
         """Key and value of every record, in order, those of compacted or transactional logs too."""
         found: list[tuple[bytes | None, bytes | None]] = []
         offset = 0
-        with RawClient(self._address) as client:
+        with RawClient(address_of(leader_of(self._at, topic, partition).servers)) as client:
             while True:
                 answer = client.ask(fetch_request(topic, offset, partition=partition), 12)
                 data = answer.responses[0].partitions[0]
@@ -139,7 +140,7 @@ class Looker:
         """A group's offsets by partition, -1 where it has none."""
         wanted = OffsetFetchRequestTopics(name=topic, partition_indexes=list(range(partitions)))
         asked = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=[wanted])])
-        with RawClient(self._address) as client:
+        with RawClient(address_of(coordinator_of(self._at, group).servers)) as client:
             [told] = client.ask(asked, 8).groups
         if told.error_code:
             return [-1] * partitions
@@ -150,7 +151,7 @@ class Looker:
 
     def config(self, topic: str, name: str) -> str | None:
         """A topic's config, None where the topic is not there."""
-        with RawClient(self._address) as client:
+        with RawClient(address_of(self._at.servers)) as client:
             resource = DescribeConfigsResource(
                 resource_type=TOPIC, resource_name=topic, configuration_keys=[name]
             )

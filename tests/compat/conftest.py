@@ -1,4 +1,4 @@
-"""Stock clients in real processes against one broker process: kbroker, or Apache Kafka by `--peer=kafka`.
+"""Stock clients in real processes against one kbroker, three (`--peer=cluster`) or Apache Kafka (`--peer=kafka`).
 
 The broker and the clients' processes live as long as the test session; a broker that died is started anew, so that one
 failure does not become a hundred.
@@ -19,9 +19,10 @@ from tests.compat.driver import Client
 from tests.compat.group import leave_all
 from tests.support import raw, raw_client, raw_members
 from tests.support.peers import Certificates, Endpoint, Peer, start_peer
+from tests.support.routing import coordinator_of
 
 HERE = Path(__file__).parent
-PEERS = ("kbroker", "kafka")
+PEERS = ("kbroker", "cluster", "kafka")
 TEST_S_MAX = 300.0  # several of the waits below it, each at its end: a machine may stand still for long
 ANSWER_S_MAX = 60.0  # of a raw client's request
 _numbers = itertools.count(1)
@@ -44,7 +45,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.fixture(scope="session")
 def peer_kind(request: pytest.FixtureRequest) -> str:
-    """kbroker or kafka."""
+    """kbroker, cluster or kafka."""
     kind = request.config.getoption("--peer", None) or os.environ.get("KBROKER_COMPAT_PEER", "kbroker")
     if kind not in PEERS:
         raise pytest.UsageError(f"KBROKER_COMPAT_PEER={kind}: choose one of {', '.join(PEERS)}")
@@ -82,11 +83,17 @@ class _Peers:
 def peers(
     peer_kind: str, certificates: Certificates, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[dict[str, _Peers]]:
-    """The brokers of this session: the usual one, and one that creates no topics by itself."""
+    """The brokers of this session: the usual one, and those with other options."""
     made = {
         "usual": _Peers(peer_kind, tmp_path_factory.mktemp("usual"), certificates, {}),
         "strict": _Peers(
             peer_kind, tmp_path_factory.mktemp("strict"), certificates, {"auto.create.topics.enable": "false"}
+        ),
+        "one coordinator": _Peers(
+            peer_kind,
+            tmp_path_factory.mktemp("coordinator"),
+            certificates,
+            {"offsets.topic.num.partitions": "1"},
         ),
     }
     yield made
@@ -110,6 +117,12 @@ def strict_peer(peers: dict[str, _Peers]) -> Peer:
 def at(peer: Peer) -> Endpoint:
     """Where the broker serves plain text."""
     return peer.plain
+
+
+@pytest.fixture
+def coordinator(peers: dict[str, _Peers], peer_kind: str) -> Endpoint:
+    """A broker that coordinates all groups, for raw clients that use one connection for everything."""
+    return coordinator_of(peers["one coordinator" if peer_kind == "cluster" else "usual"].get().plain, "any")
 
 
 class _Clients:

@@ -6,7 +6,7 @@ and works on several at once. Every request makes its own client object and clos
 
 The operations (every one also has servers, ca, client_id):
     metadata        topics (null: all)                                   -> brokers [[id, host, port]], topics {name: [n]}
-    create          topic, partitions, configs                           -> {}
+    create          topic, partitions, replicas, configs                 -> {}
     delete          topic                                                -> {}
     produce         topic, partition, records, acks, codec, idempotent,
                     tiny (a request per record, pipelined), pause_ms,
@@ -204,6 +204,7 @@ class DriverClient(Client):
                 "op": op,
                 "servers": at.servers,
                 "ca": at.ca,
+                "replicas": at.replicas,
             }
             assert self._process.stdin is not None
             try:

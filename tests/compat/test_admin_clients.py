@@ -10,7 +10,7 @@ import pytest
 
 from tests.compat.driver import Client, Record
 from tests.support.clients import require
-from tests.support.peers import Endpoint
+from tests.support.peers import Endpoint, Peer
 
 # kafka-python reads its schemas in a way that Python 3.11 warns of
 pytestmark = pytest.mark.filterwarnings("ignore:(read|open)_text is deprecated:DeprecationWarning")
@@ -54,25 +54,25 @@ def python(at: Endpoint) -> Iterator[Any]:
     client.close()
 
 
-def test_kafka_python_sees_the_cluster(python: Any, at: Endpoint) -> None:
-    host, port = at.servers.split(":")
-
+def test_kafka_python_sees_the_cluster(python: Any, peer: Peer) -> None:
     told = python.describe_cluster()
 
-    [broker] = told["brokers"]
-    assert (host, int(port), False) == (broker["host"], broker["port"], broker["is_fenced"])
-    assert broker["broker_id"] == told["controller_id"]
+    assert {("127.0.0.1", port, False) for port in peer.ports} == {
+        (each["host"], each["port"], each["is_fenced"]) for each in told["brokers"]
+    }
+    ids = {each["broker_id"] for each in told["brokers"]}
+    assert told["controller_id"] in ids
     assert {"CREATE", "ALTER", "DESCRIBE"} <= set(told["authorized_operations"])
     [quorum] = python.describe_metadata_quorum()["topics"]
     [partition] = quorum["partitions"]
-    [voter] = partition["current_voters"]
-    assert broker["broker_id"] == partition["leader_id"] == voter["replica_id"]
-    assert 0 < partition["high_watermark"] <= voter["log_end_offset"]
+    voters = {each["replica_id"]: each for each in partition["current_voters"]}
+    assert ids == set(voters)
+    assert 0 < partition["high_watermark"] <= voters[partition["leader_id"]]["log_end_offset"]
     metadata = python.describe_features()["metadata.version"]
     assert ((7, 30), (30, 30)) == (metadata["supported"], metadata["finalized"])
     assert "metadata.version" in python.update_features({"metadata.version": 30})
     assert {} == python.list_partition_reassignments()
-    assert str(broker["broker_id"]) in python.list_config_resources()["broker"]
+    assert set(map(str, ids)) <= set(python.list_config_resources()["broker"])
 
 
 def test_kafka_python_sees_topics_and_their_sizes(python: Any, place: str) -> None:
@@ -81,9 +81,12 @@ def test_kafka_python_sees_topics_and_their_sizes(python: Any, place: str) -> No
     assert [0, 1] == sorted(each["partition_index"] for each in told["partitions"])
     [paged] = python.describe_topic_partitions([place])["topics"]
     assert [0, 1] == [each["partition_index"] for each in paged["partitions"]]
-    [broker] = python.describe_log_dirs()
-    [directory] = broker["log_dirs"]
-    [sizes] = [each["partitions"] for each in directory["topics"] if each["name"] == place]
+    sizes = []
+    for broker in python.describe_log_dirs():
+        [directory] = broker["log_dirs"]
+        sizes += [
+            size for each in directory["topics"] if each["name"] == place for size in each["partitions"]
+        ]
     assert {0: True, 1: False} == {each["partition_index"]: each["partition_size"] > 0 for each in sizes}
     assert directory["total_bytes"] >= directory["usable_bytes"] > 0
 
@@ -175,19 +178,19 @@ def result(futures: dict[Any, Any]) -> Any:
     return future.result(LIMIT_S)
 
 
-def test_librdkafka_sees_the_cluster_and_topics(rdkafka: Any, at: Endpoint, place: str) -> None:
+def test_librdkafka_sees_the_cluster_and_topics(rdkafka: Any, peer: Peer, place: str) -> None:
     from confluent_kafka import TopicCollection
 
     told = rdkafka.describe_cluster(include_authorized_operations=True).result(LIMIT_S)
-    [node] = told.nodes
-    assert at.servers == f"{node.host}:{node.port}"
-    assert node.id == told.controller.id
+    assert {("127.0.0.1", port) for port in peer.ports} == {(node.host, node.port) for node in told.nodes}
+    assert told.controller.id in [node.id for node in told.nodes]
     assert told.authorized_operations
     assert {0, 1} == set(rdkafka.list_topics(timeout=LIMIT_S).topics[place].partitions)
     described = result(rdkafka.describe_topics(TopicCollection([place])))
-    assert [(0, node.id, [node.id]), (1, node.id, [node.id])] == [
-        (each.id, each.leader.id, [one.id for one in each.isr]) for each in described.partitions
-    ]
+    assert [0, 1] == [each.id for each in described.partitions]
+    for each in described.partitions:
+        assert (peer.plain.replicas, each.leader.id) == (len(each.replicas), each.replicas[0].id)
+        assert each.leader.id in [one.id for one in each.isr]
 
 
 def test_librdkafka_changes_topics(rdkafka: Any, place: str) -> None:

@@ -19,9 +19,11 @@ from kbroker.protocol.messages.groups import (
 )
 from tests.compat import registry
 from tests.compat.driver import Client, Record
+from tests.compat.scenario import eventually
 from tests.compat.tools import Done, Tools
 from tests.support.peers import Endpoint
 from tests.support.raw import RawClient
+from tests.support.routing import coordinator_of, leader_of
 
 TOOLS = "org.apache.kafka.tools."
 TOPICS, CONFIGS = f"{TOOLS}TopicCommand", "kafka.admin.ConfigCommand"
@@ -93,17 +95,23 @@ def fail(running: _Running, at: Endpoint) -> Run:
 
 
 @pytest.fixture
-def node(helper: Client, at: Endpoint) -> str:
-    """The broker's id."""
-    [[number, _, _]] = helper.call("metadata", at, topics=[])["brokers"]
-    return str(number)
+def nodes(helper: Client, at: Endpoint) -> dict[str, str]:
+    """The id of each broker, by its address."""
+    brokers = sorted(helper.call("metadata", at, topics=[])["brokers"])
+    return {f"{host}:{port}": str(number) for number, host, port in brokers}
+
+
+@pytest.fixture
+def node(nodes: dict[str, str], at: Endpoint) -> str:
+    """The id of the broker that the tools ask first."""
+    return nodes[at.servers]
 
 
 # kafka-topics --------------------------------------------------------------------------------------------------
 
 
 def test_topics_are_created_listed_described_altered_and_deleted(
-    run: Run, fail: Run, topic: str, node: str
+    run: Run, fail: Run, at: Endpoint, topic: str, nodes: dict[str, str]
 ) -> None:
     named = ("--topic", topic)
     run(TOPICS, "--create", *named, "--partitions", "2", "--config", "retention.ms=3600000")
@@ -113,13 +121,16 @@ def test_topics_are_created_listed_described_altered_and_deleted(
 
     first, *partitions = run(TOPICS, "--describe", *named).splitlines()
     assert re.match(
-        rf"Topic: {topic}\tTopicId: {UUID}\tPartitionCount: 2\tReplicationFactor: 1\tConfigs: ", first
+        rf"Topic: {topic}\tTopicId: {UUID}\tPartitionCount: 2\tReplicationFactor: {at.replicas}\tConfigs: ",
+        first,
     )
     assert "retention.ms=3600000" in first
-    assert [
-        f"Topic: {topic}\tPartition: {index}\tLeader: {node}\tReplicas: {node}\tIsr: {node}\tElr: \tLastKnownElr:"
-        for index in range(2)
-    ] == [line.strip() for line in partitions]
+    assert 2 == len(partitions)
+    for index, line in enumerate(partitions):
+        leader = nodes[leader_of(at, topic, index).servers]
+        replicas = rf"Replicas: ({leader}(,\d){{{at.replicas - 1}}})\tIsr: \1"
+        expected = rf"Topic: {topic}\tPartition: {index}\tLeader: {leader}\t{replicas}\tElr: \tLastKnownElr:"
+        assert re.fullmatch(expected, line.strip())
     assert topic in run(TOPICS, "--describe", "--topics-with-overrides")
 
     run(TOPICS, "--alter", *named, "--partitions", "3")
@@ -134,7 +145,7 @@ def test_topics_are_created_listed_described_altered_and_deleted(
 
 
 def test_a_healthy_broker_lists_no_topics_in_trouble(run: Run, topic: str) -> None:
-    run(TOPICS, "--create", "--topic", topic)
+    run(TOPICS, "--create", "--topic", topic, "--replication-factor", "1")
 
     for trouble in ("under-replicated", "unavailable", "under-min-isr"):
         assert topic not in run(TOPICS, "--describe", f"--{trouble}-partitions")
@@ -144,7 +155,7 @@ def test_a_healthy_broker_lists_no_topics_in_trouble(run: Run, topic: str) -> No
 def test_a_topic_that_cannot_be_is_refused(fail: Run, topic: str) -> None:
     named = ("--create", "--topic", topic)
 
-    assert "InvalidReplicationFactorException" in fail(TOPICS, *named, "--replication-factor", "2")
+    assert "InvalidReplicationFactorException" in fail(TOPICS, *named, "--replication-factor", "4")
     assert "Not a number of type LONG" in fail(TOPICS, *named, "--config", "retention.ms=x")
     assert "InvalidTopicException" in fail(TOPICS, "--create", "--topic", "a b")
 
@@ -276,7 +287,7 @@ def test_records_are_deleted(run: Run, helper: Client, at: Endpoint, topic: str,
 
 
 def test_log_directories(run: Run, helper: Client, at: Endpoint, topic: str, node: str) -> None:
-    helper.create(at, topic, partitions=2)
+    run(TOPICS, "--create", "--topic", topic, "--replica-assignment", f"{node},{node}")
     helper.produce(at, topic, [Record(value=b"x" * 1000)] * 9)
 
     told = run(LOG_DIRS, "--describe", "--topic-list", topic, "--broker-list", node).splitlines()
@@ -349,24 +360,29 @@ def test_there_are_no_acls(fail: Run, topic: str) -> None:
         assert "No Authorizer is configured" in fail(ACLS, *verb)
 
 
-def test_the_metadata_quorum(run: Run, node: str) -> None:
-    told = dict(re.findall(r"^(\w+): +(.*)$", run(QUORUM, "describe", "--status"), re.M))
-    assert (node, "0", "[]") == (told["LeaderId"], told["MaxFollowerLag"], told["CurrentObservers"])
+def test_the_metadata_quorum(run: Run, nodes: dict[str, str]) -> None:
+    def status() -> dict[str, str]:
+        return dict(re.findall(r"^(\w+): +(.*)$", run(QUORUM, "describe", "--status"), re.M))
+
+    eventually(lambda: status()["MaxFollowerLag"], "0")
+    told = status()
+    assert "[]" == told["CurrentObservers"]
     assert int(told["LeaderEpoch"]) > 0
-    assert [int(node)] == [voter["id"] for voter in json.loads(told["CurrentVoters"])]
-    head, row = run(QUORUM, "describe", "--replication").splitlines()
-    assert ["NodeId", "DirectoryId", "LogEndOffset", "Lag"] == head.split()[:4]
-    fields = row.split()
-    assert (node, "0", "Leader") == (fields[0], fields[3], fields[-1])
-    assert int(told["HighWatermark"]) <= int(fields[2])
+    assert set(nodes.values()) == {str(voter["id"]) for voter in json.loads(told["CurrentVoters"])}
+    head, leader, *others = map(str.split, run(QUORUM, "describe", "--replication").splitlines())
+    assert ["NodeId", "DirectoryId", "LogEndOffset", "Lag"] == head[:4]
+    assert (told["LeaderId"], "0", "Leader") == (leader[0], leader[3], leader[-1])
+    assert ["Follower"] * (len(nodes) - 1) == [other[-1] for other in others]
+    assert int(told["HighWatermark"]) <= int(leader[2])
 
 
-def test_the_cluster_and_its_endpoints(run: Run, node: str, at: Endpoint) -> None:
+def test_the_cluster_and_its_endpoints(run: Run, nodes: dict[str, str]) -> None:
     assert re.fullmatch(rf"Cluster ID: {UUID}", run(CLUSTER, "cluster-id").strip())
-    host, port = at.servers.split(":")
-    head, row = run(CLUSTER, "list-endpoints").splitlines()
-    assert ["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"] == head.split()
-    assert [node, host, port, "null", "unfenced", "broker"] == row.split()
+    head, *lines = map(str.split, run(CLUSTER, "list-endpoints").splitlines())
+    assert ["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"] == head
+    assert [
+        [node, *address.split(":"), "null", "unfenced", "broker"] for address, node in nodes.items()
+    ] == sorted(lines)
 
 
 # Groups and quotas ---------------------------------------------------------------------------------------------
@@ -419,7 +435,7 @@ def test_offsets_of_a_group_are_reset_described_and_deleted(
         [topic, topic, "1", "0", "0", "0", "-", "-", "-"],
     ] == sorted(described, key=lambda row: row[2])
     [state] = rows(run(GROUPS, "--describe", *group, "--state"))
-    assert [topic, at.servers, "-", "Empty", "0"] == [state[0], state[1], *state[3:]]
+    assert [topic, coordinator_of(at, topic).servers, "-", "Empty", "0"] == [state[0], state[1], *state[3:]]
     assert [] == rows(run(GROUPS, "--describe", *group, "--members"))
     assert [topic, "Empty"] in rows(run(GROUPS, "--list", "--state"))
     assert [topic, "Classic"] in rows(run(GROUPS, "--list", "--type"))
@@ -465,7 +481,7 @@ def test_a_group_with_a_member(run: Run, helper: Client, at: Endpoint, topic: st
 @contextmanager
 def member(at: Endpoint, topic: str) -> Iterator[str]:
     """A member of the group named as the topic, with all of its two partitions; its id."""
-    host, port = at.servers.split(":")
+    host, port = coordinator_of(at, topic).servers.split(":")
     name = len(topic).to_bytes(2, "big") + topic.encode()
     none, one, two = (number.to_bytes(4, "big", signed=True) for number in (-1, 1, 2))
     subscription = b"\0\0" + one + name + none

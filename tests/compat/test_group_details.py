@@ -14,6 +14,7 @@ from tests.compat.scenario import each_client
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
 from tests.support.raw_members import Group, JoinGroupRequestProtocol, subscription
+from tests.support.routing import coordinator_of
 
 STICKY = "cooperative-sticky"
 REBALANCE_IN_PROGRESS = 27
@@ -21,12 +22,12 @@ LATE_MS = 300_000  # nobody is left out because a test takes long
 
 
 @pytest.fixture
-def connect(at: Endpoint) -> Iterator[Callable[[], RawClient]]:
+def connect(at: Endpoint, topic: str) -> Iterator[Callable[[], RawClient]]:
     """Connections of raw clients, closed in the end."""
     made: list[RawClient] = []
 
     def one() -> RawClient:
-        made.append(RawClient(address_of(at.servers)))
+        made.append(RawClient(address_of(coordinator_of(at, topic).servers)))
         return made[-1]
 
     yield one

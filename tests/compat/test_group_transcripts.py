@@ -35,7 +35,7 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequestTopics,
 )
 from tests.compat.transcript import NotingClient, Transcript
-from tests.support.peers import Peer
+from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
 from tests.support.raw_members import Group, subscription
 
@@ -45,13 +45,13 @@ LONG_STRING = "x" * 30_000
 class Talk:
     """A topic of two partitions, a group of its own, and connections whose answers are noted."""
 
-    def __init__(self, peer: Peer, topic: str, stack: ExitStack) -> None:
-        self._peer = peer
+    def __init__(self, at: Endpoint, topic: str, stack: ExitStack) -> None:
+        self._at = at
         self._stack = stack
         # of the same length each time: it is in what members say of themselves
         self.topic = topic = f"talk-{hashlib.sha256(topic.encode()).hexdigest()[:12]}"
         plain = self._plain()
-        self.topic_id = plain.create(topic, 2)
+        self.topic_id = plain.create_led_here(topic, 2, at.replicas)
         self.transcript = Transcript({topic: "<topic>", repr(self.topic_id): "<topic id>"})
         self.group = Group(self._plain, topic)
         self.group.connect = self.connect
@@ -59,11 +59,11 @@ class Talk:
         self.say = self.transcript.say
 
     def _plain(self) -> RawClient:
-        return self._stack.enter_context(RawClient(address_of(self._peer.plain.servers)))
+        return self._stack.enter_context(RawClient(address_of(self._at.servers)))
 
     def connect(self) -> NotingClient:
         """One more connection."""
-        return self._stack.enter_context(NotingClient(self._peer.plain, self.transcript))
+        return self._stack.enter_context(NotingClient(self._at, self.transcript))
 
     def commit(
         self, version: int = 9, partitions: Any = ((0, 1, ""),), topic: Any = None, **fields: Any
@@ -116,10 +116,10 @@ class Talk:
 
 
 @pytest.fixture
-def talk(peer: Peer, topic: str, request: pytest.FixtureRequest, peer_kind: str) -> Iterator[Talk]:
+def talk(coordinator: Endpoint, topic: str, request: pytest.FixtureRequest, peer_kind: str) -> Iterator[Talk]:
     """A conversation; when it is over it is compared."""
     with ExitStack() as stack:
-        talk = Talk(peer, topic, stack)
+        talk = Talk(coordinator, topic, stack)
         yield talk
         name = request.node.name.removeprefix("test_").replace("[", "-").rstrip("]")
         talk.transcript.check(name, peer_kind)

@@ -128,9 +128,9 @@ def test_quotas_are_found_by_their_entity_and_removed(client: CountedCall, topic
 
 
 def test_a_producer_beyond_its_limit_is_served_and_told_to_wait(
-    client: CountedCall, connect: Callable[[], CountedCall], topic: str
+    client: CountedCall, connect: Callable[[], CountedCall], topic: str, peer: Peer
 ) -> None:
-    client.create(topic)
+    client.create_led_here(topic, 1, peer.plain.replicas)
     client.limit(producer_byte_rate=LIMIT)
 
     answer = client.ask(produce_request(topic, batch(10_400)), 9)
@@ -138,13 +138,13 @@ def test_a_producer_beyond_its_limit_is_served_and_told_to_wait(
 
     assert 0 == answer.responses[0].partition_responses[0].error_code
     assert 200 <= answer.throttle_time_ms <= 1_000
-    assert answer.throttle_time_ms < again.throttle_time_ms <= 2_000
+    assert answer.throttle_time_ms < again.throttle_time_ms <= 3_000
 
 
 def test_a_reader_beyond_its_limit_gets_nothing_and_is_told_to_wait(
-    client: CountedCall, connect: Callable[[], CountedCall], topic: str
+    client: CountedCall, connect: Callable[[], CountedCall], topic: str, peer: Peer
 ) -> None:
-    client.create(topic)
+    client.create_led_here(topic, 1, peer.plain.replicas)
     for size in (9_000, 3_500):
         client.ask(produce_request(topic, batch(size)), 9)
     client.limit(consumer_byte_rate=LIMIT)

@@ -21,7 +21,7 @@ def test_metadata_names_the_broker_and_the_partitions(
     told = client.call("metadata", peer.plain, topics=[topic])
 
     assert [0, 1, 2] == sorted(told["topics"][topic])
-    assert [["127.0.0.1", peer.port]] == [broker[1:] for broker in told["brokers"]]
+    assert [["127.0.0.1", port] for port in peer.ports] == [broker[1:] for broker in sorted(told["brokers"])]
 
 
 @each_client("metadata")

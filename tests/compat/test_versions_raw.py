@@ -87,7 +87,8 @@ from kbroker.protocol.records import Record, build_batch
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
 from tests.compat import group_requests
-from tests.support.peers import Peer
+from tests.support import raw_client
+from tests.support.peers import Endpoint
 from tests.support.raw import RawClient, error_codes
 
 TOPIC = 2  # a type of resources, of configs and of ACLs
@@ -271,24 +272,17 @@ SERVED = [
 
 
 @pytest.fixture
-def ask(peer: Peer) -> Iterator[RawClient]:
-    host, port = peer.plain.servers.split(":")
+def ask(coordinator: Endpoint) -> Iterator[RawClient]:
+    host, port = coordinator.servers.split(":")
     with RawClient(host, int(port)) as client:
         yield client
 
 
 @pytest.fixture
-def place(ask: RawClient, topic: str) -> Place:
+def place(ask: RawClient, topic: str, coordinator: Endpoint) -> Place:
     """A topic with one record."""
-    ask(CreateTopicsRequest(topics=[CreatableTopic(name=topic, num_partitions=1, replication_factor=1)]), 7)
-    deadline = time.monotonic() + LIMIT_S
-    while True:
-        asked = MetadataRequest(topics=[MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
-        [told] = ask(asked, 12).topics
-        if told.error_code == 0 and told.partitions[0].error_code == 0:
-            break
-        assert time.monotonic() < deadline, f"the topic does not come up: error {told.error_code}"
-    at = Place(topic, told.topic_id, ask)
+    with raw_client.RawClient(raw_client.address_of(coordinator.servers)) as admin:
+        at = Place(topic, admin.create_led_here(topic, 1, coordinator.replicas), ask)
     assert [0] == error_codes(settled(ask, PRODUCE, 9, at))
     return at
 
@@ -328,13 +322,12 @@ def _look_at_committed(told: Any) -> None:
 
 def _look_at_metadata(told: Any) -> None:
     assert told.brokers
-    assert told.topics[0].partitions[0].leader_id == told.brokers[0].node_id
+    assert told.topics[0].partitions[0].leader_id in [broker.node_id for broker in told.brokers]
 
 
 def _look_at_quorum(told: Any) -> None:
     [partition] = told.topics[0].partitions
-    [voter] = partition.current_voters
-    assert partition.leader_id == voter.replica_id
+    [voter] = [each for each in partition.current_voters if each.replica_id == partition.leader_id]
     assert 0 < partition.high_watermark <= voter.log_end_offset
 
 
@@ -353,7 +346,7 @@ LOOK: dict[int, Callable[[Any], None]] = {
     21: lambda told: _equal(1, told.topics[0].partitions[0].low_watermark),
     32: lambda told: _equal(True, any(row.name == "retention.ms" for row in told.results[0].configs)),
     55: lambda told: _look_at_quorum(told),
-    60: lambda told: _equal(1, len(told.brokers)),
+    60: lambda told: _equal(True, told.controller_id in [broker.broker_id for broker in told.brokers]),
     75: lambda told: _equal([0], [each.partition_index for each in told.topics[0].partitions]),
 }
 
@@ -369,7 +362,7 @@ def test_each_advertised_range_is_kafkas(ask: RawClient, peer_kind: str) -> None
     }
 
     assert {key: api.advertised for key, api in APIS.items()} == {key: told[key] for key in APIS}
-    if peer_kind == "kbroker":
+    if peer_kind != "kafka":
         assert set(APIS) == set(told)
 
 

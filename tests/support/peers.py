@@ -39,6 +39,7 @@ class Endpoint:
 
     servers: str
     ca: str | None = None
+    replicas: int = 1  # of the topics that tests create there
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +82,7 @@ class Peer:
         self.tls = Endpoint(f"127.0.0.1:{tls}", str(certificates.ca))
         self.recorded = Endpoint(f"127.0.0.1:{self.proxy.port}")
         self.port = plain
+        self.ports = [plain]  # of all brokers
         self.settings = {
             "listeners": f"PLAINTEXT://127.0.0.1:{plain},SSL://127.0.0.1:{tls},RECORDED://127.0.0.1:{recorded}",
             "advertised.listeners": f"PLAINTEXT://{self.plain.servers},SSL://{self.tls.servers},"
@@ -247,10 +249,13 @@ def _line_within(process: subprocess.Popen[bytes], limit_s: float) -> bytes:
 
 
 def start_peer(kind: str, folder: Path, certificates: Certificates, settings: dict[str, str]) -> Peer:
-    """A running peer of `kind` (kbroker or kafka); a failed start leaves its log in the message."""
+    """A running peer of `kind` (kbroker, cluster or kafka); a failed start leaves its log in the message."""
+    from tests.support.cluster_peer import ClusterPeer
+
     if kind == "kafka":
         require("java", "apt-get install default-jdk-headless maven")
-    peer: Peer = {"kbroker": KbrokerPeer, "kafka": KafkaPeer}[kind](folder, certificates, settings)
+    kinds = {"kbroker": KbrokerPeer, "cluster": ClusterPeer, "kafka": KafkaPeer}
+    peer: Peer = kinds[kind](folder, certificates, settings)
     try:
         peer.start()
     except BaseException:

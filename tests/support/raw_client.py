@@ -16,7 +16,13 @@ from typing import Any, Self
 
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import RESPONSES
-from kbroker.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from kbroker.protocol.messages.metadata import MetadataRequest
+from kbroker.protocol.messages.topics import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
 
 LIMIT_S = 60.0  # every wait ends, also on a machine that stands still for a while
 
@@ -117,27 +123,29 @@ class RawClient:
 
     def create(self, name: str, partitions: int = 1, **configs: Any) -> bytes:
         """Create a topic (config names with underscores for dots); its id."""
-        answer = self.ask(
-            CreateTopicsRequest(
-                topics=[
-                    CreatableTopic(
-                        name=name,
-                        num_partitions=partitions,
-                        replication_factor=1,
-                        configs=[
-                            CreatableTopicConfig(name=option.replace("_", "."), value=str(value))
-                            for option, value in configs.items()
-                        ],
-                    )
-                ],
-                timeout_ms=int(LIMIT_S * 1000),
-            ),
-            7,
-        )
-        [topic] = answer.topics
+        options = [
+            CreatableTopicConfig(name=option.replace("_", "."), value=str(value))
+            for option, value in configs.items()
+        ]
+        wanted = CreatableTopic(name=name, num_partitions=partitions, replication_factor=1, configs=options)
+        return self._create(wanted, partitions)
+
+    def create_led_here(self, name: str, partitions: int, replicas: int) -> bytes:
+        """Create a topic whose partitions are all led by the broker of this connection; return its id."""
+        brokers = self.ask(MetadataRequest(topics=[]), 12).brokers
+        brokers.sort(key=lambda broker: broker.port != self.sock.getpeername()[1])
+        ids = [broker.node_id for broker in brokers[:replicas]]
+        placed = [
+            CreatableReplicaAssignment(partition_index=index, broker_ids=ids) for index in range(partitions)
+        ]
+        wanted = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=placed)
+        return self._create(wanted, partitions)
+
+    def _create(self, wanted: CreatableTopic, partitions: int) -> bytes:
+        [topic] = self.ask(CreateTopicsRequest(topics=[wanted], timeout_ms=int(LIMIT_S * 1000)), 7).topics
         assert topic.error_code == 0, topic.error_message
         for index in range(partitions):
-            self._await_leader(name, index)
+            self._await_leader(wanted.name, index)
         return topic.topic_id
 
     def _await_leader(self, name: str, partition: int) -> None:

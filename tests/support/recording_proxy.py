@@ -6,6 +6,7 @@ Knows the frame and the first fields of the request header; knows nothing of bod
 from __future__ import annotations
 
 import asyncio
+import itertools
 import struct
 import threading
 from collections.abc import Callable
@@ -34,7 +35,7 @@ class RecordingProxy:
         self._target = target
         self._arrived = threading.Condition()
         self._requests: list[Request] = []
-        self._connections = 0
+        self._numbers = itertools.count(1)  # of connections
         self._loop = asyncio.new_event_loop()
         self._tasks: set[asyncio.Task[None]] = set()
         self._thread = threading.Thread(target=self._loop.run_forever, name="recording-proxy", daemon=True)
@@ -48,6 +49,10 @@ class RecordingProxy:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(timeout=60)
         self._loop.close()
+
+    def note_in(self, other: RecordingProxy) -> None:
+        """Note requests together with those of `other`."""
+        self._arrived, self._requests, self._numbers = other._arrived, other._requests, other._numbers
 
     def mark(self) -> int:
         """The number of requests so far: pass it to `since` or `wait_for`."""
@@ -81,9 +86,8 @@ class RecordingProxy:
         task = asyncio.current_task()
         assert task is not None
         self._tasks.add(task)
-        self._connections += 1
         try:
-            await self._forward(self._connections, reader, writer)
+            await self._forward(next(self._numbers), reader, writer)
         except (OSError, asyncio.CancelledError):
             pass  # a side went away, or we stop: both ends are closed below
         finally:

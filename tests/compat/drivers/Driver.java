@@ -125,7 +125,7 @@ public class Driver {
                 return out;
             }
             case "create": {
-                NewTopic topic = new NewTopic(topic(ask), ask.get("partitions").asInt(), (short) 1);
+                NewTopic topic = new NewTopic(topic(ask), ask.get("partitions").asInt(), (short) ask.get("replicas").asInt());
                 admin.createTopics(List.of(topic.configs(configs(ask)))).all().get();
                 return out;
             }

@@ -57,7 +57,7 @@ async def metadata(ask: Ask) -> Any:
 async def create(ask: Ask) -> Any:
     async with admin(ask) as client:
         answer = await client.create_topics(
-            [NewTopic(ask["topic"], ask["partitions"], 1, topic_configs=ask["configs"])]
+            [NewTopic(ask["topic"], ask["partitions"], ask["replicas"], topic_configs=ask["configs"])]
         )
         check(*answer.topic_errors[0][1:3])
         return {}

@@ -48,7 +48,7 @@ def metadata(ask: Ask) -> Any:
 
 
 def create(ask: Ask) -> Any:
-    new = NewTopic(ask["topic"], ask["partitions"], 1, config=ask["configs"])
+    new = NewTopic(ask["topic"], ask["partitions"], ask["replicas"], config=ask["configs"])
     client = admin(ask)
     done(client, client.create_topics([new], operation_timeout=LIMIT_S))
     return {}

@@ -35,7 +35,9 @@ def metadata(ask: Ask) -> Any:
 def create(ask: Ask) -> Any:
     with_admin = KafkaAdminClient(**common(ask))
     try:
-        with_admin.create_topics([NewTopic(ask["topic"], ask["partitions"], 1, topic_configs=ask["configs"])])
+        with_admin.create_topics(
+            [NewTopic(ask["topic"], ask["partitions"], ask["replicas"], topic_configs=ask["configs"])]
+        )
         return {}
     finally:
         with_admin.close()

@@ -92,7 +92,7 @@ func (franz) administer(ctx context.Context, admin *kadm.Client, ask *Ask) (map[
 		for name, value := range ask.Configs {
 			configs[name] = &value
 		}
-		told, err := admin.CreateTopic(ctx, ask.Partitions, 1, configs, ask.Topic)
+		told, err := admin.CreateTopic(ctx, ask.Partitions, ask.Replicas, configs, ask.Topic)
 		return map[string]any{}, errors.Join(err, told.Err)
 	case "delete":
 		told, err := admin.DeleteTopic(ctx, ask.Topic)

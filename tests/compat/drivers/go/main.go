@@ -45,6 +45,7 @@ type Ask struct {
 	Topic      string            `json:"topic"`
 	Partition  int32             `json:"partition"`
 	Partitions int32             `json:"partitions"`
+	Replicas   int16             `json:"replicas"`
 	Configs    map[string]string `json:"configs"`
 	Records    []Record          `json:"records"`
 	Acks       int               `json:"acks"`

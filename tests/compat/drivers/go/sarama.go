@@ -104,7 +104,7 @@ func (saramaClient) administer(ask *Ask, admin sarama.ClusterAdmin) (map[string]
 		for name, value := range ask.Configs {
 			configs[name] = &value
 		}
-		detail := sarama.TopicDetail{NumPartitions: ask.Partitions, ReplicationFactor: 1, ConfigEntries: configs}
+		detail := sarama.TopicDetail{NumPartitions: ask.Partitions, ReplicationFactor: ask.Replicas, ConfigEntries: configs}
 		return map[string]any{}, admin.CreateTopic(ask.Topic, &detail, false)
 	case "delete":
 		return map[string]any{}, admin.DeleteTopic(ask.Topic)

@@ -76,7 +76,7 @@ func (segmentio) administer(ctx context.Context, ask *Ask, client *kafka.Client)
 		}
 		return map[string]any{"brokers": brokers, "topics": topics}, nil
 	case "create":
-		config := kafka.TopicConfig{Topic: ask.Topic, NumPartitions: int(ask.Partitions), ReplicationFactor: 1}
+		config := kafka.TopicConfig{Topic: ask.Topic, NumPartitions: int(ask.Partitions), ReplicationFactor: int(ask.Replicas)}
 		for name, value := range ask.Configs {
 			config.ConfigEntries = append(config.ConfigEntries, kafka.ConfigEntry{ConfigName: name, ConfigValue: value})
 		}

@@ -44,7 +44,7 @@ const metadata = ask => withAdmin(ask, async admin => {
 })
 
 const create = ask => withAdmin(ask, async admin => {
-  const topic = { topic: ask.topic, numPartitions: ask.partitions, replicationFactor: 1, configEntries: configEntries(ask) }
+  const topic = { topic: ask.topic, numPartitions: ask.partitions, replicationFactor: ask.replicas, configEntries: configEntries(ask) }
   if (!await admin.createTopics({ topics: [topic] })) {
     throw Object.assign(new Error('it exists'), { code: 36 }) // KafkaJS says false
   }

@@ -44,7 +44,7 @@ const metadata = ask => withAdmin(ask, async admin => {
 })
 
 const create = ask => withAdmin(ask, async admin => {
-  await admin.createTopics({ topics: [ask.topic], partitions: ask.partitions, replicas: 1, configs: entries(ask) })
+  await admin.createTopics({ topics: [ask.topic], partitions: ask.partitions, replicas: ask.replicas, configs: entries(ask) })
   return {}
 })
 
