@@ -10,6 +10,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from uuid import UUID
 
+from kbroker.cluster import features
 from kbroker.cluster.adoption import adopted_topics
 from kbroker.cluster.commands import AdoptTopics, AllocateProducerIds, EpochFloor, RegisterBroker
 from kbroker.cluster.local import LocalLog
@@ -214,6 +215,7 @@ async def register(
             ],
             rack=settings.broker_rack,
             floors=floors,
+            feature_level=features.LEVEL,
         )
     )
 

@@ -43,6 +43,32 @@ class RegisterBroker(msgspec.Struct, frozen=True, array_like=True, tag="register
     endpoints: Sequence[Endpoint]
     rack: str | None = None
     floors: Sequence[EpochFloor] = ()
+    feature_level: int = 0
+    fenced: bool = False  # it has yet to recover its logs; UnfenceBroker follows
+    clean: bool = True  # its last stop was a clean one
+    lost: Sequence[tuple[UUID, int]] = []  # topic id and number of the partitions whose records it has lost
+    min_insync_replicas: int | None = None  # of its static configuration
+
+
+class FenceBroker(msgspec.Struct, frozen=True, array_like=True, tag="fence"):
+    """Take all leaderships from a broker, unless it has registered again since `epoch`. Result: None."""
+
+    broker: int
+    epoch: int
+    stopping: bool = False
+
+
+class UnfenceBroker(msgspec.Struct, frozen=True, array_like=True, tag="unfence"):
+    """Let the registration `epoch` of a broker serve, and lead its partitions that have no leader. Result: None."""
+
+    broker: int
+    epoch: int
+
+
+class UnregisterBroker(msgspec.Struct, frozen=True, array_like=True, tag="unregister"):
+    """Forget a fenced broker. Result: None or a KafkaError (BROKER_ID_NOT_REGISTERED; INVALID_REQUEST if it runs)."""
+
+    broker: int
 
 
 class NewTopic(msgspec.Struct, frozen=True, array_like=True):
@@ -153,6 +179,9 @@ Command = (
     | AllocateProducerIds
     | RaiseEpochs
     | AdoptTopics
+    | FenceBroker
+    | UnfenceBroker
+    | UnregisterBroker
 )
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

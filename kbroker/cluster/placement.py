@@ -5,8 +5,38 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from kbroker.cluster.state import Broker
+from kbroker.cluster import features
+from kbroker.cluster.state import Broker, ClusterState
 from kbroker.errors import ErrorCode, KafkaError
+
+
+def place_in(
+    state: ClusterState, *, partitions: int, replication_factor: int, start: int, first: int = 0
+) -> list[tuple[int, ...]]:
+    """Place partitions as `place` does, on the unfenced brokers. Fenced ones fill up where those are too few."""
+    brokers = list(state.unfenced.values())
+    fenced = [broker for broker in state.brokers.values() if broker.fenced]
+    brokers += fenced[: max(0, replication_factor - len(brokers))]
+    placed = place(
+        brokers, partitions=partitions, replication_factor=replication_factor, start=start, first=first
+    )
+    check_replication_factor(state, replication_factor)
+    return placed
+
+
+def replicas_max(state: ClusterState, brokers: int) -> int:
+    """Return the most replicas that a partition can have on this many brokers, at the cluster's feature level."""
+    return brokers if state.feature_level >= features.REPLICATION else 1
+
+
+def check_replication_factor(state: ClusterState, factor: int) -> None:
+    """Raise INVALID_REPLICATION_FACTOR unless the cluster's feature level allows this many replicas."""
+    if factor > replicas_max(state, factor):
+        raise KafkaError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"Unable to replicate the partition {factor} time(s): this version of kbroker keeps one replica of "
+            "each partition. Use a replication factor of 1.",
+        )
 
 
 def place(

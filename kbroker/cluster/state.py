@@ -6,126 +6,39 @@ all brokers are equal at an equal index. Knows no clock, no disk, and not who le
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 from uuid import UUID
 
-import msgspec
+from msgspec.structs import replace
 
 from kbroker.cluster import commands as c
-from kbroker.cluster.names import collision_key
+from kbroker.cluster import features, leadership, snapshot
+from kbroker.cluster.entities import Broker, Change, PartitionState, Topic
+from kbroker.cluster.names import GROUPS_TOPIC, collision_key
+from kbroker.cluster.snapshot import Row, Snapshot
 from kbroker.config.alter import altered
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import NO_BROKER, BrokerId, Endpoint, LeaderEpoch
+from kbroker.model import NO_BROKER, BrokerId, LeaderEpoch
 
-SNAPSHOT_VERSION = 1
+__all__ = ["Broker", "Change", "ClusterState", "PartitionState", "Topic", "TopicResult"]
+
 # Deleted topics that are remembered, so that the next start removes their folders after a crash. Folders of topics deleted
 # earlier are renamed to -stray, as those of unknown topics.
 DELETED_MAX = 10_000
-
-
-class PartitionState:
-    """A partition's leader, epoch, replicas and in-sync set. Every change raises `version`, Kafka's partition epoch."""
-
-    __slots__ = ("isr", "leader", "leader_epoch", "replicas", "version")
-
-    def __init__(
-        self,
-        leader: BrokerId,
-        leader_epoch: LeaderEpoch,
-        replicas: tuple[int, ...],
-        isr: tuple[int, ...],
-        version: int = 0,
-    ) -> None:
-        self.leader = leader
-        self.leader_epoch = leader_epoch
-        self.replicas = replicas  # the preferred leader first
-        self.isr = isr
-        self.version = version
-
-    def __repr__(self) -> str:
-        return (
-            f"PartitionState(leader={self.leader}, leader_epoch={self.leader_epoch}, replicas={self.replicas}, "
-            f"isr={self.isr}, version={self.version})"
-        )
-
-
-class Topic:
-    """A topic: its name, its id, its partitions by number."""
-
-    __slots__ = ("id", "name", "partitions")
-
-    def __init__(self, name: str, id: UUID, partitions: list[PartitionState]) -> None:
-        self.name = name
-        self.id = id
-        self.partitions = partitions
-
-    def __repr__(self) -> str:
-        return f"Topic({self.name!r}, {self.id}, partitions={len(self.partitions)})"
-
-
-class Broker(msgspec.Struct, frozen=True, array_like=True):
-    """A registered broker. `epoch` grows with every registration in the cluster."""
-
-    id: int
-    epoch: int
-    directory: UUID
-    incarnation: UUID
-    endpoints: Sequence[Endpoint]
-    rack: str | None = None
-
-    def endpoint(self, listener: str) -> Endpoint | None:
-        """Return the address of a listener for clients."""
-        for endpoint in self.endpoints:
-            if endpoint.listener == listener:
-                return endpoint
-        return None
-
-
-class Change:
-    """The topics, partitions, configs and brokers that one command changed."""
-
-    __slots__ = (
-        "brokers_changed",
-        "configs_changed",
-        "partitions_changed",
-        "quotas_changed",
-        "topics_created",
-        "topics_deleted",
-    )
-
-    def __init__(self) -> None:
-        self.topics_created: list[Topic] = []
-        self.topics_deleted: list[Topic] = []
-        # of topics that were there before: partitions added, leaders, epochs, in-sync sets
-        self.partitions_changed: list[tuple[Topic, int]] = []
-        self.brokers_changed: list[BrokerId] = []
-        self.configs_changed: list[tuple[int, str]] = []  # (resource type, name)
-        self.quotas_changed = False
-
-    @property
-    def empty(self) -> bool:
-        """Whether the command changed nothing of these."""
-        return not (
-            self.topics_created
-            or self.topics_deleted
-            or self.partitions_changed
-            or self.brokers_changed
-            or self.configs_changed
-            or self.quotas_changed
-        )
 
 
 TopicResult = Topic | KafkaError
 
 
 class ClusterState:
-    """The state that all brokers share. Read it freely; only `apply` changes it."""
+    """The state that all brokers share. Read it freely; only `apply` and `install` change it."""
 
     def __init__(self) -> None:
         self.cluster_id = ""
-        self.brokers: dict[int, Broker] = {}
+        self.brokers: dict[int, Broker] = {}  # all that are registered, sorted by id
+        self.unfenced: dict[int, Broker] = {}  # those of them that serve clients
         self.topics: dict[str, Topic] = {}
         self.topics_by_id: dict[UUID, Topic] = {}
         self.deleted: dict[
@@ -136,10 +49,25 @@ class ClusterState:
         self.quotas: dict[c.QuotaEntity, dict[str, float]] = {}  # none empty
         self.next_producer_id = 0
         self.next_broker_epoch = 1
+        # Partitions that the groups' topic was created with; 0 without it. Groups would move if later ones counted.
+        self.group_partitions = 0
+        self.level_in_use = 0  # the highest feature level of any command so far
         # equal sets of replicas are one object: partitions are many, ways to place them few
         self._shared_tuples: dict[tuple[int, ...], tuple[int, ...]] = {}
         # collision key -> the topics that have it: one, or several adopted ones
         self._collisions: dict[str, list[str]] = {}
+
+    @property
+    def feature_level(self) -> int:
+        """The highest feature level that all registered brokers know."""
+        levels = (broker.feature_level for broker in self.brokers.values())
+        return max(min(levels, default=features.LEVEL), features.CLUSTER)
+
+    def partitions(self) -> Iterator[tuple[Topic, int, PartitionState]]:
+        """Iterate over all partitions, each with its topic and its number."""
+        for topic in self.topics.values():
+            for index, partition in enumerate(topic.partitions):
+                yield topic, index, partition
 
     def config(self, type: int, name: str) -> dict[str, str]:
         """Return a resource's overrides, which the caller must not change."""
@@ -159,6 +87,7 @@ class ClusterState:
         """Apply a command and return its result, which the command's docstring describes, and what it changed."""
         change = Change()
         result = _APPLY[type(command)](self, command, change)
+        self.level_in_use = max(self.level_in_use, features.level_of(command))
         return result, change
 
     # One function a command ------------------------------------------------------------------------------------
@@ -169,30 +98,68 @@ class ClusterState:
         return self.cluster_id
 
     def _register_broker(self, command: c.RegisterBroker, change: Change) -> int:
-        epoch = self.next_broker_epoch
-        self.next_broker_epoch += 1
-        self.brokers[command.broker] = Broker(
+        broker = Broker(
             command.broker,
-            epoch,
+            self.next_broker_epoch,
             command.directory,
             command.incarnation,
             list(command.endpoints),
             command.rack,
+            feature_level=command.feature_level,
+            fenced=command.fenced,
+            min_insync_replicas=command.min_insync_replicas,
         )
-        change.brokers_changed.append(BrokerId(command.broker))
-        led = [
-            (topic, index)
-            for topic in self.topics.values()
-            for index, partition in enumerate(topic.partitions)
-            if partition.leader == command.broker
-        ]
-        for topic, index in led:
-            partition = topic.partitions[index]
-            partition.leader_epoch = LeaderEpoch(partition.leader_epoch + 1)
-            partition.version += 1
-        change.partitions_changed += led
-        self._raise_to_floors(command.floors, change, {(topic.id, index) for topic, index in led})
-        return epoch
+        self.next_broker_epoch += 1
+        self._set_brokers(self.brokers | {broker.id: broker}, change)
+        for topic, index, partition in self.partitions():
+            if broker.id in partition.replicas and leadership.keep_led(partition, self.unfenced):
+                self._changed(topic, index, change)
+            elif partition.leader == broker.id:  # rule 9
+                leadership.begin_epoch(partition, broker.id)
+                self._changed(topic, index, change)
+        named = {(topic.id, index) for topic, index in change.partitions_changed}
+        self._raise_to_floors(command.floors, change, named)
+        if not command.feature_level and GROUPS_TOPIC in self.topics:  # that version counted at each start
+            self.group_partitions = len(self.topics[GROUPS_TOPIC].partitions)
+        return broker.epoch
+
+    def _fence_broker(self, command: c.FenceBroker, change: Change) -> None:
+        broker = self.brokers.get(command.broker)
+        if broker is not None and broker.epoch == command.epoch:
+            fenced = replace(broker, fenced=True, stopping=broker.stopping or command.stopping)
+            self._set_brokers(self.brokers | {broker.id: fenced}, change)
+            self._keep_all_led(change)
+
+    def _unfence_broker(self, command: c.UnfenceBroker, change: Change) -> None:
+        broker = self.brokers.get(command.broker)
+        if broker is not None and broker.epoch == command.epoch and not broker.stopping:
+            self._set_brokers(self.brokers | {broker.id: replace(broker, fenced=False)}, change)
+            self._keep_all_led(change)
+
+    def _unregister_broker(self, command: c.UnregisterBroker, change: Change) -> KafkaError | None:
+        gone = command.broker
+        if gone not in self.brokers:
+            return KafkaError(
+                ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker ID {gone} is not currently registered"
+            )
+        if gone in self.unfenced:
+            return KafkaError(ErrorCode.INVALID_REQUEST, f"Broker {gone} is running: stop it first.")
+        self._set_brokers({id: broker for id, broker in self.brokers.items() if id != gone}, change)
+        return None
+
+    def _set_brokers(self, brokers: dict[int, Broker], change: Change) -> None:
+        change.brokers_changed += map(BrokerId, _differing(self.brokers, brokers))
+        self.brokers = dict(sorted(brokers.items()))
+        self.unfenced = {id: broker for id, broker in self.brokers.items() if not broker.fenced}
+
+    def _keep_all_led(self, change: Change) -> None:
+        for topic, index, partition in self.partitions():
+            if leadership.keep_led(partition, self.unfenced):
+                self._changed(topic, index, change)
+
+    def _changed(self, topic: Topic, index: int, change: Change) -> None:
+        topic.partitions[index].version += 1
+        change.partitions_changed.append((topic, index))
 
     def _raise_epochs(self, command: c.RaiseEpochs, change: Change) -> None:
         self._raise_to_floors(command.floors, change, set())
@@ -254,6 +221,8 @@ class ClusterState:
         self.topics[topic.name] = topic
         self.topics_by_id[topic.id] = topic
         self._remember_collision(topic.name)
+        if topic.name == GROUPS_TOPIC:
+            self.group_partitions = len(topic.partitions)
         if configs:
             self.configs[ResourceType.TOPIC, topic.name] = dict(configs)
         change.topics_created.append(topic)
@@ -271,11 +240,10 @@ class ClusterState:
                 del self._collisions[key]
 
     def _new_partition(self, replicas: Sequence[int]) -> PartitionState:
-        """Return a new partition: led by its first replica, with all replicas in sync, since it has no records yet."""
+        """Return a new partition: led by its first replica that is not fenced. All are in sync: it has no records."""
         members = self._shared(tuple(replicas))
-        return PartitionState(
-            BrokerId(members[0]) if members else NO_BROKER, LeaderEpoch(0), members, members
-        )
+        able = (each for each in members if each not in self.brokers or each in self.unfenced)
+        return PartitionState(BrokerId(next(able, NO_BROKER)), LeaderEpoch(0), members, members)
 
     def _shared(self, members: tuple[int, ...]) -> tuple[int, ...]:
         """Return one object for equal tuples, to save memory."""
@@ -290,6 +258,8 @@ class ClusterState:
             return KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
         del self.topics[topic.name]
         self._forget_collision(topic.name)
+        if topic.name == GROUPS_TOPIC:
+            self.group_partitions = 0
         self.configs.pop((ResourceType.TOPIC, topic.name), None)
         self.deleted[topic.id] = None
         if len(self.deleted) > DELETED_MAX:
@@ -356,13 +326,13 @@ class ClusterState:
 
     def snapshot(self) -> bytes:
         """Return the whole state as bytes; equal states give equal bytes."""
-        return _encoder.encode(
-            _Snapshot(
-                SNAPSHOT_VERSION,
+        return snapshot.encode(
+            Snapshot(
+                snapshot.VERSION,
                 self.cluster_id,
                 sorted(self.brokers.values(), key=lambda broker: broker.id),
                 [
-                    (topic.name, topic.id, [_row(partition) for partition in topic.partitions])
+                    (topic.name, topic.id, [snapshot.row_of(partition) for partition in topic.partitions])
                     for topic in self.topics.values()
                 ],
                 sorted((type, name, dict(sorted(of.items()))) for (type, name), of in self.configs.items()),
@@ -373,30 +343,60 @@ class ClusterState:
                     key=lambda item: [(type, name or "") for type, name in item[0]],  # no name is empty
                 ),
                 list(self.deleted),
+                self.group_partitions,
+                self.level_in_use,
+                [
+                    (topic.id, index, each.reassignment)
+                    for topic, index, each in self.partitions()
+                    if each.reassignment
+                ],
             )
         )
 
     @classmethod
     def restore(cls, data: bytes | memoryview) -> ClusterState:
         """Return the state of `snapshot`; msgspec.ValidationError or DecodeError on other bytes."""
-        saved = _decoder.decode(data)
-        if saved.version != SNAPSHOT_VERSION:
-            raise msgspec.ValidationError(f"a snapshot of version {saved.version}")
         state = cls()
-        state.cluster_id = saved.cluster_id
-        state.brokers = {broker.id: broker for broker in saved.brokers}
-        for name, topic_id, rows in saved.topics:
-            topic = Topic(name, topic_id, [state._partition(row) for row in rows])
-            state.topics[name] = state.topics_by_id[topic_id] = topic
-            state._remember_collision(name)
-        state.configs = {(type, name): of for type, name, of in saved.configs}
-        state.next_producer_id = saved.next_producer_id
-        state.next_broker_epoch = saved.next_broker_epoch
-        state.quotas = dict(saved.quotas)
-        state.deleted = dict.fromkeys(saved.deleted)
+        state.install(data)
         return state
 
-    def _partition(self, row: _Row) -> PartitionState:
+    def install(self, data: bytes | memoryview) -> Change:
+        """Become the state of a later `snapshot`, in place, and return the difference. Errors as of `restore`."""
+        saved, change = snapshot.decode(data), Change()
+        self.cluster_id = saved.cluster_id
+        self._set_brokers({broker.id: broker for broker in saved.brokers}, change)
+        self._install_topics(saved, change)
+        configs = {(type, name): of for type, name, of in saved.configs}
+        change.configs_changed = _differing(self.configs, configs)
+        self.configs = configs
+        quotas = dict(saved.quotas)
+        change.quotas_changed = quotas != self.quotas
+        self.quotas = quotas
+        self.next_producer_id = saved.next_producer_id
+        self.next_broker_epoch = saved.next_broker_epoch
+        self.deleted = dict.fromkeys(saved.deleted)
+        self.group_partitions = saved.group_partitions or self.group_partitions
+        self.level_in_use = saved.level_in_use
+        return change
+
+    def _install_topics(self, saved: Snapshot, change: Change) -> None:
+        """Take the topics of a snapshot. A topic that stays keeps its object."""
+        kept = {topic_id for _, topic_id, _ in saved.topics}
+        for topic_id in [each for each in self.topics_by_id if each not in kept]:
+            self._delete(topic_id, change)
+        for name, topic_id, rows in saved.topics:
+            topic = self.topics_by_id.get(topic_id)
+            if topic is None:
+                self._add(Topic(name, topic_id, [self._partition(row) for row in rows]), {}, change)
+                continue
+            for index, row in enumerate(rows):
+                if index == len(topic.partitions) or snapshot.row_of(topic.partitions[index]) != row:
+                    topic.partitions[index : index + 1] = [self._partition(row)]
+                    change.partitions_changed.append((topic, index))
+        for topic_id, index, reassignment in saved.reassignments:
+            self.topics_by_id[topic_id].partitions[index].reassignment = reassignment
+
+    def _partition(self, row: Row) -> PartitionState:
         leader, epoch, version, replicas, isr = row
         replicas = self._shared(replicas)
         members = replicas if isr is None else self._shared(isr)
@@ -417,30 +417,12 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.AllocateProducerIds: ClusterState._allocate_producer_ids,
     c.RaiseEpochs: ClusterState._raise_epochs,
     c.AdoptTopics: ClusterState._adopt_topics,
+    c.FenceBroker: ClusterState._fence_broker,
+    c.UnfenceBroker: ClusterState._unfence_broker,
+    c.UnregisterBroker: ClusterState._unregister_broker,
 }
 
-# leader, leader epoch, version, replicas; the in-sync set only where it is not all replicas
-_Row = tuple[int, int, int, tuple[int, ...], tuple[int, ...] | None]
 
-
-class _Snapshot(msgspec.Struct, array_like=True):
-    """`ClusterState` as a snapshot file stores it."""
-
-    version: int
-    cluster_id: str
-    brokers: list[Broker]
-    topics: list[tuple[str, UUID, list[_Row]]]
-    configs: list[tuple[int, str, dict[str, str]]]
-    next_producer_id: int
-    next_broker_epoch: int
-    quotas: list[tuple[c.QuotaEntity, dict[str, float]]] = []
-    deleted: list[UUID] = []
-
-
-_encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
-_decoder = msgspec.msgpack.Decoder(_Snapshot)
-
-
-def _row(partition: PartitionState) -> _Row:
-    isr = None if partition.isr == partition.replicas else partition.isr
-    return partition.leader, partition.leader_epoch, partition.version, partition.replicas, isr
+def _differing(before: dict[Any, Any], after: dict[Any, Any]) -> list[Any]:
+    """Return the keys that were added, removed or given another value, sorted."""
+    return sorted(key for key in before.keys() | after.keys() if before.get(key) != after.get(key))

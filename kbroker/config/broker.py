@@ -25,6 +25,7 @@ from kbroker.config.options import (
 from kbroker.config.topics import CODECS, HOUR_MS, MINUTE_MS, TIMESTAMP_TYPES, check_retention
 
 PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
+VOTERS_MAX = 9  # each command waits for the disks of a majority, and every broker has a link to each voter
 
 
 def check_folder(folders: tuple[str, ...]) -> str | None:
@@ -81,6 +82,30 @@ class BrokerOptions:
     security_inter_broker_protocol: str = option(
         "security.inter.broker.protocol", STRING, "PLAINTEXT", choices=PROTOCOLS,
         doc="Protocol between brokers, where inter.broker.listener.name is not set.",
+    )  # fmt: skip
+
+    # Cluster
+    kbroker_cluster_voters: tuple[str, ...] = option(
+        "kbroker.cluster.voters", LIST, (),
+        doc="Brokers that vote, ID@HOST:PORT of each one's inter-broker listener; the same on all brokers. Without "
+        "this and kbroker.cluster.seed the broker runs alone.",
+    )  # fmt: skip
+    kbroker_cluster_seed: tuple[str, ...] = option(
+        "kbroker.cluster.seed", LIST, (),
+        doc="Addresses at which voters are found, HOST:PORT, in place of kbroker.cluster.voters. One name may stand "
+        "for several brokers.",
+    )  # fmt: skip
+    kbroker_cluster_voter_count: int | None = option(
+        "kbroker.cluster.voter.count", INT, None, at_least=1, at_most=VOTERS_MAX,
+        doc="Number of voters, with kbroker.cluster.seed: the brokers whose node.id is below it vote.",
+    )  # fmt: skip
+    broker_heartbeat_interval_ms: int = option(
+        "broker.heartbeat.interval.ms", INT, 2000,
+        doc="Time between a broker's heartbeats to the controller; at most a quarter of the session is used.",
+    )  # fmt: skip
+    broker_session_timeout_ms: int = option(
+        "broker.session.timeout.ms", INT, 9000,
+        doc="Silence after which the controller fences a broker. One whose process has ended is fenced at once.",
     )  # fmt: skip
 
     # Limits

@@ -139,8 +139,6 @@ unstable.api.versions.enable|boolean|false||i
 unstable.feature.versions.enable|boolean|false||i
 process.roles|list|null|broker,controller
 initial.broker.registration.timeout.ms|int|60000
-broker.heartbeat.interval.ms|int|2000
-broker.session.timeout.ms|int|9000
 sasl.mechanism.controller.protocol|string|GSSAPI
 controller.performance.sample.period.ms|long|60000|100..|i
 controller.performance.always.log.threshold.ms|long|2000|0..|i

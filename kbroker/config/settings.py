@@ -26,6 +26,7 @@ from kbroker.errors import StartError
 from kbroker.model import BrokerId, Endpoint, host_port
 
 if TYPE_CHECKING:
+    from kbroker.config.cluster import ClusterOptions
     from kbroker.config.describe import ConfigRow
 
 
@@ -39,6 +40,7 @@ class Settings(BrokerOptions):
     log_dir: str  # the one folder of data
     listeners: tuple[Endpoint, ...]  # to listen on; host "" is every address, localhost both loopbacks
     inter_broker_listener: str  # name of the listener between brokers
+    cluster: ClusterOptions | None  # None: the broker runs alone
 
     def __init__(
         self,
@@ -322,12 +324,20 @@ class Settings(BrokerOptions):
         self.listeners = lst.parse_listeners(self.listeners_option, protocols, controllers)
         self._advertised = lst.advertised(self.advertised_listeners_option, self.listeners, controllers)
         self.inter_broker_listener = self._inter_broker_listener()
+        self.cluster = self._cluster()
         self._check_roles()
         if self.max_connections_per_ip == 0 and not self.max_connections_per_ip_overrides:
             raise StartError(
                 "max.connections.per.ip=0 lets nobody in: name those who may come in "
                 "max.connections.per.ip.overrides, or give it 1 or more"
             )
+
+    def _cluster(self) -> ClusterOptions | None:
+        if not (self.kbroker_cluster_voters or self.kbroker_cluster_seed or self.kbroker_cluster_voter_count):
+            return None
+        from kbroker.config.cluster import cluster_options
+
+        return cluster_options(self)
 
     def _inter_broker_listener(self) -> str:
         names = [endpoint.listener for endpoint in self.listeners]

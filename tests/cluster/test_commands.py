@@ -13,6 +13,9 @@ from kbroker.model import Endpoint
 
 ID = UUID(int=7)
 EXAMPLES = [
+    c.FenceBroker(1, 4, stopping=True),
+    c.UnfenceBroker(1, 4),
+    c.UnregisterBroker(1),
     c.FormCluster("MkU3OEVBNTcwNTJENDM2Qg"),
     c.RegisterBroker(
         1, ID, UUID(int=8), [Endpoint("SSL", "h", 9093, "SSL")], "rack", [c.EpochFloor(ID, 0, 4)]

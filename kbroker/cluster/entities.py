@@ -1,0 +1,134 @@
+"""The things that `ClusterState` holds: brokers, topics and partitions; and the `Change` that a command made to them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+from uuid import UUID
+
+import msgspec
+
+from kbroker.model import BrokerId, Endpoint, LeaderEpoch
+
+
+class Reassignment(NamedTuple):
+    """A move of a partition's replicas that is under way."""
+
+    original: tuple[int, ...]
+    target: tuple[int, ...]
+
+
+class PartitionState:
+    """A partition's leader, epoch, replicas and in-sync set. Every change raises `version`, Kafka's partition epoch."""
+
+    __slots__ = ("isr", "leader", "leader_epoch", "reassignment", "replicas", "version")
+
+    def __init__(
+        self,
+        leader: BrokerId,
+        leader_epoch: LeaderEpoch,
+        replicas: tuple[int, ...],
+        isr: tuple[int, ...],
+        version: int = 0,
+    ) -> None:
+        self.leader = leader
+        self.leader_epoch = leader_epoch
+        self.replicas = replicas  # the preferred leader first
+        self.isr = isr  # the replicas that hold every committed record; some may be fenced
+        self.version = version
+        self.reassignment: Reassignment | None = None  # meanwhile `replicas` has the old and the new ones
+
+    @property
+    def adding(self) -> tuple[int, ...]:
+        """The replicas that a reassignment adds."""
+        move = self.reassignment
+        return () if move is None else tuple(each for each in move.target if each not in move.original)
+
+    @property
+    def removing(self) -> tuple[int, ...]:
+        """The replicas that a reassignment removes at its end."""
+        move = self.reassignment
+        return () if move is None else tuple(each for each in self.replicas if each not in move.target)
+
+    @property
+    def majority(self) -> int:
+        """A majority of the replicas. Those that a reassignment adds count from its end on."""
+        return len(self.replicas if self.reassignment is None else self.reassignment.original) // 2 + 1
+
+    def __repr__(self) -> str:
+        return (
+            f"PartitionState(leader={self.leader}, leader_epoch={self.leader_epoch}, replicas={self.replicas}, "
+            f"isr={self.isr}, version={self.version})"
+        )
+
+
+class Topic:
+    """A topic: its name, its id, its partitions by number."""
+
+    __slots__ = ("id", "name", "partitions")
+
+    def __init__(self, name: str, id: UUID, partitions: list[PartitionState]) -> None:
+        self.name = name
+        self.id = id
+        self.partitions = partitions
+
+    def __repr__(self) -> str:
+        return f"Topic({self.name!r}, {self.id}, partitions={len(self.partitions)})"
+
+
+class Broker(msgspec.Struct, frozen=True, array_like=True):
+    """A registered broker. `epoch` grows with every registration in the cluster."""
+
+    id: int
+    epoch: int
+    directory: UUID
+    incarnation: UUID
+    endpoints: Sequence[Endpoint]
+    rack: str | None = None
+    feature_level: int = 0  # the highest that it knows; 0: a version that always ran alone
+    fenced: bool = (
+        False  # it is starting, silent or stopped: it leads nothing, and clients are not sent to it
+    )
+    stopping: bool = False  # it stays fenced until it registers again
+    min_insync_replicas: int | None = None  # of its static configuration
+
+    def endpoint(self, listener: str) -> Endpoint | None:
+        """Return the address of a listener for clients."""
+        for endpoint in self.endpoints:
+            if endpoint.listener == listener:
+                return endpoint
+        return None
+
+
+class Change:
+    """The topics, partitions, configs and brokers that one command changed."""
+
+    __slots__ = (
+        "brokers_changed",
+        "configs_changed",
+        "partitions_changed",
+        "quotas_changed",
+        "topics_created",
+        "topics_deleted",
+    )
+
+    def __init__(self) -> None:
+        self.topics_created: list[Topic] = []
+        self.topics_deleted: list[Topic] = []
+        # of topics that were there before: partitions added, leaders, epochs, in-sync sets
+        self.partitions_changed: list[tuple[Topic, int]] = []
+        self.brokers_changed: list[BrokerId] = []
+        self.configs_changed: list[tuple[int, str]] = []  # (resource type, name)
+        self.quotas_changed = False
+
+    @property
+    def empty(self) -> bool:
+        """Whether the command changed nothing of these."""
+        return not (
+            self.topics_created
+            or self.topics_deleted
+            or self.partitions_changed
+            or self.brokers_changed
+            or self.configs_changed
+            or self.quotas_changed
+        )

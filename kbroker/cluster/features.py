@@ -1,0 +1,24 @@
+"""Feature levels: what the brokers of a cluster may ask of each other while they are upgraded one by one.
+
+Each broker registers the highest level that it knows, and the cluster uses the lowest of all.
+"""
+
+from __future__ import annotations
+
+from kbroker.cluster import commands as c
+
+CLUSTER = 1  # several brokers; each partition has one replica
+REPLICATION = 2  # followers, in-sync sets, reassignments
+
+LEVEL = CLUSTER  # the highest that this version knows
+
+# Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
+_LEVELS: dict[type, int] = {}
+
+
+def level_of(command: c.Command) -> int:
+    """Return the level that every broker must know before `command` is proposed."""
+    if isinstance(command, c.CreateTopics | c.CreatePartitions):
+        replicated = any(len(replicas) > 1 for topic in command.topics for replicas in topic.replicas)
+        return REPLICATION if replicated else CLUSTER
+    return _LEVELS.get(type(command), CLUSTER)

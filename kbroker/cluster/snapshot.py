@@ -1,0 +1,55 @@
+"""The format of a snapshot of `ClusterState`. A new field goes to the end with a default: older bytes then still decode."""
+
+from __future__ import annotations
+
+from uuid import UUID
+
+import msgspec
+
+from kbroker.cluster import commands as c
+from kbroker.cluster.entities import Broker, PartitionState, Reassignment
+
+VERSION = 1
+
+# leader, leader epoch, version, replicas; the in-sync set only where it is not all replicas
+Row = tuple[int, int, int, tuple[int, ...], tuple[int, ...] | None]
+
+
+class Snapshot(msgspec.Struct, array_like=True):
+    """`ClusterState` as a snapshot file stores it."""
+
+    version: int
+    cluster_id: str
+    brokers: list[Broker]
+    topics: list[tuple[str, UUID, list[Row]]]
+    configs: list[tuple[int, str, dict[str, str]]]
+    next_producer_id: int
+    next_broker_epoch: int
+    quotas: list[tuple[c.QuotaEntity, dict[str, float]]] = []
+    deleted: list[UUID] = []
+    group_partitions: int = 0  # 0: all partitions of the topic
+    level_in_use: int = 0
+    reassignments: list[tuple[UUID, int, Reassignment]] = []
+
+
+_encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
+_decoder = msgspec.msgpack.Decoder(Snapshot)
+
+
+def encode(saved: Snapshot) -> bytes:
+    """Return a snapshot's bytes."""
+    return _encoder.encode(saved)
+
+
+def decode(data: bytes | memoryview) -> Snapshot:
+    """Return the snapshot of `encode`; msgspec.ValidationError or DecodeError on other bytes."""
+    saved = _decoder.decode(data)
+    if saved.version != VERSION:
+        raise msgspec.ValidationError(f"a snapshot of version {saved.version}")
+    return saved
+
+
+def row_of(partition: PartitionState) -> Row:
+    """Return a partition as a snapshot stores it."""
+    isr = None if partition.isr == partition.replicas else partition.isr
+    return partition.leader, partition.leader_epoch, partition.version, partition.replicas, isr

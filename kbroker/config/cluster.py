@@ -1,0 +1,79 @@
+"""`ClusterOptions`: the voters of a cluster and their addresses, from `kbroker.cluster.*`. Asks no name service."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from kbroker.bootstrap import parse_servers
+from kbroker.config.broker import VOTERS_MAX, BrokerOptions
+from kbroker.errors import StartError
+from kbroker.model import BrokerId, host_port
+
+Address = tuple[str, int]
+
+VOTERS, SEED, COUNT = "kbroker.cluster.voters", "kbroker.cluster.seed", "kbroker.cluster.voter.count"
+
+
+class ClusterOptions(NamedTuple):
+    """The brokers that vote, and how they are found."""
+
+    # by id, sorted: the address of the inter-broker listener, or None where the seeds lead to it
+    voters: Mapping[BrokerId, Address | None]
+    seeds: tuple[Address, ...]
+
+
+def cluster_options(options: BrokerOptions) -> ClusterOptions | None:
+    """Return the cluster that the options name; None if this broker is the only voter. StartError names the cure."""
+    count = options.kbroker_cluster_voter_count
+    voters: Mapping[BrokerId, Address | None]
+    if options.kbroker_cluster_voters:
+        if options.kbroker_cluster_seed:
+            raise StartError(f"{VOTERS} and {SEED} (--seed) both say where the voters are: leave one out")
+        voters = _voters(options.kbroker_cluster_voters)
+        if count not in (None, len(voters)):
+            raise StartError(f"{COUNT}={count} (--voters), but {VOTERS} names {len(voters)}: leave it out")
+    elif count is None:
+        raise StartError(f"{SEED} (--seed) needs the number of voters: set {COUNT}=3 (--voters 3)")
+    elif count > 1 and not options.kbroker_cluster_seed:
+        raise StartError(
+            f"{COUNT}={count} (--voters) needs the address of a voter: set {SEED} (--seed HOST:PORT)"
+        )
+    else:
+        voters = {BrokerId(voter): None for voter in range(count)}
+    if len(voters) > 1:
+        return ClusterOptions(voters, tuple(_address(SEED, text) for text in options.kbroker_cluster_seed))
+    if options.node_id not in voters:
+        raise StartError(
+            f"node.id={options.node_id} cannot join broker {min(voters)}, which runs alone as the only voter: "
+            "give all brokers three voters"
+        )
+    return None
+
+
+def _voters(texts: Sequence[str]) -> dict[BrokerId, Address]:
+    if len(texts) > VOTERS_MAX:
+        raise StartError(
+            f"{VOTERS} names {len(texts)} voters, and {VOTERS_MAX} is the most: name 3 or 5, the others join without a vote"
+        )
+    voters: dict[BrokerId, Address] = {}
+    for text in texts:
+        number, at, rest = (part.strip() for part in text.strip("\"'").partition("@"))
+        if not (at and number.isascii() and number.isdigit() and len(number) <= 10):
+            raise StartError(f"{VOTERS}: {text!r} is not ID@HOST:PORT, for example 0@kafka-0:9092")
+        voter, address = BrokerId(int(number)), _address(VOTERS, rest)
+        if voter in voters:
+            raise StartError(f"{VOTERS} names the id {voter} twice: give each voter its own")
+        if address in voters.values():
+            raise StartError(f"{VOTERS} names {host_port(*address)} twice: give each voter its own address")
+        voters[voter] = address
+    return dict(sorted(voters.items()))
+
+
+def _address(option: str, text: str) -> Address:
+    if not text:
+        raise StartError(f"{option}: an address is missing: write ID@HOST:PORT")
+    try:
+        return parse_servers(text).addresses[0]
+    except ValueError as error:
+        raise StartError(f"{option}: {error}") from None
