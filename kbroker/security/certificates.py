@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import ssl
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
@@ -38,7 +39,14 @@ def files_of_store(location: str) -> list[Path]:
 
 def read_store(location: str) -> bytes:
     """Return the content of a store's files. Raises OSError where one cannot be read."""
-    return b"\n".join(path.read_bytes() for path in files_of_store(location))
+    return b"\n".join(plain_pem(path.read_bytes()) for path in files_of_store(location))
+
+
+def plain_pem(content: bytes) -> bytes:
+    """Return a file's content in UTF-8 if it is in UTF-16, as PowerShell's redirection writes it."""
+    if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
+        return content.decode("utf-16", "replace").encode()
+    return content
 
 
 class Validity(NamedTuple):
@@ -68,12 +76,16 @@ class Validity(NamedTuple):
 
 def validity_of(options: TlsOptions) -> Validity | None:
     """Return the validity of the certificate in the keystore; None if it cannot be read."""
+    return validity(_own_pem(options))
+
+
+def _own_pem(options: TlsOptions) -> str:
     if not options.keystore_location:
-        return validity(options.keystore_certificate_chain or "")
+        return options.keystore_certificate_chain or ""
     try:
-        return validity(read_store(options.keystore_location).decode("ascii", "replace"))
+        return read_store(options.keystore_location).decode("ascii", "replace")
     except OSError:
-        return None  # whoever loads it says why
+        return ""  # building the context names the cause
 
 
 def trusted_validities(options: TlsOptions) -> list[Validity]:
@@ -81,7 +93,7 @@ def trusted_validities(options: TlsOptions) -> list[Validity]:
     text = options.truststore_certificates or ""
     if options.truststore_location:
         try:
-            text = Path(options.truststore_location).read_text("ascii", "replace")
+            text = read_store(options.truststore_location).decode("ascii", "replace")
         except OSError:
             return []  # whoever loads it says why
     return [found for pem in _CERTIFICATE.findall(text) if (found := validity(pem)) is not None]

@@ -2,8 +2,8 @@
 sockets.
 
 Reads PEM only: a key and its certificate chain in one file (or in a folder's tls.key and tls.crt, or in the configuration
-itself), trusted certificates in another. Every refusal is a StartError whose sentence names the option, the file and the
-cure.
+itself), trusted certificates and revocation lists in another. Every refusal is a StartError whose sentence names the
+option, the file and the cure.
 """
 
 from __future__ import annotations
@@ -19,8 +19,11 @@ from kbroker.config import TlsOptions
 from kbroker.errors import StartError
 from kbroker.security.certificates import read_store, signs_without_being_an_authority
 
+Context = ssl.SSLContext
+
 _KEY = re.compile(r"-----BEGIN ((?:[A-Z]+ )*PRIVATE KEY)-----(.*?)-----END \1-----", re.DOTALL)
 _CERTIFICATE = re.compile(r"-----BEGIN ((?:[A-Z]+ )?CERTIFICATE)-----(.*?)-----END \1-----", re.DOTALL)
+_CRL = re.compile(r"-----BEGIN (X509 CRL)-----(.*?)-----END \1-----", re.DOTALL)
 _BASE64 = re.compile(r"[A-Za-z0-9+/=\s]*")
 
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
@@ -33,6 +36,7 @@ def build_server_context(options: TlsOptions) -> ssl.SSLContext:
     """Return the context of a listener. StartError names the option that is wrong."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_COMPRESSION
+    context.num_tickets = 1  # OpenSSL parses the client's certificate again for each session ticket
     _choose_versions(context, options.enabled_protocols)
     _choose_suites(context, options.cipher_suites)
     _load_identity(context, options)
@@ -225,8 +229,25 @@ def _load_certificates(context: ssl.SSLContext, options: TlsOptions) -> None:
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         context.load_verify_locations(cadata="".join(trusted))
-    except ssl.SSLError as error:
-        raise StartError(f"{where} does not load ({error.reason}); check it with `openssl x509`.") from None
+    except (ssl.SSLError, TypeError) as error:  # TypeError: a block that is not ASCII
+        reason = getattr(error, "reason", None) or "a damaged certificate"
+        raise StartError(f"{where} does not load ({reason}); check it with `openssl x509`.") from None
+    _load_revocations(context, where, _blocks(_CRL, text))
+
+
+def _load_revocations(context: ssl.SSLContext, where: str, lists: list[str]) -> None:
+    """Refuse the peers that the truststore's revocation lists name. OpenSSL then needs a list of every issuer."""
+    if not lists:
+        return
+    try:
+        with _private_file("".join(lists)) as path:
+            context.load_verify_locations(cafile=path)
+    except (OSError, ValueError) as error:
+        raise StartError(
+            f"the revocation list in {where} does not load ({error}); check it with `openssl crl`, "
+            "and that TMPDIR is writable."
+        ) from None
+    context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
 
 
 def _pem_file(where: str, location: str, store: str, store_type: str) -> str:

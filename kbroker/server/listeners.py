@@ -64,6 +64,8 @@ class Listeners:
     def serve(self, connections: Connections, dispatcher: FrameHandler) -> None:
         """Accept connections."""
         self._accepting = True
+        for tls in self._tls.values():
+            tls.watch()
         for name, sock in self._sockets:
             self._net.accept(
                 sock,
@@ -88,6 +90,8 @@ class Listeners:
 
     def close(self) -> None:
         """Stop listening. Idempotent."""
+        for tls in self._tls.values():
+            tls.close()
         for _, sock in self._sockets:
             if self._accepting:
                 self._net.forget(sock)

@@ -22,7 +22,7 @@ from kbroker.protocol.messages.quotas import (
 )
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication import log_maintenance
-from kbroker.server import tls_listener
+from kbroker.security import watched_tls
 from tests.admin.conftest import (
     BATCH,
     LIMIT_S,
@@ -235,7 +235,7 @@ def test_connections_that_speak_another_protocol_are_counted_as_failed(tmp_path)
 
 
 def test_the_expiry_follows_a_renewed_certificate_while_no_client_connects(tmp_path, monkeypatch):
-    monkeypatch.setattr(tls_listener, "LOOK_SECONDS", 0)
+    monkeypatch.setattr(watched_tls, "LOOK_SECONDS", 0)
     old, new = datetime(2098, 1, 1, tzinfo=UTC), datetime(2099, 1, 1, tzinfo=UTC)
     key = ("certificate_expiry_timestamp_seconds", "SSL", "keystore")
     with Broker(OPTIONS | tls_options(tmp_path, old)) as broker:

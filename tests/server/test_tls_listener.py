@@ -16,7 +16,7 @@ from kbroker.protocol.messages.configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource,
 )
-from kbroker.server import tls_listener
+from kbroker.security import watched_tls
 from kbroker.server.handlers.configs import handle_incremental_alter_configs
 from tests.support.inside import Broker
 
@@ -106,7 +106,7 @@ def test_setting_the_same_keystore_again_reads_its_file_again(certificates):
 
 def test_a_certificate_whose_file_is_replaced_is_taken_without_being_told(certificates, caplog, monkeypatch):
     """Certificates that cert-manager renews need no restart."""
-    monkeypatch.setattr(tls_listener, "LOOK_SECONDS", 0)
+    monkeypatch.setattr(watched_tls, "LOOK_SECONDS", 0)
     authority, files = certificates
     with serving(files["one"]) as broker:
         assert "one" == shown(broker, authority)
@@ -256,7 +256,7 @@ def test_limits_of_connections_follow_the_options():
 def test_a_renewal_that_fails_for_a_while_is_logged_once_and_tried_again(
     certificates, tmp_path, caplog, monkeypatch
 ):
-    monkeypatch.setattr(tls_listener, "LOOK_SECONDS", 0)
+    monkeypatch.setattr(watched_tls, "LOOK_SECONDS", 0)
     authority, files = certificates
     with serving(files["one"]) as broker:
         with monkeypatch.context() as failing:
