@@ -11,6 +11,7 @@ from typing import Protocol
 from uuid import UUID
 
 from kbroker.model import BrokerId
+from kbroker.net.connection import Connection
 
 # The largest payload. Anything larger, such as a snapshot, is sent in pieces.
 PAYLOAD_BYTES_MAX = 16 << 20
@@ -19,6 +20,9 @@ QUEUED_BYTES_MAX = 64 << 20
 
 Receive = Callable[[BrokerId, bytes], None]
 PeerEvent = Callable[[BrokerId], None]
+OnOpen = Callable[[Connection | None, str], None]
+OnFrame = Callable[[Connection, memoryview, int, int], None]
+OnClose = Callable[[Connection, BaseException | None], None]
 
 
 class Channel(IntEnum):
@@ -81,3 +85,17 @@ class Peers(Protocol):
 
         A broker without a cluster id is accepted by all, and accepts all.
         """
+
+
+class PeerConnections(Protocol):
+    """Further connections between any two brokers, for Kafka's frames, authenticated as links are.
+
+    `Connection.context` is the id of the broker at the other end. The opener speaks first. Nothing keeps such a
+    connection alive: its user limits the time that it waits for an answer.
+    """
+
+    def open_connection(self, to: BrokerId, on_open: OnOpen, on_frame: OnFrame, on_close: OnClose) -> None:
+        """Try once to connect. Later `on_open(connection, "")` or `on_open(None, why)` is called."""
+
+    def serve_connections(self, on_frame: OnFrame, on_close: OnClose) -> None:
+        """Accept the connections that other brokers open. Before this call they are refused."""

@@ -99,6 +99,16 @@ class BrokerOptions:
         "kbroker.cluster.voter.count", INT, None, at_least=1, at_most=VOTERS_MAX,
         doc="Number of voters, with kbroker.cluster.seed: the brokers whose node.id is below it vote.",
     )  # fmt: skip
+    kbroker_cluster_listeners: tuple[str, ...] = option(
+        "kbroker.cluster.listeners", LIST, (),
+        doc="Listeners that accept other brokers beside the inter-broker listener, while a running cluster moves "
+        "from one to another.",
+    )  # fmt: skip
+    kbroker_cluster_certificate_names: tuple[str, ...] = option(
+        "kbroker.cluster.certificate.names", LIST, (),
+        doc="DNS names or common names whose certificates count as brokers', for an authority that cannot put the URI "
+        "urn:kbroker:broker into them. Compared literally.",
+    )  # fmt: skip
     broker_heartbeat_interval_ms: int = option(
         "broker.heartbeat.interval.ms", INT, 2000,
         doc="Time between a broker's heartbeats to the controller; at most a quarter of the session is used.",

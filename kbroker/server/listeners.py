@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import socket
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +20,7 @@ from kbroker.server.connections import Connections
 from kbroker.server.dispatch import FrameHandler
 
 if TYPE_CHECKING:
+    from kbroker.peers.links import Links
     from kbroker.server.tls_listener import TlsListener
 
 logger = logs.get_logger("server")
@@ -34,6 +36,8 @@ class Listeners:
         self._clock = clock
         self._sockets: list[tuple[str, Any]] = []  # each with its listener
         self._accepting = False
+        self._clients: Callable[..., None] | None = None  # takes a client's socket
+        self._links: Links | None = None
         self._tls: dict[str, TlsListener] = {}  # of the listeners that speak it
 
     def bind(self) -> None:
@@ -62,15 +66,34 @@ class Listeners:
         self.bound = tuple(bound)
 
     def serve(self, connections: Connections, dispatcher: FrameHandler) -> None:
-        """Accept connections."""
-        self._accepting = True
-        for tls in self._tls.values():
-            tls.watch()
-        for name, sock in self._sockets:
-            self._net.accept(
-                sock,
-                partial(connections.add, listener=name, dispatcher=dispatcher, secure=self._tls.get(name)),
-            )
+        """Accept clients."""
+        self._clients = partial(connections.add, dispatcher=dispatcher)
+        self._accept()
+
+    def serve_peers(self, links: Links) -> None:
+        """Accept other brokers. Until `serve` is called, clients are disconnected: they try another broker then."""
+        self._links = links
+        self._accept()
+
+    def _accept(self) -> None:
+        if not self._accepting:
+            self._accepting = True
+            for tls in self._tls.values():
+                tls.watch()
+            for name, sock in self._sockets:
+                self._net.accept(sock, partial(self._on_socket, name))
+
+    def _on_socket(self, listener: str, sock: Any, address: Any) -> None:
+        if self._links is not None and listener in self._links.listeners:
+            self._links.accept(sock, address, listener, partial(self._on_client, listener, sock, address))
+        else:
+            self._on_client(listener, sock, address)
+
+    def _on_client(self, listener: str, sock: Any, address: Any) -> None:
+        if self._clients is None:
+            sock.close()
+        else:
+            self._clients(sock, address, listener=listener, secure=self._tls.get(listener))
 
     def certificate_expiries(self) -> dict[tuple[str, ...], float]:
         """Return when certificates end, in seconds since 1970, by listener and store."""
@@ -97,6 +120,7 @@ class Listeners:
                 self._net.forget(sock)
             sock.close()
         self._sockets.clear()
+        self._clients = None
 
 
 def bind_all(net: Net, endpoint: Endpoint, buffers: SocketBuffers) -> list[Any]:

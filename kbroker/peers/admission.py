@@ -1,0 +1,123 @@
+"""The rules by which a broker admits another one. Pure: both ends of a connection apply them to the other's Hello."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from enum import StrEnum
+from typing import Any
+from uuid import UUID
+
+from kbroker.peers.messages import Hello, Refusal
+
+# In a certificate's subjectAltName: its holder is a broker. With ":<node id>" behind it: that broker alone.
+BROKER_URI = "urn:kbroker:broker"
+
+
+class Kind(StrEnum):
+    """The kind of a `Refusal`."""
+
+    ADDRESS = "address"  # another broker than the wanted one has the address
+    BUSY = "busy"
+    CERTIFICATE = "certificate"
+    CLOSED = "closed"  # nothing listens at the address
+    CLUSTER = "cluster"
+    ID_LINKED = "id linked"  # a third broker has a link to another process with the id
+    ID_TAKEN = "id taken"  # both ends have the same id
+    ITSELF = "itself"
+    NETWORK = "network"
+    PROTOCOL = "protocol"
+    UNKNOWN = "unknown"  # no address is known
+    UNUSABLE = "unusable"  # this machine cannot connect to such an address
+    VERSION = "version"
+    VOTERS = "voters"
+
+
+_OWN_ID_CURE = "give each broker its own node.id, or stop the other process"
+
+
+def check_hello(own: Hello, other: Hello, linked: UUID | None) -> Refusal | None:
+    """Return why `other` is refused, or None. `linked`: the incarnation that has a link under the id of `other`."""
+    me, peer = own.node_id, other.node_id
+    if other.incarnation == own.incarnation:
+        return Refusal(Kind.ITSELF, f"the address is that of broker {me} itself")
+    if max(own.version_min, other.version_min) > min(own.version_max, other.version_max):
+        return Refusal(
+            Kind.VERSION,
+            f"broker {peer} speaks versions {other.version_min}-{other.version_max} between brokers, "
+            f"and broker {me} speaks {own.version_min}-{own.version_max}",
+            "upgrade the older broker",
+        )
+    if refusal := check_cluster(own, peer, other.cluster_id):
+        return refusal
+    if other.voters != own.voters:
+        return Refusal(
+            Kind.VOTERS,
+            f"broker {peer} has the voters {_listed(other.voters)}, and broker {me} has {_listed(own.voters)}",
+            "give every broker the same kbroker.cluster.voters, or the same --voters",
+        )
+    if peer == me:
+        return Refusal(Kind.ID_TAKEN, f"two running brokers have node.id={me}", _OWN_ID_CURE)
+    for opener, acceptor in ((own, other), (other, own)):
+        if opener.to not in (None, acceptor.node_id):
+            return Refusal(
+                Kind.ADDRESS,
+                f"broker {opener.node_id} looked for broker {opener.to} at the address of broker {acceptor.node_id}",
+                "correct the address in kbroker.cluster.voters or advertised.listeners",
+            )
+    if linked not in (None, other.incarnation):
+        return Refusal(
+            Kind.ID_LINKED, f"broker {me} is connected to another process with node.id={peer}", _OWN_ID_CURE
+        )
+    return None
+
+
+def check_cluster(own: Hello, peer: int, cluster_id: str | None) -> Refusal | None:
+    """Refuse a peer of another cluster. A broker without a cluster id fits every cluster."""
+    if None in (own.cluster_id, cluster_id) or own.cluster_id == cluster_id:
+        return None
+    return Refusal(
+        Kind.CLUSTER,
+        f"broker {peer} belongs to cluster {cluster_id}, and broker {own.node_id} to cluster {own.cluster_id}",
+        "correct the addresses of the voters, or start the broker that is to join on an empty log.dirs",
+    )
+
+
+def check_certificate(certificate: Mapping[str, Any], node_id: int, names: Collection[str]) -> Refusal | None:
+    """Refuse a verified certificate that is not one of broker `node_id`.
+
+    `certificate` is as `SSLSocket.getpeercert` gives it; `names` is kbroker.cluster.certificate.names.
+    """
+    alternatives = certificate.get("subjectAltName", ())
+    uris = [value for kind, value in alternatives if kind == "URI"]
+    if BROKER_URI in uris or f"{BROKER_URI}:{node_id}" in uris:
+        return None
+    common = [value for part in certificate.get("subject", ()) for key, value in part if key == "commonName"]
+    shown = f"the certificate{f' CN={common[0]:.64}' if common else ''} that was shown for broker {node_id}"
+    if others := [uri for uri in uris if uri.startswith(f"{BROKER_URI}:")]:
+        return Refusal(
+            Kind.CERTIFICATE,
+            f"{shown} is for {others[0]:.64}",
+            "give each broker the certificate of its node.id",
+        )
+    held = {name.lower() for name in common + [value for kind, value in alternatives if kind == "DNS"]}
+    if any(name.lower() in held for name in names):
+        return None
+    return Refusal(
+        Kind.CERTIFICATE,
+        f"{shown} is not a broker's",
+        f"use one from `kbroker certs`, or one with the URI {BROKER_URI} in subjectAltName, "
+        "or list its name in kbroker.cluster.certificate.names",
+    )
+
+
+def protocol_mismatch() -> Refusal:
+    """Return the refusal of a connection of which only one end speaks TLS."""
+    return Refusal(
+        Kind.PROTOCOL,
+        "one broker speaks TLS on this port and the other does not",
+        "the ports of the voters or the seed must be those of the listener that inter.broker.listener.name names",
+    )
+
+
+def _listed(ids: tuple[int, ...]) -> str:
+    return ",".join(map(str, ids))

@@ -1,0 +1,181 @@
+"""`Dialer`: connects to the voters that have no link, again and again, and resolves their names anew each time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from kbroker.model import BrokerId, host_port
+from kbroker.peers.addresses import Address, AddressBook
+from kbroker.peers.admission import Kind
+from kbroker.peers.handshakes import Done, Handshakes, Take
+from kbroker.peers.messages import Refusal
+from kbroker.seams import Clock, Net, Threads, Timer
+
+# The pause after a failed attempt doubles between these. A broker that starts connects to all voters by itself.
+PAUSE_SECONDS_MIN = 0.05
+PAUSE_SECONDS_MAX = 1.0
+# A broker without a vote comes back by itself. It is called this often, only to learn whether its process has ended.
+MEMBER_ATTEMPTS = 4
+# Threads that resolve names: a name server that is slow for one name must not hold up the others.
+RESOLVERS_MAX = 4
+
+# Gets a failed attempt: the wanted broker (None: a seed), the refusal, the broker that answered.
+OnFailure = Callable[[BrokerId | None, Refusal, int | None], None]
+
+
+class Dialer:
+    """The attempts of one broker to reach the others."""
+
+    def __init__(
+        self,
+        node_id: BrokerId,
+        voters: Sequence[BrokerId],
+        seeds: Sequence[Address],
+        *,
+        connected: Collection[int],  # a live view
+        book: AddressBook,
+        handshakes: Handshakes,
+        on_failure: OnFailure,
+        net: Net,
+        clock: Clock,
+        threads: Threads,
+    ) -> None:
+        self._node_id = node_id
+        self._voters = [voter for voter in voters if voter != node_id]
+        self._seeds = seeds
+        self._connected = connected
+        self._book = book
+        self._handshakes = handshakes
+        self._on_failure = on_failure
+        self._net = net
+        self._clock = clock
+        self._resolvers = threads.pool("names", RESOLVERS_MAX)
+        self._timers: dict[BrokerId | Address, Timer] = {}  # by the wanted broker, or by seed
+        self._under_way: set[BrokerId | Address] = set()  # wanted brokers, and addresses of seeds
+        self._met: dict[Address, int] = {}  # the broker that an address of a seed has led to
+        self._closed = False
+
+    def start(self) -> None:
+        """Begin to connect."""
+        for voter in self._voters:
+            self.look_for(voter)
+        for seed in self._seeds:
+            self._ask_seed(seed, 0)
+        if self._book.is_configured(self._node_id):
+            self.reach(self._node_id, self._checked_own_address)
+
+    def close(self) -> None:
+        """Make no further attempt."""
+        self._closed = True
+        for timer in self._timers.values():
+            timer.cancel()
+
+    def look_for(self, peer: BrokerId, *, after_seconds: float = 0.0) -> None:
+        """Connect to a peer until it has a link."""
+        self._met = {address: met for address, met in self._met.items() if met != peer}
+        self._later(peer, after_seconds, partial(self._attempt, peer, 0))
+
+    def reach(self, peer: BrokerId, done: Done, take: Take | None = None) -> None:
+        """Try each address of a broker once, until one leads to it."""
+        addresses = self._book.of(peer)
+        failures: list[tuple[Refusal, int | None]] = []
+
+        def try_next(name: Address | None, ips: list[str]) -> None:
+            if name is not None and ips:
+                self._handshakes.open(ips[0], name[1], peer, partial(tried, name, ips[1:]), take)
+            elif addresses:
+                name = addresses.pop(0)
+                self._resolve(name[0], partial(try_next, name), partial(tried, name, []))
+            elif not self._closed:
+                done(*min(failures, key=_rank, default=(Refusal(Kind.UNKNOWN, "no address is known"), None)))
+
+        def tried(name: Address, ips: list[str], refusal: Refusal | None, by: int | None) -> None:
+            if refusal is None or by == peer:
+                return done(refusal and _at(name, refusal), by)
+            failures.append((_at(name, refusal), by))
+            return try_next(name, ips)
+
+        self._clock.call_at(self._clock.monotonic(), partial(try_next, None, []))
+
+    def _attempt(self, peer: BrokerId, failures: int) -> None:
+        if peer not in self._connected and peer not in self._under_way:
+            self._under_way.add(peer)
+            self.reach(peer, partial(self._attempted, peer, failures))
+
+    def _attempted(self, peer: BrokerId, failures: int, refusal: Refusal | None, by: int | None) -> None:
+        self._under_way.discard(peer)
+        if peer in self._connected:
+            return
+        if peer in self._voters or failures + 1 < MEMBER_ATTEMPTS:
+            self._later(peer, _pause(failures), partial(self._attempt, peer, failures + 1))
+        if refusal is not None:
+            self._on_failure(peer, refusal, by)
+
+    def _checked_own_address(self, refusal: Refusal | None, by: int | None) -> None:
+        """Report another broker at the address that the list of voters has for this one."""
+        if refusal is not None and refusal.kind in (Kind.ID_TAKEN, Kind.ADDRESS):
+            self._on_failure(self._node_id, refusal, by)
+
+    def _ask_seed(self, seed: Address, rounds: int) -> None:
+        """Connect to every broker that a seed resolves to, while a voter is missing."""
+
+        def resolved(ips: list[str]) -> None:
+            self._later(seed, _pause(rounds), partial(self._ask_seed, seed, rounds + 1))
+            for address in ((ip, seed[1]) for ip in ips):
+                if address not in self._under_way and address not in self._met:
+                    self._under_way.add(address)
+                    self._handshakes.open(*address, None, partial(self._met_at_seed, address))
+
+        def unresolved(refusal: Refusal | None, _: int | None) -> None:
+            resolved([])
+            self._met_at_seed(seed, refusal, None)
+
+        if all(voter in self._connected for voter in self._voters):
+            return resolved([])
+        return self._resolve(seed[0], resolved, unresolved)
+
+    def _met_at_seed(self, address: Address, refusal: Refusal | None, by: int | None) -> None:
+        self._under_way.discard(address)
+        if refusal is not None and refusal.kind not in (Kind.ITSELF, Kind.BUSY):
+            self._on_failure(None, _at(address, refusal), by)
+        # This broker's own address is not remembered: a load balancer leads to another broker each time.
+        elif by is not None and by in self._connected:
+            self._met[address] = by
+
+    def _resolve(self, host: str, found: Callable[[list[str]], None], failed: Done) -> None:
+        def resolved(ips: list[str] | None, error: BaseException | None) -> None:
+            if self._closed:
+                return None
+            if ips:
+                return found(ips)
+            why = f"does not resolve ({getattr(error, 'strerror', None) or error})"
+            return failed(Refusal(Kind.NETWORK, why), None)
+
+        if not self._closed:
+            self._resolvers.run(partial(self._net.resolve, host), resolved)
+
+    def _later(self, key: BrokerId | Address, seconds: float, call: Callable[[], None]) -> None:
+        if key in self._timers:
+            self._timers[key].cancel()
+        if not self._closed:
+            self._timers[key] = self._clock.call_at(self._clock.monotonic() + seconds, call)
+
+
+def _pause(failures: int) -> float:
+    return min(PAUSE_SECONDS_MIN * (1 << min(failures, 10)), PAUSE_SECONDS_MAX)
+
+
+_LESS_TELLING: dict[str, int] = {Kind.NETWORK: 1, Kind.CLOSED: 2, Kind.UNUSABLE: 3}
+
+
+def _rank(failure: tuple[Refusal, int | None]) -> int:
+    """Order the failures at a broker's addresses: it counts as closed only if every usable address is."""
+    return _LESS_TELLING.get(failure[0].kind, 0)
+
+
+def _at(address: Address, refusal: Refusal) -> Refusal:
+    colon = "" if refusal.kind in _LESS_TELLING else ":"
+    return replace(refusal, why=f"{host_port(*address)}{colon} {refusal.why}")

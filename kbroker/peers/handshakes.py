@@ -1,0 +1,275 @@
+"""`Handshakes`: takes connections between brokers from their first byte to their admission. Keeps no links."""
+
+from __future__ import annotations
+
+import errno
+import ssl
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple, Protocol
+
+from msgspec.structs import replace
+
+from kbroker.errors import ProtocolError
+from kbroker.observe import logs
+from kbroker.peers.admission import Kind, protocol_mismatch
+from kbroker.peers.messages import (
+    PLAIN_PREAMBLE,
+    TLS_PREAMBLE,
+    Begin,
+    Hello,
+    Refusal,
+    decode,
+    frame_of,
+)
+from kbroker.peers.tls import LinkTls
+from kbroker.peers.wire import READ_BYTES, Wire
+from kbroker.seams import Clock, Net, Timer
+from kbroker.turn import Turn
+
+logger = logs.get_logger("cluster")
+
+# TCP sends a lost SYN again after one second. A later attempt resolves the name anew.
+CONNECT_SECONDS = 2.0
+HANDSHAKE_SECONDS = 5.0
+# A refused peer has so long to read why. Closing a socket with unread bytes would reset the connection at once.
+LINGER_SECONDS = 1.0
+# Accepted connections that are not admitted yet. Beyond them the oldest is closed.
+ACCEPTED_MAX = 64
+
+# Takes over the wire of a further connection. The bytes must be the first that it sends.
+Take = Callable[[Wire, Hello, bytes], None]
+# Gets the outcome: the refusal, if there is one, and the broker at the other end, if it is known.
+Done = Callable[[Refusal | None, int | None], None]
+
+
+class Host(Protocol):
+    """The broker on whose behalf hands are shaken."""
+
+    def hello(self) -> Hello: ...
+
+    def admit(self, own: Hello, other: Hello, certificate: dict[str, Any] | None) -> Refusal | None: ...
+
+    def has_link(self, peer: int) -> bool: ...
+
+    def take_link(self, wire: Wire, other: Hello) -> None: ...
+
+    def take_connection(self, wire: Wire, other: Hello, first: bytes) -> None: ...
+
+
+class _Tools(NamedTuple):
+    host: Host
+    tls: LinkTls
+    net: Net
+    clock: Clock
+    new_wire: Callable[[Any, Any], Wire]
+
+
+class Handshakes:
+    """The handshakes that are under way."""
+
+    def __init__(self, host: Host, tls: LinkTls, *, net: Net, turn: Turn, clock: Clock) -> None:
+        new_wire = partial(Wire, net=net, turn=turn, scratch=memoryview(bytearray(READ_BYTES)))
+        self._tools = _Tools(host, tls, net, clock, new_wire)
+        self._opened: dict[_Handshake, None] = {}
+        self._accepted: dict[_Handshake, None] = {}
+
+    def open(self, ip: str, port: int, to: int | None, done: Done, take: Take | None = None) -> None:
+        """Connect to a broker: for a link, or with `take` for a further connection."""
+        _Handshake(self._tools, self._opened, done, to=to, take=take).connect(ip, port)
+
+    def accept(self, sock: Any, listener: str, done: Done, speaks_tls: bool) -> None:
+        """Serve an accepted socket whose preamble has been read."""
+        if len(self._accepted) >= ACCEPTED_MAX:
+            next(iter(self._accepted)).close()
+        _Handshake(self._tools, self._accepted, done).accept(sock, listener, speaks_tls)
+
+    def close(self) -> None:
+        """End all handshakes without an outcome."""
+        for handshake in (*self._opened, *self._accepted):
+            handshake.close()
+
+
+class _Handshake:
+    """One end of one handshake. Owns the wire until the host takes it."""
+
+    def __init__(
+        self,
+        tools: _Tools,
+        among: dict[_Handshake, None],
+        done: Done,
+        *,
+        to: int | None = None,
+        take: Take | None = None,
+    ) -> None:
+        self._tools = tools
+        self._among = among
+        among[self] = None
+        self._done: Done | None = done  # None: the outcome has been told
+        self._to = to
+        self._take = take
+        self._peer: int | None = None
+        self._attempt: Timer | None = None  # None: the connection was accepted
+        self._timer: Timer | None = None
+        self._wire: Wire | None = None
+        self._admitted: Hello | None = None  # of a peer whose Begin is due
+
+    def connect(self, ip: str, port: int) -> None:
+        self._attempt = self._tools.net.connect(ip, port, self._on_connected)
+        self._limit(CONNECT_SECONDS)
+
+    def _on_connected(self, sock: Any, error: OSError | None) -> None:
+        if error is not None:
+            return self.on_end(error)
+        tls = self._tools.tls
+        try:
+            unsent = TLS_PREAMBLE if tls.opens_with_tls else PLAIN_PREAMBLE
+            while unsent:
+                unsent = unsent[sock.send(unsent) :]
+            sock = tls.wrap_opened(sock)
+            self._wire = self._tools.new_wire(sock, self)
+        except OSError as failure:
+            sock.close()
+            return self.on_end(failure)
+        self._limit(HANDSHAKE_SECONDS)
+        return self._wire.send(frame_of(self._own()))
+
+    def accept(self, sock: Any, listener: str, speaks_tls: bool) -> None:
+        fits = speaks_tls == self._tools.tls.accepts_with_tls(listener)
+        try:
+            if fits:
+                sock = self._tools.tls.wrap_accepted(sock, listener)
+            self._wire = self._tools.new_wire(sock, self)
+        except OSError as error:
+            sock.close()
+            return self.on_end(error)
+        return self._limit(HANDSHAKE_SECONDS) if fits else self._refuse(self._wire, protocol_mismatch())
+
+    def _own(self) -> Hello:
+        return replace(self._tools.host.hello(), to=self._to, link=self._take is None)
+
+    def on_frame(self, channel: int, payload: bytes) -> None:
+        wire = self._wire
+        if self._done is None or wire is None:
+            return
+        message = decode(channel, payload)
+        if isinstance(message, Refusal) and (self._attempt or self._admitted):
+            self._peer = message.by
+            self.close()
+            self._tell(message)
+        elif isinstance(message, Hello) and self._admitted is None:
+            self._peer = message.node_id
+            self._on_hello(wire, message)
+        elif isinstance(message, Begin) and self._admitted is not None:
+            # Another link, or the cluster id, may have come since the Hello.
+            if self._admits(wire, self._admitted):
+                self._begin(wire, self._admitted)
+        else:
+            raise ProtocolError(f"{type(message).__name__} out of its order")
+
+    def _on_hello(self, wire: Wire, other: Hello) -> None:
+        if not self._admits(wire, other):
+            return None
+        host, own = self._tools.host, self._own()
+        answer = b"" if self._attempt else frame_of(own)
+        if self._take is not None or (self._attempt is None and not other.link):
+            (self._take or host.take_connection)(wire, other, answer)
+            self._wire = None
+            self.close()
+            return self._tell(None)
+        if own.node_id < other.node_id and host.has_link(other.node_id):
+            return self._refuse(wire, Refusal(Kind.BUSY, f"broker {own.node_id} still has the link before"))
+        if answer:
+            wire.send(answer)
+        if own.node_id > other.node_id:
+            self._admitted = other
+            return None
+        wire.send(frame_of(Begin()))
+        return self._begin(wire, other)
+
+    def _admits(self, wire: Wire, other: Hello) -> bool:
+        refusal = self._tools.host.admit(self._own(), other, wire.certificate())
+        if refusal is not None:
+            self._refuse(wire, refusal)
+        return refusal is None
+
+    def _begin(self, wire: Wire, other: Hello) -> None:
+        self._wire = None
+        self.close()
+        try:
+            self._tools.host.take_link(wire, other)
+        finally:
+            self._tell(None)
+
+    def _refuse(self, wire: Wire, refusal: Refusal) -> None:
+        wire.send(frame_of(replace(refusal, by=self._own().node_id)))
+        self._limit(LINGER_SECONDS)
+        self._tell(refusal)
+
+    def on_end(self, error: BaseException | None) -> None:
+        refusal = _refusal_of(error)
+        if refusal.kind == Kind.CERTIFICATE:
+            self._limit(LINGER_SECONDS)
+        else:
+            self.close()
+        self._tell(refusal)
+
+    def _tell(self, refusal: Refusal | None) -> None:
+        done, self._done = self._done, None
+        if done is not None:
+            done(refusal, self._peer)
+
+    def _limit(self, seconds: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        clock = self._tools.clock
+        self._timer = clock.call_at(clock.monotonic() + seconds, partial(self.on_end, TimeoutError()))
+
+    def close(self) -> None:
+        self._among.pop(self, None)
+        for each in filter(None, (self._timer, self._attempt)):
+            each.cancel()
+        wire, self._wire = self._wire, None
+        if wire is not None:
+            wire.close()
+
+
+def _refusal_of(error: BaseException | None) -> Refusal:
+    """Return the refusal that stands for the end of a connection before its admission."""
+    if isinstance(error, ConnectionRefusedError):
+        return Refusal(Kind.CLOSED, "refuses connections")
+    if isinstance(error, TimeoutError):
+        return Refusal(Kind.NETWORK, "does not answer")
+    if error is None or isinstance(error, ConnectionError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
+        return Refusal(
+            Kind.NETWORK,
+            "closes the connection without an answer",
+            "the port must be that of the inter-broker listener of a broker of this cluster",
+        )
+    if isinstance(error, ssl.SSLError):
+        return _tls_refusal(error)
+    if isinstance(error, OSError):
+        # An address of a family that this machine lacks, such as ::1 for localhost, has no listener either.
+        unusable = error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+        return Refusal(Kind.UNUSABLE if unusable else Kind.NETWORK, f"cannot be reached: {error.strerror}")
+    if not isinstance(error, ProtocolError):
+        logger.exception("handshake between brokers failed", error)
+    return Refusal(Kind.PROTOCOL, str(error), "the port must be that of a kbroker's inter-broker listener")
+
+
+def _tls_refusal(error: ssl.SSLError) -> Refusal:
+    reason = str(getattr(error, "reason", None) or error)
+    if reason.endswith(("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")):
+        return protocol_mismatch()
+    if isinstance(error, ssl.SSLCertVerificationError):
+        why = f"the other broker's certificate is not accepted: {error.verify_message}"
+    elif "ALERT" in reason:
+        why = f"the other broker does not accept this one's certificate or TLS options: {reason}"
+    else:
+        why = f"the TLS handshake failed: {reason}"
+    return Refusal(
+        Kind.CERTIFICATE,
+        why,
+        "every broker needs a valid certificate for serverAuth and clientAuth, from an authority in the "
+        "ssl.truststore.location of all others",
+    )

@@ -1,0 +1,335 @@
+"""`Links`: one broker's links to the others. Implements `cluster.peers.Peers` and `PeerConnections`.
+
+Knows neither what the messages mean nor who leads. `handshakes` admits connections, and `dialer` opens them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
+from typing import Any
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from kbroker.cluster.peers import PAYLOAD_BYTES_MAX, Channel, OnClose, OnFrame, OnOpen, PeerEvent, Receive
+from kbroker.config import Settings
+from kbroker.errors import ProtocolError
+from kbroker.model import BrokerId, Endpoint
+from kbroker.net.connection import Connection
+from kbroker.observe import logs
+from kbroker.peers.addresses import Address, AddressBook
+from kbroker.peers.admission import Kind, check_certificate, check_cluster, check_hello
+from kbroker.peers.connections import FurtherConnections
+from kbroker.peers.dialer import PAUSE_SECONDS_MIN, Dialer
+from kbroker.peers.entrance import Entrance
+from kbroker.peers.handshakes import Handshakes
+from kbroker.peers.messages import HEADER, LINK_CHANNEL, Hello, News, Ping, Refusal, decode, frame_of
+from kbroker.peers.refusals import Refusals, sentence_of
+from kbroker.peers.tls import LinkTls
+from kbroker.peers.wire import Wire
+from kbroker.seams import Clock, Net, Threads, Timer
+from kbroker.turn import Turn
+
+logger = logs.get_logger("cluster")
+
+TICK_SECONDS = 1.0
+# A link that is silent for so many ticks is closed. Ticks are counted, not seconds: a broker that was paused itself does
+# not blame its peers.
+SILENT_TICKS_MAX = 6
+TICKS_PER_CONNECTION_CHECK = 15
+
+_PING = frame_of(Ping())
+
+
+class _Link:
+    """The link to one peer."""
+
+    def __init__(
+        self,
+        wire: Wire,
+        hello: Hello,
+        on_frame: Callable[[_Link, int, bytes], None],
+        on_end: Callable[[_Link, BaseException | None], None],
+    ) -> None:
+        self.wire = wire
+        self.hello = hello
+        self.peer = BrokerId(hello.node_id)
+        self.ticks = 0
+        self.silent_ticks = 0
+        self.on_frame = partial(on_frame, self)
+        self.on_end = partial(on_end, self)
+
+
+class Links:
+    """The links of one broker: set the receivers, hand it to `Listeners.serve_peers`, `start`, and at last `close`."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        *,
+        voters: Mapping[int, Address | None],  # None: to be found through the seeds
+        seeds: Sequence[Address] = (),
+        incarnation: UUID,
+        cluster_id: str | None,
+        endpoints: Sequence[Endpoint],  # as advertised, with real ports
+        registered: Callable[[BrokerId], Sequence[Endpoint]],
+        net: Net,
+        turn: Turn,
+        clock: Clock,
+        threads: Threads,
+    ) -> None:
+        tls = LinkTls(settings, clock)
+        self.node_id = BrokerId(settings.node_id)
+        self.voters = tuple(map(BrokerId, sorted(voters)))
+        self.listeners = tls.listeners  # on which brokers are accepted
+        own = tuple(endpoint for endpoint in endpoints if endpoint.listener in self.listeners)
+        self._hello = Hello(self.node_id, incarnation, cluster_id, self.voters, own)
+        self._certificate_names = settings.kbroker_cluster_certificate_names
+        self._clock = clock
+        self._links: dict[BrokerId, _Link] = {}
+        self._lost: set[BrokerId] = set()  # disconnected, and not known to be gone
+        self._receivers: dict[int, Receive] = {}
+        self._on_connected: list[PeerEvent] = []
+        self._on_disconnected: list[PeerEvent] = []
+        self._on_gone: list[PeerEvent] = []
+        self._on_rejected: Callable[[str], None] | None = None
+        self._served: tuple[OnFrame, OnClose] | None = None
+        self._timer: Timer | None = None
+        self._book = AddressBook(settings.inter_broker_listener, voters, registered)
+        self._refusals = Refusals(len(voters), clock)
+        self._entrance = Entrance(net=net, clock=clock)
+        self._handshakes = Handshakes(self, tls, net=net, turn=turn, clock=clock)
+        self._further = FurtherConnections(net=net, turn=turn, threads=threads)
+        self._dialer = Dialer(
+            self.node_id,
+            self.voters,
+            seeds,
+            connected=self._links.keys(),
+            book=self._book,
+            handshakes=self._handshakes,
+            on_failure=self._not_reached,
+            net=net,
+            clock=clock,
+            threads=threads,
+        )
+
+    def start(self) -> None:
+        """Connect to the voters, and stay connected."""
+        self._dialer.start()
+        self._tick(0)
+
+    def close(self) -> None:
+        """Close all links and connections. `on_disconnected` is not called. Idempotent."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._dialer.close()
+        self._entrance.close()
+        self._handshakes.close()
+        while self._links:
+            self._links.popitem()[1].wire.close()
+        self._further.close()
+
+    def accept(self, sock: Any, address: Any, listener: str, on_client: Callable[[], None]) -> None:
+        """Serve a socket that one of `listeners` has accepted, or call `on_client` if it is not a broker's."""
+
+        def done(refusal: Refusal | None, peer: int | None) -> None:
+            if refusal is not None:
+                self._refusals.log(refusal, peer, str(address[0]))
+
+        self._entrance.sort(sock, partial(self._handshakes.accept, sock, listener, done), on_client)
+
+    def on_rejected(self, call: Callable[[str], None]) -> None:
+        """Call `call(sentence)` once if the cluster refuses this broker for a reason that waiting does not cure."""
+        self._on_rejected = call
+
+    # -- Peers
+
+    @property
+    def connected(self) -> Collection[BrokerId]:
+        """The brokers that have a link now."""
+        return self._links.keys()
+
+    def send(self, to: BrokerId, channel: Channel, payload: bytes) -> bool:
+        """Queue a message. Return False if `to` is not connected."""
+        assert len(payload) <= PAYLOAD_BYTES_MAX
+        link = self._links.get(to)
+        if link is not None:
+            link.wire.send(HEADER.pack(len(payload) + 1, channel) + payload)
+        return link is not None
+
+    def on_message(self, channel: Channel, receive: Receive) -> None:
+        """Set the receiver of a channel."""
+        self._receivers[channel] = receive
+
+    def on_connected(self, call: PeerEvent) -> None:
+        """Call `call` when a link begins."""
+        self._on_connected.append(call)
+
+    def on_disconnected(self, call: PeerEvent) -> None:
+        """Call `call` when a link has ended."""
+        self._on_disconnected.append(call)
+
+    def on_gone(self, call: PeerEvent) -> None:
+        """Call `call` when the address of a disconnected peer refuses connections."""
+        self._on_gone.append(call)
+
+    def incarnation_of(self, peer: BrokerId) -> UUID | None:
+        """Return the id of a connected peer's process."""
+        link = self._links.get(peer)
+        return None if link is None else link.hello.incarnation
+
+    def version_of(self, peer: BrokerId) -> int:
+        """Return the highest version of messages that both ends of a link know."""
+        link = self._links.get(peer)
+        return 0 if link is None else min(link.hello.version_max, self._hello.version_max)
+
+    def why_missing(self, peer: BrokerId) -> str:
+        """Return why a peer is not connected."""
+        return "is connected" if peer in self._links else self._refusals.why_missing(peer)
+
+    def set_cluster_id(self, cluster_id: str) -> None:
+        """Name this broker's cluster. A connected peer of another cluster is not listened to any more."""
+        if cluster_id != self._hello.cluster_id:
+            self._hello = replace(self._hello, cluster_id=cluster_id)
+            self._send_news()
+
+    # -- PeerConnections
+
+    def open_connection(self, to: BrokerId, on_open: OnOpen, on_frame: OnFrame, on_close: OnClose) -> None:
+        """Try once to open a further connection to a broker."""
+        opened: list[Connection] = []
+
+        def take(wire: Wire, other: Hello, first: bytes) -> None:
+            opened.append(self._further.add(wire, to, on_frame, on_close))
+
+        def done(refusal: Refusal | None, by: int | None) -> None:
+            if refusal is None:
+                return on_open(opened[0], "")
+            self._refusals.log(refusal, to)
+            return on_open(None, sentence_of(refusal))
+
+        self._dialer.reach(to, done, take)
+
+    def serve_connections(self, on_frame: OnFrame, on_close: OnClose) -> None:
+        """Accept the further connections that other brokers open."""
+        self._served = (on_frame, on_close)
+
+    # -- handshakes.Host
+
+    def hello(self) -> Hello:
+        """Return this broker's introduction."""
+        return self._hello
+
+    def admit(self, own: Hello, other: Hello, certificate: dict[str, Any] | None) -> Refusal | None:
+        """Return why a peer is refused, or None. A peer without a broker's certificate learns nothing else."""
+        if certificate is not None and (
+            refusal := check_certificate(certificate, other.node_id, self._certificate_names)
+        ):
+            return refusal
+        peer = BrokerId(other.node_id)
+        if other.link and peer in self._links:
+            self._links[peer].wire.send(_PING)  # a machine that has lost the link answers with a reset
+        if refusal := check_hello(own, other, self.incarnation_of(peer)):
+            return refusal
+        if not other.link and self._served is None:
+            return Refusal(Kind.BUSY, f"broker {self.node_id} is starting")
+        return None
+
+    def has_link(self, peer: int) -> bool:
+        """Return whether a peer is connected."""
+        return peer in self._links
+
+    def take_link(self, wire: Wire, other: Hello) -> None:
+        """Make an admitted wire the link to its peer."""
+        link = _Link(wire, other, self._received, self._ended)
+        wire.pass_to(link, frame_bytes_max=PAYLOAD_BYTES_MAX + 1)
+        if link.peer in self._links:
+            self._drop(self._links[link.peer], "has replaced the link")
+        self._links[link.peer] = link
+        self._lost.discard(link.peer)
+        self._refusals.linked(link.peer)
+        self._book.learn(link.peer, other.endpoints)
+        logger.info("broker connected", broker=link.peer, tls=wire.certificate() is not None)
+        self._send_news()
+        for call in list(self._on_connected):
+            call(link.peer)
+
+    def take_connection(self, wire: Wire, other: Hello, first: bytes) -> None:
+        """Serve an admitted wire as a further connection."""
+        assert self._served is not None
+        self._further.add(wire, other.node_id, *self._served).responses.put(first)
+
+    # -- open links
+
+    def _received(self, link: _Link, channel: int, payload: bytes) -> None:
+        message = decode(channel, payload) if channel == LINK_CHANNEL else None
+        if isinstance(message, News):
+            link.hello = replace(link.hello, cluster_id=message.cluster_id)
+        refusal = check_cluster(self._hello, link.peer, link.hello.cluster_id)
+        if refusal := refusal or (message if isinstance(message, Refusal) else None):
+            self._refusals.log(refusal, link.peer)
+            self._drop(link, refusal.why)
+        elif isinstance(message, News):
+            self._learn(message)
+        elif channel in self._receivers:
+            self._receivers[channel](link.peer, payload)
+
+    def _send_news(self) -> None:
+        known = {voter: self._links[voter].hello.endpoints for voter in self.voters if voter in self._links}
+        frame = frame_of(News(self._hello.cluster_id, dict(known.items())))
+        for link in self._links.values():
+            link.wire.send(frame)
+
+    def _learn(self, news: News) -> None:
+        for voter in self.voters:
+            missing = voter != self.node_id and voter not in self._links
+            if missing and voter in news.voters:
+                self._book.learn(voter, news.voters[voter])
+                self._dialer.look_for(voter)
+
+    def _tick(self, count: int) -> None:
+        self._timer = self._clock.call_at(
+            self._clock.monotonic() + TICK_SECONDS, partial(self._tick, count + 1)
+        )
+        for link in list(self._links.values()):
+            link.ticks += 1
+            link.silent_ticks = 0 if link.wire.was_heard() else link.silent_ticks + 1
+            if link.silent_ticks < SILENT_TICKS_MAX:
+                link.wire.send(_PING)
+            else:
+                self._drop(link, f"has been silent for {SILENT_TICKS_MAX * TICK_SECONDS:g} s")
+                self._further.close_those_of(link.peer)
+        if count % TICKS_PER_CONNECTION_CHECK == 0:
+            self._further.check()
+
+    def _ended(self, link: _Link, error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, OSError | ProtocolError):
+            logger.exception("message of a broker failed", error, broker=link.peer)
+        closed = error is None or isinstance(error, ConnectionError)
+        self._drop(link, "has closed the link" if closed else f"its link has failed: {error}")
+
+    def _drop(self, link: _Link, why: str) -> None:
+        link.wire.close()
+        if self._links.get(link.peer) is not link:
+            return
+        del self._links[link.peer]
+        self._lost.add(link.peer)
+        self._refusals.note(link.peer, Refusal(Kind.NETWORK, why))
+        logger.info("broker disconnected", broker=link.peer, why=why)
+        # A link that breaks at once, again and again, must not keep the loop busy.
+        self._dialer.look_for(link.peer, after_seconds=0.0 if link.ticks else 2 * PAUSE_SECONDS_MIN)
+        for call in list(self._on_disconnected):
+            call(link.peer)
+
+    def _not_reached(self, wanted: BrokerId | None, refusal: Refusal, by: int | None) -> None:
+        self._refusals.note(wanted, refusal)
+        self._refusals.log(refusal, wanted if by is None else by)
+        if refusal.kind == Kind.CLOSED and wanted is not None and wanted in self._lost:
+            self._lost.remove(wanted)
+            for call in list(self._on_gone):
+                call(wanted)
+        if refusal.kind == Kind.ID_TAKEN or (not self._links and self._refusals.is_rejected(refusal, by)):
+            rejected, self._on_rejected = self._on_rejected, None
+            if rejected is not None:
+                rejected(sentence_of(refusal))

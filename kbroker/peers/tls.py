@@ -1,0 +1,82 @@
+"""`LinkTls`: mutual TLS between brokers, with the keystores and truststores of the listeners that accept them."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from kbroker.config import Settings
+from kbroker.errors import StartError
+from kbroker.seams import Clock
+
+if TYPE_CHECKING:
+    from kbroker.security.watched_tls import WatchedTls
+
+
+class LinkTls:
+    """The listeners that accept brokers, and their TLS contexts. StartError if one cannot be used between brokers."""
+
+    def __init__(self, settings: Settings, clock: Clock) -> None:
+        protocols = {endpoint.listener: endpoint.protocol for endpoint in settings.listeners}
+        further = (name.upper() for name in settings.kbroker_cluster_listeners)
+        self.listeners = tuple(dict.fromkeys((settings.inter_broker_listener, *further)))
+        self._accepting: dict[str, WatchedTls] = {}
+        self._opening: WatchedTls | None = None
+        for name in self.listeners:
+            _check(settings, name, protocols)
+            if protocols[name] == "PLAINTEXT":
+                continue
+            from kbroker.security.watched_tls import WatchedTls
+
+            self._accepting[name] = WatchedTls(settings, name, clock, mutual=True)
+            if name == settings.inter_broker_listener:
+                self._opening = WatchedTls(settings, name, clock, client=True)
+        if self._accepting:
+            settings.on_change(self._reload)
+
+    @property
+    def opens_with_tls(self) -> bool:
+        """Whether the connections that this broker opens have TLS."""
+        return self._opening is not None
+
+    def accepts_with_tls(self, listener: str) -> bool:
+        """Return whether brokers must speak TLS on a listener."""
+        return listener in self._accepting
+
+    def wrap_opened(self, sock: Any) -> Any:
+        """Return the socket of a connection that this broker has opened, with TLS where it is due."""
+        if self._opening is None:
+            return sock
+        return self._opening.context().wrap_socket(sock, do_handshake_on_connect=False)
+
+    def wrap_accepted(self, sock: Any, listener: str) -> Any:
+        """Return an accepted socket, with TLS where it is due."""
+        if listener not in self._accepting:
+            return sock
+        context = self._accepting[listener].context()
+        return context.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
+
+    def _reload(self) -> None:
+        for watched in filter(None, (*self._accepting.values(), self._opening)):
+            with suppress(StartError):  # the listener logs it, and the former context stays
+                watched.reload()
+
+
+def _check(settings: Settings, name: str, protocols: dict[str, str]) -> None:
+    if name not in protocols:
+        raise StartError(
+            f"kbroker.cluster.listeners names {name}, which is none of the listeners: "
+            f"name one of {', '.join(protocols)}"
+        )
+    if protocols[name] == "SASL_PLAINTEXT":
+        raise StartError(
+            f"listener {name} is SASL_PLAINTEXT, and brokers authenticate each other by certificates only: "
+            "set inter.broker.listener.name to a listener with SSL or SASL_SSL"
+        )
+    if protocols[name] != "PLAINTEXT":
+        options = settings.tls(name)
+        if not (options.truststore_location or options.truststore_certificates):
+            raise StartError(
+                f"listener {name} connects the brokers by mutual TLS and has no certificates to trust: "
+                "set ssl.truststore.type=PEM and ssl.truststore.location"
+            )

@@ -1,0 +1,182 @@
+"""`Wire`: frames in both directions on one socket between two brokers. Knows nothing of what is in them.
+
+A `net.Connection` stops reading while much is unsent. Two brokers that both send would then wait for each other, so a wire
+always reads.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections import deque
+from typing import Any, Protocol
+
+from kbroker.cluster.peers import QUEUED_BYTES_MAX
+from kbroker.errors import ProtocolError
+from kbroker.net.streams import AGAIN, Plain, Stream
+from kbroker.net.tls_stream import TlsStream
+from kbroker.peers.messages import HEADER, HELLO_BYTES_MAX
+from kbroker.seams import Buffer, Net
+from kbroker.turn import Turn
+
+READ_BYTES = 64 << 10
+# Frames are gathered for one send until they have so many bytes.
+GATHER_BYTES = 64 << 10
+
+
+class WireOwner(Protocol):
+    """The receiver of a wire's events. An exception from `on_frame` ends the wire."""
+
+    def on_frame(self, channel: int, payload: bytes) -> None: ...
+
+    def on_end(self, error: BaseException | None) -> None:
+        """Take note that the peer has closed the connection, or that it has failed. The owner closes the wire."""
+
+
+class Wire:
+    """A connected socket, plain or TLS, that sends and receives whole frames."""
+
+    def __init__(self, sock: Any, owner: WireOwner, *, net: Net, turn: Turn, scratch: memoryview) -> None:
+        """`scratch`: READ_BYTES that all wires share."""
+        self._sock = sock
+        self._owner: WireOwner | None = owner  # None: ended, closed or detached
+        self._net = net
+        self._turn = turn
+        self._scratch = scratch
+        self._tls = self._shaking_hands = isinstance(sock, ssl.SSLSocket)
+        self._stream: Stream = TlsStream(sock) if self._tls else Plain(sock)
+        self._frame_bytes_max = HELLO_BYTES_MAX
+        self._received = bytearray()
+        self._unsent: deque[bytes] = deque()
+        self._unsent_bytes = 0
+        self._sending: Buffer = b""  # taken from `_unsent`; TLS must get the same bytes again
+        self._scheduled = False
+        self._full = False
+        self._heard = True
+        net.watch(sock, self._on_ready, self._on_ready if self._tls else None)
+
+    def pass_to(self, owner: WireOwner, *, frame_bytes_max: int) -> None:
+        """Give the next frames to another owner."""
+        self._owner = owner
+        self._frame_bytes_max = frame_bytes_max
+
+    def certificate(self) -> dict[str, Any] | None:
+        """Return the peer's verified certificate, once a frame has arrived. None: the wire has no TLS."""
+        return (self._sock.getpeercert() or {}) if self._tls else None
+
+    def was_heard(self) -> bool:
+        """Return whether bytes have arrived since the last call."""
+        heard, self._heard = self._heard, False
+        return heard
+
+    def send(self, frame: bytes) -> None:
+        """Send a whole frame at the end of this turn."""
+        self._unsent.append(frame)
+        self._unsent_bytes += len(frame)
+        if not self._scheduled:
+            self._scheduled = True
+            self._turn.send(self)
+
+    def send_out(self) -> None:
+        """Send what the socket takes. Called by the Turn."""
+        self._scheduled = False
+        if self._owner is None or self._shaking_hands:
+            return
+        if not self._full:
+            self._write()
+        if self._unsent_bytes > QUEUED_BYTES_MAX:
+            raise TimeoutError(f"more than {QUEUED_BYTES_MAX} bytes wait to be sent")
+
+    def failed(self, error: BaseException | None) -> None:
+        """Stop, and tell the owner. Also called by the Turn."""
+        owner = self._owner
+        if owner is not None:
+            self._stop()
+            owner.on_end(error)
+
+    def detach(self) -> tuple[Any, Stream | None]:
+        """Give up the socket, with its stream if it has TLS."""
+        if self._received:
+            raise ProtocolError("bytes behind a Hello, before its answer")
+        self._stop()
+        return self._sock, self._stream if self._tls else None
+
+    def close(self) -> None:
+        """Close the socket; unsent frames are dropped. The owner is not told."""
+        self._stop()
+        self._stream.close()
+
+    def _stop(self) -> None:
+        if self._owner is not None:
+            self._owner = None
+            self._net.forget(self._sock)
+
+    def _on_ready(self) -> None:
+        try:
+            if self._owner is None or (self._shaking_hands and not self._shake_hands()):
+                return
+            if self._full:
+                self._write()
+            self._read()
+        except AGAIN:
+            pass
+        except Exception as error:  # noqa: BLE001 - a door: the loop calls this, and one link must not end it
+            self.failed(error)
+
+    def _shake_hands(self) -> bool:
+        """Go on with the TLS handshake. Return whether it is complete."""
+        try:
+            self._sock.do_handshake()
+        except ssl.SSLWantReadError:
+            self._net.watch(self._sock, self._on_ready)
+            return False
+        except ssl.SSLWantWriteError:
+            self._net.watch(self._sock, self._on_ready, self._on_ready)
+            return False
+        self._shaking_hands = False
+        self._net.watch(self._sock, self._on_ready)
+        self._write()
+        return True
+
+    def _write(self) -> None:
+        full = False
+        try:
+            while self._sending or self._unsent:
+                data = self._sending = self._sending or self._gather()
+                sent = self._stream.send([data])
+                self._unsent_bytes -= sent
+                self._sending = memoryview(data)[sent:] if sent < len(data) else b""
+        except AGAIN:
+            full = True
+        if full != self._full:
+            self._full = full
+            self._net.watch(self._sock, self._on_ready, self._on_ready if full else None)
+
+    def _gather(self) -> bytes:
+        frames: list[bytes] = []
+        size = 0
+        while self._unsent and size < GATHER_BYTES:
+            frames.append(self._unsent.popleft())
+            size += len(frames[-1])
+        return b"".join(frames)
+
+    def _read(self) -> None:
+        while count := self._stream.recv_into(self._scratch):
+            self._heard = True
+            self._received += self._scratch[:count]
+            self._deliver()
+            if self._owner is None or not self._stream.pending():
+                return
+        self.failed(None)
+
+    def _deliver(self) -> None:
+        received = self._received
+        while self._owner is not None and len(received) >= HEADER.size:
+            size, channel = HEADER.unpack_from(received)
+            if not 1 <= size <= self._frame_bytes_max:
+                raise ProtocolError(f"a frame of {size} bytes: allowed are 1 to {self._frame_bytes_max}")
+            end = HEADER.size - 1 + size
+            if len(received) < end:
+                return
+            payload = bytes(received[HEADER.size : end])
+            del received[:end]
+            self._owner.on_frame(channel, payload)
