@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-# All brokers share this subject, and recognise each other by it.
-BROKER_SUBJECT = "CN=broker,OU=kbroker"
+# In subjectAltName, this URI admits the holder to the cluster: under any node id, or under the one that follows a colon.
+BROKER_URI = "urn:kbroker:broker"
 AUTHORITY_DAYS = 3650
 CERTIFICATE_DAYS = 365
 # A certificate is valid from this long ago, for machines whose clocks are behind.
@@ -62,13 +62,16 @@ class Authority:
         """Return the content of a truststore: the authority's certificate."""
         return self.identity.certificate_pem()
 
-    def issue_broker(self, hosts: Sequence[str], *, now: datetime, days: int = CERTIFICATE_DAYS) -> Identity:
-        """Issue a certificate for a broker's listeners and its links. ValueError for a host that is none."""
+    def issue_broker(
+        self, hosts: Sequence[str], *, now: datetime, node_id: int | None = None, days: int = CERTIFICATE_DAYS
+    ) -> Identity:
+        """Issue a certificate for a broker's listeners and links. ValueError for a malformed host."""
+        mark = x509.UniformResourceIdentifier(BROKER_URI if node_id is None else f"{BROKER_URI}:{node_id}")
         extensions = [
             x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]),
-            x509.SubjectAlternativeName(dict.fromkeys(map(alternative_name, hosts))),
+            x509.SubjectAlternativeName([*dict.fromkeys(map(alternative_name, hosts)), mark]),
         ]
-        return self._issue(x509.Name.from_rfc4514_string(BROKER_SUBJECT), extensions, now, days)
+        return self._issue(_named(broker_name(node_id)), extensions, now, days)
 
     def issue_client(self, name: str, *, now: datetime, days: int = CERTIFICATE_DAYS) -> Identity:
         """Issue a certificate for the principal `User:CN=name`. No server can use it."""
@@ -123,6 +126,11 @@ def new_authority(*, now: datetime, days: int = AUTHORITY_DAYS) -> Authority:
     key = _new_key()
     suffix = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest[:4].hex()
     return _self_signed(_named(f"kbroker authority {suffix}"), key, now, days)
+
+
+def broker_name(node_id: int | None) -> str:
+    """Return the common name of a broker's certificate."""
+    return "broker" if node_id is None else f"broker-{node_id}"
 
 
 def alternative_name(host: str) -> x509.DNSName | x509.IPAddress:

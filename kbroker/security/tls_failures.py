@@ -59,7 +59,6 @@ _BROKER_CERTIFICATE_CURES = (
     ),
     ((9,), "set the clocks of both machines right"),
     ((2, 18, 19, 20, 21), "put the authority of that broker's certificate into ssl.truststore.* here"),
-    ((62, 64), "give that broker a certificate with this host in subjectAltName (kbroker certs broker HOST)"),
     (
         (23, 26),
         "give that broker a new certificate with extendedKeyUsage=serverAuth,clientAuth (kbroker certs broker)",

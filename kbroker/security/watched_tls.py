@@ -45,6 +45,8 @@ class WatchedTls:
         self._fields = {"listener": listener}
         if client or mutual:
             self._fields["links"] = "to brokers" if client else "from brokers"
+        self._next_look = 0.0
+        self._logged_failure = ""
         self.own: Validity | None = None
         self.trusted: list[Validity] = []  # empty where the peer's certificate is not verified
         self._load(settings.tls(listener))
@@ -85,7 +87,7 @@ class WatchedTls:
         stamps = _stamps(options)  # before the files are read: one that changes meanwhile is read again
         self._context = self._build(options)
         self._loaded = (options, stamps)
-        self._next_look: float = self._clock.monotonic() + LOOK_SECONDS
+        self._next_look = self._clock.monotonic() + LOOK_SECONDS
         self._logged_failure = ""
         self.own = validity_of(options)
         self.trusted = trusted_validities(options) if self._context.verify_mode != ssl.CERT_NONE else []
