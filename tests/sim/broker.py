@@ -1,0 +1,234 @@
+"""`SimBroker`: one machine with its disk, the real `Node` that runs on it, and what can happen to both."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import errno
+from collections.abc import Callable
+from functools import partial
+from random import Random
+
+from kbroker.cluster.state import ClusterState
+from kbroker.config import Settings
+from kbroker.errors import StartError
+from kbroker.node import Node
+from kbroker.turn import Turn
+from tests.sim.world.log import SimLog
+from tests.sim.world.network import Network, SimNet
+from tests.sim.world.scheduler import Process, SimClock
+from tests.sim.world.threads import SimThreads
+from tests.support.memory_disk import Crashed, MemoryDisk
+
+PORT = 9092
+DATA_DIR = "/data"
+# Events that follow each other within this time may share a turn.
+TURN_SECONDS_MAX = 0.0001
+DISK_SECONDS = 0.001
+
+
+def ip_of(machine: int) -> str:
+    return f"127.0.1.{100 + machine}"
+
+
+class SimBroker:
+    """A machine that runs one broker. No method lets time pass. Each `start` makes a new process and a new `Node`."""
+
+    # Of the latest process:
+    node: Node
+    process: Process
+    net: SimNet
+    threads: SimThreads
+
+    def __init__(self, id: int, options: dict[str, str], network: Network, log: SimLog) -> None:
+        self.id = id
+        self.name = f"broker {id}"
+        self.ip = ip_of(id)
+        own = {"node.id": str(id), "log.dirs": DATA_DIR, "listeners": f"PLAINTEXT://{self.ip}:{PORT}"}
+        self.options = own | options  # read at each start
+        self.running = False  # the process exists; it may be starting, paused or stopping
+        self.serving = False  # `Node.start` has returned, and no stop has begun
+        self.error: Exception | None = None  # why the latest process ended by itself
+        self.disk_seconds = DISK_SECONDS  # the longest time that work in a thread takes
+        self.wall_skew_ms = 0
+        self.clock_rate = 1.0  # of the monotonic clock; read at each start
+        self.observers: list[Callable[[SimBroker], None]] = []  # called after each event of the process
+        self._network = network
+        self._scheduler = network.scheduler
+        self._random = network.scheduler.random
+        self._log = log
+        self._stopping = asyncio.Event()
+        self.disk = self._empty_disk()
+
+    def __repr__(self) -> str:
+        return self.name
+
+    @property
+    def state(self) -> ClusterState:
+        """The cluster's state as this broker has applied it."""
+        return self.node.cluster.state
+
+    @property
+    def paused(self) -> bool:
+        return self.running and self.process.paused
+
+    def lines(self, part: str = "") -> list[str]:
+        """Return the lines with `part` in them that this broker has logged, in all its processes."""
+        own = (line for line in self._log.lines if line.speaker == self.name and line.component != "SIM")
+        return [line.text for line in own if part in line.text]
+
+    # -- the process
+
+    def start(self) -> None:
+        assert not self.running, f"{self} runs already"
+        self._note("start")
+        self._network.power_on(self.ip)
+        self.process = Process(self._scheduler, self.name)
+        self.process.after_event = self._tell_observers
+        self.net = SimNet(self._network, self.process, self.ip)
+        self.threads = SimThreads(self.process, lambda: self._random.random() * self.disk_seconds / 2)
+        self._stopping = asyncio.Event()
+        self.node = self.process.inside(self._build)
+        self.running, self.error = True, None
+        self.process.create_task(self._serve()).add_done_callback(self._exited)
+
+    def stop(self) -> None:
+        """Send SIGTERM. `running` is False when the broker has stopped."""
+        self._note("SIGTERM")
+        self._stopping.set()
+
+    def kill(self) -> None:
+        """Send SIGKILL. Writes that were not synced stay in the page cache, where a later power cut finds them."""
+        self._note("kill")
+        self._end(silently=False)
+
+    def power_cut(self, keep: str = "torn") -> None:
+        """Cut the power until the next `start`. Of what was not synced the disk keeps "none", "all" or "torn" parts."""
+        self._note(f"power cut, keeps {keep}")
+        self._end(silently=True)
+        self._network.power_off(self.ip)
+        self.disk.crash(keep)
+
+    def power_cut_at(self, chosen: Callable[[str, str], bool], keep: str = "torn") -> None:
+        """Cut the power just before the first change of the disk for which `chosen(operation, path)` holds."""
+
+        def cut(operation: str, path: str) -> None:
+            if chosen(operation, path):
+                self._note(f"about to {operation} {path}")
+                self.power_cut(keep)
+                raise Crashed
+
+        self.disk.fail = cut
+
+    def pause(self) -> None:
+        """Send SIGSTOP. The kernel still accepts connections and bytes."""
+        self._note("pause")
+        self.process.paused = True
+
+    def resume(self) -> None:
+        self._note("resume")
+        self.process.resume()
+
+    # -- the disk
+
+    def fail_disk(self, code: int = errno.EIO, chosen: Callable[[str, str], bool] | None = None) -> None:
+        """Fail each change of the disk, or the `chosen(operation, path)`, until `mend_disk` or the process ends."""
+        self._note(f"disk fails with {errno.errorcode[code]}")
+        self.disk.fail = lambda operation, path: code if chosen is None or chosen(operation, path) else None
+
+    def mend_disk(self) -> None:
+        self.disk.fail = None
+        self.disk_seconds = DISK_SECONDS
+
+    def wipe(self) -> None:
+        """Replace the disk by an empty one."""
+        assert not self.running
+        self._note("disk wiped")
+        self.disk = self._empty_disk()
+
+    def copy_disk(self) -> MemoryDisk:
+        """Return a copy of all files as they are at this moment."""
+        backup = self._copy_of(self.disk)
+        backup.crash("all")
+        return backup
+
+    def restore(self, backup: MemoryDisk) -> None:
+        assert not self.running
+        self._note("disk restored from a copy")
+        self.disk = self._copy_of(backup)
+
+    def remove(self, name: str) -> None:
+        """Remove a file or a whole folder of the data directory, durably."""
+        self._note(f"{name} removed")
+        folder, _, last = f"{DATA_DIR}/{name}".rpartition("/")
+        del self.disk.find(folder).names[last]
+        self.disk.find(folder).stable.pop(last, None)
+
+    def _empty_disk(self) -> MemoryDisk:
+        disk = MemoryDisk(seed=self._random.getrandbits(32))
+        disk.mkdir(DATA_DIR)
+        disk.sync_dir("/")
+        return disk
+
+    def _copy_of(self, disk: MemoryDisk) -> MemoryDisk:
+        other = MemoryDisk(seed=self._random.getrandbits(32), capacity=disk.capacity)
+        other.root = copy.deepcopy(disk.root)
+        return other
+
+    # -- what `kbroker start` does around a Node
+
+    def _build(self) -> Node:
+        clock = SimClock(self.process, rate=self.clock_rate, wall_skew_ms=lambda: self.wall_skew_ms)
+        turn = Turn()
+        turn.attach(self._scheduler.fail, partial(self._wake, turn, self.process), monotonic=clock.monotonic)
+        return Node(
+            Settings.load(self.options),
+            net=self.net,
+            turn=turn,
+            clock=clock,
+            threads=self.threads,
+            disk=self.disk,
+            random=Random(self._random.getrandbits(64)),
+            on_failure=self._stopping.set,
+        )
+
+    def _wake(self, turn: Turn, process: Process) -> None:
+        self._scheduler.after(self._random.random() * TURN_SECONDS_MAX, turn.run, process)
+
+    async def _serve(self) -> Exception | None:
+        node = self.node
+        start, asked = asyncio.create_task(node.start()), asyncio.create_task(self._stopping.wait())
+        await asyncio.wait([start, asked], return_when=asyncio.FIRST_COMPLETED)
+        start.cancel()
+        try:
+            await start
+        except asyncio.CancelledError:
+            return node.failure
+        except StartError as error:
+            return error
+        self._note("serves")
+        self.serving = True
+        await asked
+        self.serving = False
+        await node.stop()
+        return node.failure
+
+    def _exited(self, task: asyncio.Task[Exception | None]) -> None:
+        self.error = task.result()
+        self._note(f"exit: {self.error or 'stopped'}")
+        self._end(silently=False)
+
+    def _end(self, *, silently: bool) -> None:
+        if not self.running:
+            return
+        self.running = self.serving = self.process.alive = False
+        self.net.close(silently=silently)
+        # Code of the process may still be on the stack. It keeps a disk that is no longer the machine's.
+        self.disk = self._copy_of(self.disk)
+
+    def _tell_observers(self) -> None:
+        for observer in self.observers:
+            observer(self)
+
+    def _note(self, text: str) -> None:
+        self._log.note(self.name, text)

@@ -1,0 +1,81 @@
+"""Simulated `Threads`: work runs in one piece at a random later moment, and its result arrives later still."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from tests.sim.world.scheduler import Process
+
+COMMON_THREADS_MAX = 6
+
+
+class Gate:
+    """A point at which a test can hold work up."""
+
+    def __init__(self, process: Process) -> None:
+        self._process = process
+        self._held = False
+        self.waiting: list[Callable[[], None]] = []
+
+    def hold(self) -> None:
+        self._held = True
+
+    def release(self) -> None:
+        self._held = False
+        waiting, self.waiting = self.waiting, []
+        for call in waiting:
+            self._process.call_soon(call)
+
+    def enter(self, call: Callable[[], None]) -> None:
+        if self._held:
+            self.waiting.append(call)
+        else:
+            call()
+
+
+class SimThreads:
+    """A pool of threads. `work` holds up work that has not run, `results` the results of work that has."""
+
+    def __init__(
+        self,
+        process: Process,
+        delay: Callable[[], float],
+        threads_max: int = COMMON_THREADS_MAX,
+        pools: dict[str, SimThreads] | None = None,
+    ) -> None:
+        self.pools = {"common": self} if pools is None else pools
+        self.work = Gate(process)
+        self.results = Gate(process)
+        self._process = process
+        self._delay = delay
+        self._free = threads_max
+        self._queue: deque[Callable[[], None]] = deque()
+
+    def pool(self, name: str, threads_max: int) -> SimThreads:
+        if name not in self.pools:
+            self.pools[name] = SimThreads(self._process, self._delay, threads_max, self.pools)
+        return self.pools[name]
+
+    def run(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:
+        self._queue.append(partial(self._work, work, done))
+        self._take_next()
+
+    def _take_next(self) -> None:
+        if self._free and self._queue:
+            self._free -= 1
+            self._process.call_later(self._delay(), self.work.enter, self._queue.popleft())
+
+    def _work(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:
+        try:
+            tell = partial(done, work(), None)
+        except Exception as error:
+            tell = partial(done, None, error)
+        self._process.call_later(self._delay(), self.results.enter, partial(self._end, tell))
+
+    def _end(self, tell: Callable[[], None]) -> None:
+        self._free += 1
+        self._take_next()
+        tell()
