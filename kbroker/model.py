@@ -40,6 +40,16 @@ class Endpoint:
     port: int
     protocol: str  # PLAINTEXT | SSL | SASL_PLAINTEXT | SASL_SSL
 
+    @property
+    def has_tls(self) -> bool:
+        """Whether connections are encrypted."""
+        return self.protocol.endswith("SSL")
+
+    @property
+    def has_sasl(self) -> bool:
+        """Whether clients log in by SASL."""
+        return self.protocol.startswith("SASL")
+
 
 def host_port(host: str, port: int) -> str:
     """Write an address as clients take it: an IPv6 one is in brackets."""

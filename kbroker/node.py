@@ -47,6 +47,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.admin.admin import Admin
+    from kbroker.server.authentication.authenticator import Authenticator
 
 # Time that connections get to receive responses under way when the broker stops.
 GOODBYE_SECONDS = 0.2
@@ -196,6 +197,10 @@ class Node:
                 opened.callback(parts.services.groups.stop)
                 storage.cluster.on_change(self._changed)
                 await self._recover(parts)
+                if (authenticator := parts.services.authenticator) is not None:
+                    opened.callback(authenticator.stop)
+                    await authenticator.start()
+                    self.connections.authenticate_with(authenticator)
                 if self.failure is not None:
                     raise StartError(str(self.failure))
                 opened.pop_all()  # open to stay
@@ -248,6 +253,7 @@ class Node:
             turn=self._turn,
             background=BackgroundWorker(self._threads),
             propose=self.propose,
+            authenticator=self._authenticator(storage),
         )
         return _Parts(
             storage=storage,
@@ -268,6 +274,19 @@ class Node:
                 threads=self._threads,
                 in_process=self._compact_in_process,
             ),
+        )
+
+    def _authenticator(self, storage: Storage) -> Authenticator | None:
+        if all(endpoint.protocol == "PLAINTEXT" for endpoint in self.settings.listeners):
+            return None
+        from kbroker.server.authentication.authenticator import Authenticator
+
+        return Authenticator(
+            self.settings,
+            storage.cluster.state,
+            clock=self._clock,
+            threads=self._threads,
+            random=self._random,
         )
 
     async def _recover(self, parts: _Parts) -> None:

@@ -49,6 +49,7 @@ def broker_metrics(sources: Sources) -> Iterator[bytes]:
     """Yield the metrics of a broker that serves."""
     yield from _requests(sources.requests)
     yield from _clients(sources)
+    yield from _logins(sources)
     yield from _storage(sources)
     partitions, groups = PartitionMetrics(sources.services), GroupMetrics(sources.services)
     yield from partitions.render()
@@ -77,6 +78,14 @@ def _clients(sources: Sources) -> Iterator[bytes]:
     yield render(m.THROTTLED, len(quotas.throttled))
     yield render_labelled(m.THROTTLE_TIME, quotas.throttle_seconds)
     yield render_labelled(m.CERTIFICATE_EXPIRY, sources.listeners.certificate_expiries())
+
+
+def _logins(sources: Sources) -> Iterator[bytes]:
+    found = sources.services.authenticator
+    yield render_labelled(m.LOGINS, found.reports.logins if found else {})
+    yield render_labelled(m.REAUTHENTICATIONS, found.reports.renewals if found else {})
+    yield render_labelled(m.LOGIN_FAILURES, found.reports.failures if found else {})
+    yield render(m.UNAUTHENTICATED, len(found.pending) if found else 0)
 
 
 def _storage(sources: Sources) -> Iterator[bytes]:

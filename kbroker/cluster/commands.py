@@ -14,6 +14,7 @@ import msgspec
 
 from kbroker.config.alter import ConfigOp
 from kbroker.model import Endpoint
+from kbroker.security.credentials import ScramCredential
 
 
 class FormCluster(msgspec.Struct, frozen=True, array_like=True, tag="form"):
@@ -139,6 +140,23 @@ class AlterQuotas(msgspec.Struct, frozen=True, array_like=True, tag="quotas"):
     changes: Sequence[QuotaChange]
 
 
+class ScramChange(msgspec.Struct, frozen=True, array_like=True):
+    """Credentials of one user to set or to remove (None), by the code of the mechanism."""
+
+    user: str
+    credentials: dict[int, ScramCredential | None]
+
+
+class AlterScramUsers(msgspec.Struct, frozen=True, array_like=True, tag="scram"):
+    """Set or remove SCRAM credentials. Result: per user None or KafkaError RESOURCE_NOT_FOUND.
+
+    `salt_key` is random. The first one stays, as the secret from which all brokers make the salts of unknown users.
+    """
+
+    changes: Sequence[ScramChange]
+    salt_key: bytes
+
+
 class AllocateProducerIds(msgspec.Struct, frozen=True, array_like=True, tag="producer-ids"):
     """Take the next `count` producer ids. Result: the first. `broker` only says who asked."""
 
@@ -176,6 +194,7 @@ Command = (
     | CreatePartitions
     | AlterConfigs
     | AlterQuotas
+    | AlterScramUsers
     | AllocateProducerIds
     | RaiseEpochs
     | AdoptTopics

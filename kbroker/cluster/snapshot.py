@@ -8,6 +8,7 @@ import msgspec
 
 from kbroker.cluster import commands as c
 from kbroker.cluster.entities import Broker, PartitionState, Reassignment
+from kbroker.security.credentials import ScramCredential
 
 VERSION = 1
 
@@ -30,6 +31,8 @@ class Snapshot(msgspec.Struct, array_like=True):
     group_partitions: int = 0  # 0: all partitions of the topic
     level_in_use: int = 0
     reassignments: list[tuple[UUID, int, Reassignment]] = []
+    scram_users: list[tuple[str, dict[int, ScramCredential]]] = []
+    scram_salt_key: bytes = b""
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

@@ -21,6 +21,7 @@ from kbroker.config.alter import altered
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, LeaderEpoch
+from kbroker.security.credentials import ScramCredential
 
 __all__ = ["Broker", "Change", "ClusterState", "PartitionState", "Topic", "TopicResult"]
 
@@ -47,6 +48,8 @@ class ClusterState:
         # (resource type, name) -> overrides, none empty
         self.configs: dict[tuple[int, str], dict[str, str]] = {}
         self.quotas: dict[c.QuotaEntity, dict[str, float]] = {}  # none empty
+        self.scram_users: dict[str, dict[int, ScramCredential]] = {}  # by name and mechanism, none empty
+        self.scram_salt_key = b""
         self.next_producer_id = 0
         self.next_broker_epoch = 1
         # Partitions that the groups' topic was created with; 0 without it. Groups would move if later ones counted.
@@ -317,6 +320,22 @@ class ClusterState:
                 del self.quotas[wanted.entity]
             change.quotas_changed = True
 
+    def _alter_scram_users(self, command: c.AlterScramUsers, change: Change) -> list[KafkaError | None]:
+        self.scram_salt_key = self.scram_salt_key or command.salt_key
+        return [self._alter_scram_user(wanted) for wanted in command.changes]
+
+    def _alter_scram_user(self, wanted: c.ScramChange) -> KafkaError | None:
+        before = self.scram_users.get(wanted.user, {})
+        if any(new is None and code not in before for code, new in wanted.credentials.items()):
+            return KafkaError(
+                ErrorCode.RESOURCE_NOT_FOUND, "Attempt to delete a user credential that does not exist"
+            )
+        if after := {code: each for code, each in sorted((before | wanted.credentials).items()) if each}:
+            self.scram_users[wanted.user] = after
+        else:
+            self.scram_users.pop(wanted.user, None)
+        return None
+
     def _allocate_producer_ids(self, command: c.AllocateProducerIds, change: Change) -> int:
         first = self.next_producer_id
         self.next_producer_id += command.count
@@ -350,6 +369,8 @@ class ClusterState:
                     for topic, index, each in self.partitions()
                     if each.reassignment
                 ],
+                scram_users=sorted(self.scram_users.items()),
+                scram_salt_key=self.scram_salt_key,
             )
         )
 
@@ -372,6 +393,7 @@ class ClusterState:
         quotas = dict(saved.quotas)
         change.quotas_changed = quotas != self.quotas
         self.quotas = quotas
+        self.scram_users, self.scram_salt_key = dict(saved.scram_users), saved.scram_salt_key
         self.next_producer_id = saved.next_producer_id
         self.next_broker_epoch = saved.next_broker_epoch
         self.deleted = dict.fromkeys(saved.deleted)
@@ -414,6 +436,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.CreatePartitions: ClusterState._create_partitions,
     c.AlterConfigs: ClusterState._alter_configs,
     c.AlterQuotas: ClusterState._alter_quotas,
+    c.AlterScramUsers: ClusterState._alter_scram_users,
     c.AllocateProducerIds: ClusterState._allocate_producer_ids,
     c.RaiseEpochs: ClusterState._raise_epochs,
     c.AdoptTopics: ClusterState._adopt_topics,

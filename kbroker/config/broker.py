@@ -489,6 +489,89 @@ class BrokerOptions:
         doc="The authorities' certificates themselves, PEM.",
     )  # fmt: skip
 
+    # Authentication. Kafka's options also as listener.name.<listener>.[<mechanism>.]<option>
+    ssl_principal_mapping_rules: str = option(
+        "ssl.principal.mapping.rules", STRING, "DEFAULT",
+        doc="Rules that make a user name of a certificate's subject: `RULE:pattern/replacement/[LU]` or `DEFAULT`.",
+    )  # fmt: skip
+    sasl_enabled_mechanisms: tuple[str, ...] = option(
+        "sasl.enabled.mechanisms", LIST, ("GSSAPI",), dynamic=PER_BROKER,
+        doc="Mechanisms of SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. Kafka's default is not "
+        "supported, so a SASL listener needs this option.",
+    )  # fmt: skip
+    sasl_jaas_config: str | None = option(
+        "sasl.jaas.config", PASSWORD, None, dynamic=PER_BROKER,
+        doc="A JAAS line, optional. Its `user_NAME` options are the users of PLAIN.",
+    )  # fmt: skip
+    sasl_server_max_receive_size: int = option(
+        "sasl.server.max.receive.size", INT, 512 << 10, doc="Largest frame before a SASL login is complete."
+    )
+    connections_max_reauth_ms: int = option(
+        "connections.max.reauth.ms", LONG, 0,
+        doc="Time within which a SASL client must authenticate again; 0: only before its token expires.",
+    )  # fmt: skip
+    connection_failed_authentication_delay_ms: int = option(
+        "connection.failed.authentication.delay.ms", INT, 100, at_least=0,
+        doc="Time before a failed SASL login is answered.",
+    )  # fmt: skip
+    sasl_oauthbearer_jwks_url: str | None = option(
+        "sasl.oauthbearer.jwks.endpoint.url", STRING, None,
+        doc="Location of the identity provider's public keys: `https://HOST/PATH` or `file:/PATH`.",
+    )  # fmt: skip
+    sasl_oauthbearer_jwks_refresh_ms: int = option(
+        "sasl.oauthbearer.jwks.endpoint.refresh.ms",
+        LONG,
+        HOUR_MS,
+        doc="Time between two downloads of the keys.",
+    )
+    sasl_oauthbearer_jwks_backoff_ms: int = option(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", LONG, 100,
+        doc="Pause after a failed reading of the keys; it doubles with each failure.",
+    )  # fmt: skip
+    sasl_oauthbearer_jwks_backoff_max_ms: int = option(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", LONG, 10_000,
+        doc="Longest pause after a failed reading of the keys.",
+    )  # fmt: skip
+    sasl_oauthbearer_expected_audience: tuple[str, ...] = option(
+        "sasl.oauthbearer.expected.audience", LIST, (),
+        doc="Audiences of which a token must name one. Where not set, a token must name none.",
+    )  # fmt: skip
+    sasl_oauthbearer_expected_issuer: str | None = option(
+        "sasl.oauthbearer.expected.issuer", STRING, None, doc="Issuer that a token must name."
+    )
+    sasl_oauthbearer_sub_claim_name: str = option(
+        "sasl.oauthbearer.sub.claim.name", STRING, "sub", doc="Claim of a token that holds the user name."
+    )
+    sasl_oauthbearer_clock_skew_seconds: int = option(
+        "sasl.oauthbearer.clock.skew.seconds", INT, 30,
+        doc="Difference that the clocks of broker and identity provider may have.",
+    )  # fmt: skip
+    kbroker_sasl_users: str | None = option(
+        "kbroker.sasl.users", PASSWORD, None,
+        doc="Users of SCRAM and PLAIN that exist from the first start: name=password, comma between.",
+    )  # fmt: skip
+    kbroker_sasl_users_file: str | None = option(
+        "kbroker.sasl.users.file", STRING, None,
+        doc="File with a line name=password for each such user, or a folder with a password file named after each. "
+        "Changes are followed.",
+    )  # fmt: skip
+    kbroker_sasl_jaas_file: str | None = option(
+        "kbroker.sasl.jaas.file", STRING, None,
+        doc="JAAS file with a section KafkaServer, which Kafka takes as `-Djava.security.auth.login.config`.",
+    )  # fmt: skip
+    kbroker_authentication_timeout_ms: int = option(
+        "kbroker.authentication.timeout.ms", INT, 30_000, at_least=1, dynamic=CLUSTER_WIDE,
+        doc="Time that a connection has for its TLS handshake and its SASL login together.",
+    )  # fmt: skip
+    kbroker_max_unauthenticated: int = option(
+        "kbroker.max.unauthenticated.connections", INT, 4096, at_least=1, dynamic=CLUSTER_WIDE,
+        doc="Connections in a TLS handshake or a SASL login. A further one closes the oldest.",
+    )  # fmt: skip
+    kbroker_max_unauthenticated_per_ip: int = option(
+        "kbroker.max.unauthenticated.connections.per.ip", INT, 1024, at_least=1, dynamic=CLUSTER_WIDE,
+        doc="Connections of one address in a TLS handshake or a SASL login. Further ones are refused.",
+    )  # fmt: skip
+
     # Our own
     kbroker_admin_port: int | None = option(
         "kbroker.admin.port", INT, None, at_least=0, at_most=65535,

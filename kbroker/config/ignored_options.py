@@ -155,7 +155,6 @@ internal.metadata.log.segment.bytes|int|null||i
 internal.metadata.max.batch.size.in.bytes|int|8388608||i
 internal.metadata.delete.delay.millis|long|60000||i
 max.connection.creation.rate|int|2147483647|0..|c
-connection.failed.authentication.delay.ms|int|100|0..
 queued.max.requests|int|500|1..
 num.network.threads|int|3|1..|c
 controller.socket.timeout.ms|int|30000
@@ -285,11 +284,8 @@ alter.log.dirs.replication.quota.window.num|int|11|1..
 replication.quota.window.size.seconds|int|1|1..
 alter.log.dirs.replication.quota.window.size.seconds|int|1|1..
 client.quota.callback.class|class|null
-connections.max.reauth.ms|long|0
-sasl.server.max.receive.size|int|524288
 security.providers|string|null
 principal.builder.class|class|org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder||b
-ssl.principal.mapping.rules|string|DEFAULT
 ssl.allow.dn.changes|boolean|false
 ssl.allow.san.changes|boolean|false
 ssl.protocol|string|TLSv1.3||b
@@ -300,10 +296,8 @@ ssl.endpoint.identification.algorithm|string|https||b
 ssl.secure.random.implementation|string|null||b
 ssl.engine.factory.class|class|null||b
 sasl.mechanism.inter.broker.protocol|string|GSSAPI||b
-sasl.enabled.mechanisms|list|GSSAPI||b
 sasl.server.callback.handler.class|class|null
 sasl.kerberos.principal.to.local.rules|list|DEFAULT||b
-sasl.jaas.config|password|null||b
 sasl.client.callback.handler.class|class|null
 sasl.login.class|class|null
 sasl.login.callback.handler.class|class|null
@@ -337,15 +331,7 @@ sasl.oauthbearer.assertion.private.key.file|string|null
 sasl.oauthbearer.assertion.private.key.passphrase|password|null
 sasl.oauthbearer.assertion.template.file|string|null
 sasl.oauthbearer.scope.claim.name|string|scope
-sasl.oauthbearer.sub.claim.name|string|sub
 sasl.oauthbearer.token.endpoint.url|string|null
-sasl.oauthbearer.jwks.endpoint.url|string|null
-sasl.oauthbearer.jwks.endpoint.refresh.ms|long|3600000
-sasl.oauthbearer.jwks.endpoint.retry.backoff.ms|long|100
-sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms|long|10000
-sasl.oauthbearer.clock.skew.seconds|int|30
-sasl.oauthbearer.expected.audience|list|||
-sasl.oauthbearer.expected.issuer|string|null
 delegation.token.secret.key|password|null
 delegation.token.max.lifetime.ms|long|604800000|1..
 delegation.token.expiry.time.ms|long|86400000|1..
@@ -393,7 +379,7 @@ _MECHANISM = re.compile(r"(plain|gssapi|oauthbearer|scram-sha-256|scram-sha-512)
 def find(name: str) -> Option | None:
     """The row of a name that is accepted without having an effect; None: nobody knows it.
 
-    Behind "listener.name.<listener>." (and there behind a SASL mechanism) stand broker options; those of TLS act.
+    Behind "listener.name.<listener>." (and there behind a SASL mechanism) stand broker options; those of TLS and SASL act.
     """
     row = KNOWN.get(name)
     if row is not None:
@@ -414,6 +400,8 @@ def _of_listener(name: str) -> Option | None:
     if rest in BROKER_OPTIONS and rest.startswith("ssl."):
         return BROKER_OPTIONS[rest]
     bare = _MECHANISM.sub("", rest, count=1)
+    if bare in BROKER_OPTIONS and bare.startswith(("sasl.", "connections.max.reauth.ms")):
+        return BROKER_OPTIONS[bare]
     base = KNOWN.get(bare) or BROKER_OPTIONS.get(bare)
     if base is None:
         return None

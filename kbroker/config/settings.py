@@ -135,17 +135,28 @@ class Settings(BrokerOptions):
         """
         prefix = f"{lst.PREFIX}{listener.lower()}."
         layers = None if dynamic is None else (dynamic, self.dynamic_default, self.static)
-        return TlsOptions(
-            **{
-                row.attribute.removeprefix("ssl_"): self._found(row, prefix, layers)
-                for name, row in BROKER_OPTIONS.items()
-                if name.startswith("ssl.")
-            }
-        )
+        values = {
+            row.attribute.removeprefix("ssl_"): self._found(row, prefix, layers)
+            for name, row in BROKER_OPTIONS.items()
+            if name.startswith("ssl.") and name != "ssl.principal.mapping.rules"
+        }
+        has_sasl = any(at.has_sasl for at in self.listeners if at.listener == listener)
+        if has_sasl and not any(f"{prefix}ssl.client.auth" in layer for layer in layers or self._layers()):
+            values["client_auth"] = "none"  # KIP-684: the broker's value is for SSL listeners alone
+        return TlsOptions(**values)
+
+    def of_listener(self, listener: str, name: str, mechanism: str = "") -> Any:
+        """The value of an option for a listener: that of its SASL mechanism, else its own, else the broker's."""
+        prefix = f"{lst.PREFIX}{listener.lower()}."
+        if any(f"{prefix}{mechanism.lower()}.{name}" in layer for layer in self._layers()):
+            prefix += f"{mechanism.lower()}."
+        row = self.option(name)
+        assert row is not None
+        return self._found(row, prefix)
 
     def tls_listeners(self, names: Iterable[str]) -> list[str]:
         """The listeners with TLS that one of these options is about: its own, or the broker's that all of them have."""
-        found = [endpoint.listener for endpoint in self.listeners if endpoint.protocol == "SSL"]
+        found = [endpoint.listener for endpoint in self.listeners if endpoint.has_tls]
         given = tuple(names)
         return [
             listener
@@ -156,7 +167,7 @@ class Settings(BrokerOptions):
     def check_exposure(self, insecure: bool) -> None:
         """StartError where another machine could reach a listener without TLS and authentication, unless `insecure`."""
         for endpoint in self.listeners:
-            if insecure or lst.is_loopback(endpoint.host):
+            if insecure or lst.is_loopback(endpoint.host) or endpoint.protocol == "SASL_SSL":
                 continue
             secured = endpoint.protocol == "SSL"
             if secured and self.tls(endpoint.listener).client_auth == "required":
@@ -164,6 +175,11 @@ class Settings(BrokerOptions):
             where = f"listener {endpoint.listener}://{host_port(endpoint.host, endpoint.port)}"
             if endpoint.host not in lst.EVERY_ADDRESS:
                 _must_resolve(endpoint.host)
+            if endpoint.has_sasl:
+                raise StartError(
+                    f"{where} lets other machines send passwords and records without TLS: give it protocol SASL_SSL, "
+                    "bind it to localhost, or start with --insecure"
+                )
             if secured:
                 raise StartError(
                     f"{where} lets other machines in without a certificate of theirs: set ssl.client.auth=required, "
@@ -171,7 +187,7 @@ class Settings(BrokerOptions):
                 )
             raise StartError(
                 f"{where} lets other machines in without TLS and authentication: bind it to localhost, give it "
-                "protocol SSL with ssl.client.auth=required, or start with --insecure"
+                "protocol SASL_SSL, or SSL with ssl.client.auth=required, or start with --insecure"
             )
 
     def topic_config(self, overrides: Mapping[str, str]) -> TopicConfig:
@@ -360,12 +376,6 @@ class Settings(BrokerOptions):
             raise StartError(
                 f"process.roles={roles} has no broker in it: every kbroker is one, write process.roles=broker"
             )
-        for endpoint in self.listeners:
-            if endpoint.protocol.startswith("SASL"):
-                raise StartError(
-                    f"listener {endpoint.listener} asks for {endpoint.protocol}, and there is no SASL here yet: "
-                    "use SSL with ssl.client.auth=required"
-                )
 
 
 def _placed(sentence: str, file: object, lines: Mapping[str, int]) -> str:

@@ -102,6 +102,18 @@ class Connection:
         if self._receiver.is_over():
             self.close(None)
 
+    def route(
+        self,
+        on_frame: Callable[[Connection, memoryview, int, int], None],
+        admit: Callable[[int], None] | None = None,
+    ) -> None:
+        """Give the following frames to `on_frame`.
+
+        `admit` decides in place of the usual bounds, by raising ProtocolError. It gets the size of each frame that is
+        outside them or needs memory of its own, and must refuse a size below 1.
+        """
+        self._receiver.route(on_frame, admit)
+
     def stamp_with(self, stamp: Callable[[Any], None] | None) -> None:
         """Call `stamp` with each response from now on, before it is encoded; None: no longer."""
         self.responses.stamp_with(stamp)

@@ -39,6 +39,7 @@ class Receiver:
 
     __slots__ = (
         "_active",
+        "_admit",
         "_after_large",
         "_buffers",
         "_frame_size_max",
@@ -77,6 +78,7 @@ class Receiver:
         self._buffers = buffers
         self._frame_size_max = frame_size_max
         self._on_frame = on_frame
+        self._admit: Callable[[int], None] | None = None
         self._recv_into: Callable[[memoryview], int] = stream.recv_into
         self._active = True  # bytes were received since the last `was_active`
         self._pauses = 0  # calls of `pause` without their `resume`
@@ -87,6 +89,13 @@ class Receiver:
         self._unhandled: bytes | None = None  # received, but reading stopped before its frames were handled
         self._loud = False  # the last read was large or took long: the next one waits for a share
         self._share_asked = False  # the turn will call `take_share`
+
+    def route(
+        self, on_frame: Callable[[Any, memoryview, int, int], None], admit: Callable[[int], None] | None
+    ) -> None:
+        """Give the following frames to `on_frame`; see `Connection.route`."""
+        self._on_frame = on_frame
+        self._admit = admit
 
     def is_stopped(self) -> bool:
         """Return whether nothing is read now: somebody has paused it, or memory or responses are at their limit."""
@@ -244,7 +253,6 @@ class Receiver:
 
     def _handle_each(self, view: memoryview, data: bytearray, size: int) -> int:
         at = 0
-        on_frame = self._on_frame
         responses = self._responses
         turn_share = responses.unsent_bytes + TURN_RESPONSE_BYTES_MAX
         monotonic = self._turn.monotonic
@@ -261,14 +269,16 @@ class Receiver:
                 self._loud = True
                 self._read_later()
                 break
-            on_frame(self._owner, view, at + 4, end)
+            self._on_frame(self._owner, view, at + 4, end)
             if not responses.open:
                 return size
             at = end
         return at
 
     def _check_size(self, size: int) -> None:
-        if not FRAME_SIZE_MIN <= size <= self._frame_size_max:
+        if self._admit is not None and _foreign_protocol(size) is None:
+            self._admit(size)
+        elif not FRAME_SIZE_MIN <= size <= self._frame_size_max:
             raise ProtocolError(
                 _foreign_protocol(size)
                 or f"a frame of {size} bytes: allowed are {FRAME_SIZE_MIN} to {self._frame_size_max} "

@@ -25,7 +25,7 @@ class TlsStream:
     that would block is repeated with exactly the same bytes.
     """
 
-    __slots__ = ("_established", "_refused", "_retry", "_sock", "_wants_write", "hold")
+    __slots__ = ("_established", "_on_established", "_refused", "_retry", "_sock", "_wants_write", "hold")
     # larger pieces save calls, smaller ones are read again less when the peer is slow
     piece_max: ClassVar[int] = 256 << 10
     # OpenSSL reads the bytes in this process: a truncated memory map would kill it
@@ -34,6 +34,7 @@ class TlsStream:
     def __init__(self, sock: ssl.SSLSocket) -> None:
         self._sock = sock
         self._established = False
+        self._on_established: Callable[[bytes | None], None] | None = None
         self._refused = False  # the peer was sent an alert that says why there is no connection
         # closes a socket some moments later; None: `close` closes it at once
         self.hold: Callable[[socket.socket], None] | None = None
@@ -43,6 +44,10 @@ class TlsStream:
     def close_by(self, hold: Callable[[socket.socket], None]) -> None:
         """Leave the closing of a refused peer's socket to `hold`, so that the peer can read the alert."""
         self.hold = hold
+
+    def when_established(self, call: Callable[[bytes | None], None]) -> None:
+        """Call `call` with the peer's verified certificate (DER) or None, before any of its data is read."""
+        self._on_established = call
 
     def recv_into(self, view: memoryview) -> int:
         """Read all decrypted bytes that fit `view`. Return their number; 0: the peer has closed its side."""
@@ -80,6 +85,9 @@ class TlsStream:
             self._refused = not isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError)
             raise
         self._established = True
+        call, self._on_established = self._on_established, None
+        if call is not None:
+            call(self._sock.getpeercert(True))
 
     def send_one(self, piece: bytes) -> int:
         """Send one piece, as `send([piece])` does."""
@@ -137,6 +145,7 @@ class TlsStream:
         before it has read the alert. If the socket were closed with that request unread, the system would reset the
         connection, and the client would not learn the reason.
         """
+        self._on_established = None
         if self.hold is None or not self._refused:
             return self._sock.close()
         raw = socket.socket(fileno=self._sock.detach())

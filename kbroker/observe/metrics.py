@@ -169,11 +169,29 @@ CONNECTIONS_ACCEPTED = _clients.add(
 )
 CONNECTIONS_REFUSED = _clients.add(
     Counter, "kbroker_connections_refused_total", "reason",
-    help="Connections that were closed unserved: max_connections, max_connections_per_ip, file_descriptors or quota.",
+    help="Connections that were closed unserved: max_connections, max_connections_per_ip, file_descriptors, quota "
+    "or unauthenticated.",
 )
 CONNECTIONS_FAILED = _clients.add(
     Counter, "kbroker_connections_failed_total", "reason",
     help="Connections that were closed for an error: tls (also a refused certificate), protocol or slow_request.",
+)
+LOGINS = _clients.add(
+    Counter, "kbroker_authentications_total", "listener", "mechanism",
+    help="Successful logins. The mechanism of a client certificate is SSL.",
+)
+REAUTHENTICATIONS = _clients.add(
+    Counter, "kbroker_reauthentications_total", "listener", "mechanism",
+    help="SASL sessions that were renewed on an open connection.",
+)
+LOGIN_FAILURES = _clients.add(
+    Counter, "kbroker_authentication_failures_total", "listener", "reason",
+    help="Failed logins: credentials, token, mechanism, protocol, limit (too slow, or too many) or expired (a request "
+    "after the session's end).",
+)
+UNAUTHENTICATED = _clients.add(
+    Gauge, "kbroker_unauthenticated_connections",
+    help="Connections in a TLS handshake or a SASL login.",
 )
 THROTTLED = _clients.add(
     Gauge, "kbroker_throttled_connections",

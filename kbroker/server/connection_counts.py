@@ -8,7 +8,7 @@ from typing import Literal, get_args
 
 from kbroker.errors import ProtocolError
 
-Refusal = Literal["max_connections", "max_connections_per_ip", "file_descriptors", "quota"]
+Refusal = Literal["max_connections", "max_connections_per_ip", "file_descriptors", "quota", "unauthenticated"]
 Failure = Literal["tls", "protocol", "slow_request"]
 
 

@@ -24,7 +24,7 @@ class ConnectionWarnings:
         self._clock = clock
         self._counts: dict[str, tuple[float, int]] = {}  # event -> start of its period, warnings since then
 
-    def log(self, event: str, peer: str, why: str, cure: str = "") -> None:
+    def log(self, event: str, peer: str, why: str, cure: str = "", **fields: str) -> None:
         """Log a refused or closed connection."""
         now = self._clock.monotonic()
         began, count = self._counts.get(event, (-TELL_SECONDS, 0))
@@ -36,7 +36,7 @@ class ConnectionWarnings:
             if count > TOLD_AT_ONCE_MAX:
                 logger.warning(f"{event}: more like it", left_out=count - TOLD_AT_ONCE_MAX)
             self._counts[event] = (now, 0)
-        logger.warning(event, peer=peer, why=why, **({"cure": cure} if cure else {}))
+        logger.warning(event, peer=peer, **fields, why=why, **({"cure": cure} if cure else {}))
 
     def log_error(self, peer: str, error: BaseException) -> None:
         """Log the error that ended a connection, unless the client just went away."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kbroker.config import Settings
 from kbroker.config.addresses import per_ip
@@ -13,10 +13,13 @@ from kbroker.net.buffers import Buffers
 from kbroker.net.connection import Connection
 from kbroker.net.split_frame import FRAME_BYTES_PER_SECOND_MIN, FRAME_CHECK_SECONDS, FRAME_SECONDS_MAX
 from kbroker.seams import Clock, Net, Threads, Timer
-from kbroker.server.connection_counts import ConnectionCounts
+from kbroker.server.connection_counts import ConnectionCounts, Refusal
 from kbroker.server.connection_warnings import ConnectionWarnings
 from kbroker.server.dispatch import FrameHandler, Peer
 from kbroker.turn import Turn
+
+if TYPE_CHECKING:
+    from kbroker.server.authentication.authenticator import Authenticator
 
 # Idle connections are searched for this many times per `connections.max.idle.ms`: one is closed at most that fraction late.
 IDLE_CHECKS = 4
@@ -105,16 +108,22 @@ class Connections:
         self._threads = threads
         self._buffers = buffers
         self._clock = clock
-        self._open: set[Connection] = set()
+        self._open: dict[Connection, None] = {}  # in the order of their arrival
         self._per_ip: Counter[str] = Counter()
         self._warnings = ConnectionWarnings(clock)
         self._refusal_delay = refusal_delay
         self._held: dict[Any, Timer] = {}  # sockets that wait for their end
         self._idle_timer: Timer | None = None
         self._frame_timer: Timer | None = None
+        self._authenticators: dict[str, Authenticator] = {}  # by listener
+        self._on_close = self._closed  # one bound method for all connections
 
     def __len__(self) -> int:
         return len(self._open)
+
+    def authenticate_with(self, authenticator: Authenticator) -> None:
+        """Let `authenticator` authenticate the connections of its listeners, until `close_all` stops it."""
+        self._authenticators = dict.fromkeys(authenticator.listeners, authenticator)
 
     def add(
         self, sock: Any, address: Any, listener: str, dispatcher: FrameHandler, secure: Secure | None
@@ -126,26 +135,11 @@ class Connections:
         if (seconds := self._refusal_delay(ip)) > 0.0:
             self.counts.count_refused("quota")
             return self._hold(sock, seconds)
-        if len(self._open) >= limits.connections_max:
-            self.counts.count_refused("max_connections")
-            self._warnings.log(
-                "connection refused", peer, f"max.connections={limits.connections_max} are open"
-            )
+        if refusal := self._refusal(ip, listener):
+            reason, why, cure = refusal
+            self.counts.count_refused(reason)
+            self._warnings.log("connection refused", peer, why, cure)
             return sock.close()  # type: ignore[no-any-return]  # sockets of simulations are Any
-        if limits.sockets_max is not None and len(self._open) + len(self._held) >= limits.sockets_max:
-            self.counts.count_refused("file_descriptors")
-            self._warnings.log(
-                "connection refused",
-                peer,
-                f"{limits.sockets_max} are open, as many as the process's file descriptors allow",
-                "raise the limit of open files: ulimit -n, or LimitNOFILE= of a systemd unit",
-            )
-            return sock.close()  # type: ignore[no-any-return]
-        allowed = limits.per_ip_overrides.get(ip, limits.per_ip_max)
-        if self._per_ip[ip] >= allowed:
-            self.counts.count_refused("max_connections_per_ip")
-            self._warnings.log("connection refused", peer, f"max.connections.per.ip={allowed} are open")
-            return sock.close()  # type: ignore[no-any-return]
         stream = None
         if secure is not None:
             try:
@@ -165,7 +159,7 @@ class Connections:
                 buffers=self._buffers,
                 frame_size_max=limits.frame_size_max,
                 on_frame=dispatcher.on_frame,
-                on_close=self._closed,
+                on_close=self._on_close,
                 stream=stream,
                 context=Peer(listener, ANONYMOUS, ip=ip, dispatcher=dispatcher),
             )
@@ -174,12 +168,33 @@ class Connections:
             self._warnings.log("connection refused", peer, str(error))
             return sock.close()  # type: ignore[no-any-return]
         self._per_ip[ip] += 1
-        self._open.add(connection)
+        self._open[connection] = None
         self.counts.count_accepted(listener)
+        if authenticator := self._authenticators.get(listener):
+            authenticator.begin(connection, stream)
         if self._idle_timer is None and limits.idle_seconds > 0:
             self._schedule_idle_check()
         if self._frame_timer is None:
             self._schedule_frame_check()
+
+    def _refusal(self, ip: str, listener: str) -> tuple[Refusal, str, str] | None:
+        """Return the limit that a further connection would exceed, with the words and the cure for the log."""
+        limits = self.limits
+        if len(self._open) >= limits.connections_max:
+            return "max_connections", f"max.connections={limits.connections_max} are open", ""
+        if limits.sockets_max is not None and len(self._open) + len(self._held) >= limits.sockets_max:
+            return (
+                "file_descriptors",
+                f"{limits.sockets_max} are open, as many as the process's file descriptors allow",
+                "raise the limit of open files: ulimit -n, or LimitNOFILE= of a systemd unit",
+            )
+        allowed = limits.per_ip_overrides.get(ip, limits.per_ip_max)
+        if self._per_ip[ip] >= allowed:
+            return "max_connections_per_ip", f"max.connections.per.ip={allowed} are open", ""
+        authenticator = self._authenticators.get(listener)
+        if authenticator is not None and (limit := authenticator.pending.make_room(ip)):
+            return "unauthenticated", f"{limit} are open", "raise that limit if these are real clients"
+        return None
 
     def _hold_for_alert(self, sock: Any) -> None:
         self._hold(sock, ALERT_SECONDS)
@@ -197,11 +212,13 @@ class Connections:
 
     def _closed(self, connection: Connection, error: BaseException | None) -> None:
         peer: Peer = connection.context
-        self._open.discard(connection)
+        self._open.pop(connection, None)
         self.counts.count_closed(peer.listener, error)
         self._per_ip[peer.ip] -= 1
         if not self._per_ip[peer.ip]:
             del self._per_ip[peer.ip]
+        if authenticator := self._authenticators.get(peer.listener):
+            authenticator.on_close(connection)
         if peer.dispatcher is not None:
             peer.dispatcher.on_close(connection)
         if error is not None:
@@ -261,5 +278,7 @@ class Connections:
             timer.cancel()
             sock.close()
         self._held.clear()
+        for authenticator in self._authenticators.values():
+            authenticator.stop()
         for connection in list(self._open):
             connection.close(None)

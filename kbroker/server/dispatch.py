@@ -91,6 +91,10 @@ class Peer:
         # open responses whose `on_lost` is called if the connection ends before them
         self.lost: dict[Slot, None] | None = None
 
+    def authenticated_as(self, principal: str) -> None:
+        """Note the result of the connection's authentication."""
+        self.principal = principal
+
     def leave_fast_path(self) -> None:
         """Serve the next Produce by its handler."""
         self.fast_path = None

@@ -1,4 +1,4 @@
-"""`Listeners`: binds the sockets of a broker's listeners and accepts connections, with TLS where the protocol is SSL.
+"""`Listeners`: binds the sockets of a broker's listeners and accepts connections, with TLS where the protocol has it.
 
 An accepted socket is handed to `Connections`.
 """
@@ -44,7 +44,7 @@ class Listeners:
         """Open the sockets of all listeners. StartError if one cannot be opened: the others are closed then."""
         settings = self._settings
         for endpoint in settings.listeners:
-            if endpoint.protocol == "SSL":
+            if endpoint.has_tls:
                 from kbroker.server.tls_listener import (
                     TlsListener,  # imports more of ssl than plain listeners need
                 )

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from kbroker.model import BrokerId
     from kbroker.replication.replicas import Replicas
     from kbroker.seams import Clock, Random
+    from kbroker.server.authentication.authenticator import Authenticator
     from kbroker.server.background import BackgroundWorker
     from kbroker.server.fetch_sessions import FetchSessions
     from kbroker.server.metadata_cache import MetadataCache
@@ -44,3 +45,4 @@ class Services:
     background: BackgroundWorker
     # gives a command to the cluster's log; returns its result once the command is durable and applied
     propose: Callable[[Any], Awaitable[Any]]
+    authenticator: Authenticator | None = None  # None: all listeners are PLAINTEXT

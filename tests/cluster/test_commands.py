@@ -32,6 +32,9 @@ EXAMPLES = [
             )
         ]
     ),
+    c.AlterScramUsers(
+        [c.ScramChange("ann", {1: c.ScramCredential(b"s", 4096, b"a", b"b"), 2: None})], b"key"
+    ),
     c.AllocateProducerIds(1, 1000),
     c.RaiseEpochs([c.EpochFloor(ID, 3, 9)]),
     c.AdoptTopics(1, [c.AdoptedTopic("t", ID, [0, 5], {})]),

@@ -66,11 +66,15 @@ from kbroker.protocol.messages.quotas import (
 )
 from kbroker.protocol.messages.security import (
     AclCreation,
+    AlterUserScramCredentialsRequest,
     CreateAclsRequest,
     DeleteAclsFilter,
     DeleteAclsRequest,
     DescribeAclsRequest,
     DescribeUserScramCredentialsRequest,
+    SaslAuthenticateRequest,
+    SaslHandshakeRequest,
+    ScramCredentialUpsertion,
 )
 from kbroker.protocol.messages.topics import (
     CreatableTopic,
@@ -95,8 +99,10 @@ TOPIC = 2  # a type of resources, of configs and of ACLs
 ANY, READ, ALLOW = 1, 3, 3  # in ACLs and filters of them
 PRODUCE, FETCH, API_VERSIONS = 0, 1, 18
 UNSUPPORTED_VERSION = 35
+ILLEGAL_SASL_STATE = 34
 SECURITY_DISABLED = 54
 REFUSED = {
+    **dict.fromkeys((17, 36), ILLEGAL_SASL_STATE),  # the listener has no SASL
     **dict.fromkeys((29, 30, 31), SECURITY_DISABLED),  # no authorizer is configured
     **dict.fromkeys((68, 69), UNSUPPORTED_VERSION),  # groups of the new kind, with group.version=0
 }
@@ -237,6 +243,15 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
         ]
     ),
     50: lambda version, at: DescribeUserScramCredentialsRequest(users=None),
+    17: lambda version, at: SaslHandshakeRequest(mechanism="PLAIN"),
+    36: lambda version, at: SaslAuthenticateRequest(),
+    51: lambda version, at: AlterUserScramCredentialsRequest(
+        upsertions=[
+            ScramCredentialUpsertion(
+                name=at.name, mechanism=1, iterations=4096, salt=b"s", salted_password=bytes(32)
+            )
+        ]
+    ),
     55: lambda version, at: DescribeQuorumRequest(
         topics=[TopicData(topic_name="__cluster_metadata", partitions=[PartitionData(partition_index=0)])]
     ),

@@ -273,6 +273,23 @@ def describe_user_scram_credentials(version):
     yield se.DescribeUserScramCredentialsRequest(users=[se.UserName(name=name) for name in "aab"])
 
 
+def alter_user_scram_credentials(version):
+    new = se.ScramCredentialUpsertion(
+        name="a", mechanism=1, iterations=4096, salt=b"s", salted_password=bytes(32)
+    )
+    yield se.AlterUserScramCredentialsRequest(
+        upsertions=[new], deletions=[se.ScramCredentialDeletion(name="b")]
+    )
+
+
+def sasl_handshake(version):
+    yield se.SaslHandshakeRequest(mechanism="PLAIN")
+
+
+def sasl_authenticate(version):
+    yield se.SaslAuthenticateRequest(auth_bytes=b"\0a\0b")
+
+
 def describe_quorum(version):
     for name in ("__cluster_metadata", "t"):
         partitions = [cl.PartitionData(partition_index=0)]
@@ -337,6 +354,7 @@ REQUESTS_OF = {
     14: sync_group,
     15: describe_groups,
     16: list_groups,
+    17: sasl_handshake,
     18: api_versions,
     19: create_topics,
     20: delete_topics,
@@ -349,6 +367,7 @@ REQUESTS_OF = {
     32: describe_configs,
     33: alter_configs,
     35: describe_log_dirs,
+    36: sasl_authenticate,
     37: create_partitions,
     42: delete_groups,
     43: elect_leaders,
@@ -358,6 +377,7 @@ REQUESTS_OF = {
     48: describe_client_quotas,
     49: alter_client_quotas,
     50: describe_user_scram_credentials,
+    51: alter_user_scram_credentials,
     55: describe_quorum,
     57: update_features,
     60: describe_cluster,

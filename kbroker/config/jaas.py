@@ -1,0 +1,113 @@
+"""JAAS, Java's format of login modules and their options: one `sasl.jaas.config` line, or a file with named sections.
+
+Pure. No message repeats any of the text, which holds passwords.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+_FLAGS = ("required", "requisite", "sufficient", "optional")
+_TOKEN = re.compile(
+    r"""(?P<skip>\s+|//[^\r\n]*|/\*.*?\*/)
+    |(?P<quoted>"(?:[^"\\\r\n]|\\.)*"|'(?:[^'\\\r\n]|\\.)*')
+    |(?P<sign>[{};=])
+    |(?P<word>[^\s{};="'“”‘’/\\]+)""",
+    re.VERBOSE | re.DOTALL,
+)
+_ESCAPE = re.compile(r"\\(?:([0-3][0-7]{2}|[0-7]{1,2})|(.))", re.DOTALL)
+_ESCAPED = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
+_FORM = 'write LoginModule required name="value" name="value";'
+
+
+@dataclass(frozen=True, slots=True)
+class LoginModule:
+    """One entry of a JAAS configuration."""
+
+    name: str  # of the Java class, without its package
+    options: dict[str, str] = field(repr=False)
+
+
+class _Token(NamedTuple):
+    kind: str  # word, quoted, or the sign itself
+    text: str
+    position: int
+
+
+def parse_line(text: str) -> LoginModule:
+    """Parse the value of `sasl.jaas.config`. ValueError says where it is wrong. The last semicolon may be missing."""
+    parser = _Parser(text)
+    module = parser.module()
+    if parser.tokens:
+        raise parser.expected("the end, after one login module,")
+    return module
+
+
+def parse_file(text: str) -> dict[str, list[LoginModule]]:
+    """Parse a JAAS file into its sections. ValueError says where it is wrong."""
+    parser = _Parser(text)
+    sections: dict[str, list[LoginModule]] = {}
+    while parser.tokens:
+        modules = sections.setdefault(parser.take("a section such as KafkaServer", "word", "quoted"), [])
+        parser.take("{", "{")
+        while not parser.skip("}"):
+            modules.append(parser.module())
+        parser.skip(";")
+    return sections
+
+
+class _Parser:
+    """The tokens of a text that are not consumed yet."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self.tokens: deque[_Token] = deque()
+        at = 0
+        while at < len(text):
+            found = _TOKEN.match(text, at)
+            if found is None:
+                raise ValueError(f"a value needs straight quotes on both sides {self._place(at)}: {_FORM}")
+            if found.lastgroup == "quoted":
+                self.tokens.append(_Token("quoted", _ESCAPE.sub(_unescape, found[0][1:-1]), at))
+            elif found.lastgroup != "skip":
+                self.tokens.append(_Token(found["sign"] or "word", found[0], at))
+            at = found.end()
+
+    def module(self) -> LoginModule:
+        name = self.take("the name of a login module", "word")
+        if not self.tokens or self.tokens[0].text.lower() not in _FLAGS:
+            raise self.expected("the word required")
+        self.tokens.popleft()
+        options = {}
+        while self.tokens and not self.skip(";"):
+            option = self.take("an option or ;", "word", "quoted")
+            self.take("=", "=")
+            options[option] = self.take("a value", "word", "quoted")
+        return LoginModule(name.rpartition(".")[2], options)
+
+    def skip(self, sign: str) -> bool:
+        found = bool(self.tokens) and self.tokens[0].kind == sign
+        if found:
+            self.tokens.popleft()
+        return found
+
+    def take(self, what: str, *kinds: str) -> str:
+        if not self.tokens or self.tokens[0].kind not in kinds:
+            raise self.expected(what)
+        return self.tokens.popleft().text
+
+    def expected(self, what: str) -> ValueError:
+        place = self._place(self.tokens[0].position) if self.tokens else "at the end"
+        return ValueError(f"{what} is expected {place}: {_FORM}")
+
+    def _place(self, position: int) -> str:
+        lines = self._text[:position].split("\n")
+        line = f"in line {len(lines)} " if "\n" in self._text else ""
+        return f"{line}at character {len(lines[-1]) + 1}"
+
+
+def _unescape(found: re.Match[str]) -> str:
+    return chr(int(found[1], 8)) if found[1] else _ESCAPED.get(found[2], found[2])

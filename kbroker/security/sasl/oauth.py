@@ -1,0 +1,169 @@
+"""OAUTHBEARER (RFC 7628): the server's side, for JSON Web Tokens that an identity provider has signed."""
+
+from __future__ import annotations
+
+import re
+from base64 import urlsafe_b64decode
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol
+
+import msgspec
+from joserfc import jws
+from joserfc.errors import JoseError
+from joserfc.jwk import Key
+
+from kbroker.config.sasl import OAuthOptions
+from kbroker.security.sasl.exchange import (
+    OTHER_AUTHZID,
+    SASLNAME,
+    Accepted,
+    Deferred,
+    Outcome,
+    Refused,
+    malformed,
+    unescape_name,
+)
+
+# Algorithms with public keys only: with "none" or HMAC everybody who knows the public key could make a token.
+ALGORITHMS = (
+    "RS256",
+    "RS384",
+    "RS512",
+    "PS256",
+    "PS384",
+    "PS512",
+    "ES256",
+    "ES384",
+    "ES512",
+    "EdDSA",
+    "Ed25519",
+)
+# A header with a chain of certificates fits. A larger one is refused unparsed.
+HEADER_BYTES_MAX = 16 << 10
+# Later times than the year 9999 are milliseconds by mistake, and such a token would never expire.
+TIME_MAX = 253_402_300_800
+INVALID_TOKEN = '{"status":"invalid_token"}'
+
+_MESSAGE = re.compile(rf"[ny],(?:a=({SASLNAME}))?,\x01((?:[A-Za-z]++=[^\x01]*+\x01){{1,100}})\x01")
+_BEARER = re.compile(r"(?:\A|\x01)auth=(?i:bearer) ++([^\x01]++)")
+_JWT = re.compile(rf"([\w-]{{1,{HEADER_BYTES_MAX}}}+)\.([\w-]++)\.([\w-]*+)", re.ASCII)
+
+
+class Keys(Protocol):
+    """The public keys of an identity provider."""
+
+    def find(self, key_id: str | None) -> Sequence[Key]:
+        """Return the keys with this id; all keys for None."""
+
+    def refresh(self, done: Callable[[], None]) -> None:
+        """Read the keys again unless that was just done, then call `done`."""
+
+
+class _Header(msgspec.Struct):
+    alg: str
+    kid: str | None = None
+    crit: list[str] = []
+
+
+class OAuthServer:
+    """The server's side of one login."""
+
+    def __init__(self, options: OAuthOptions, keys: Keys, wall_ms: Callable[[], int]) -> None:
+        self._options = options
+        self._keys = keys
+        self._wall_ms = wall_ms
+
+    def step(self, message: bytes) -> Outcome:
+        """Take the client's only message. SASL extensions (KIP-342) are ignored."""
+        found = _MESSAGE.fullmatch(message.decode("utf-8", "replace"))
+        if found is None or (bearer := _BEARER.search(found[2])) is None:
+            return malformed("the OAUTHBEARER message is malformed or has no bearer token")
+        token = _JWT.fullmatch(bearer[1])
+        header = None if token is None else _decode(token[1], _Header)
+        if token is None or header is None or header.crit:
+            return _invalid(
+                "the token is not a signed JWT", "let the identity provider issue JWT access tokens"
+            )
+        if header.alg not in ALGORITHMS:
+            return _invalid(
+                f"the token's algorithm is {header.alg!r:.40}",
+                f"have it signed with one of {', '.join(ALGORITHMS)}",
+            )
+        authzid = unescape_name(found[1] or "")
+        if self._keys.find(header.kid):
+            return self._verify(token, header, authzid)
+        # the provider may have rotated its keys
+        return Deferred(lambda done: self._keys.refresh(lambda: done(self._verify(token, header, authzid))))
+
+    def _verify(self, token: re.Match[str], header: _Header, authzid: str) -> Accepted | Refused:
+        cure = "check that sasl.oauthbearer.jwks.endpoint.url can be read and belongs to the token's issuer"
+        keys = self._keys.find(header.kid)
+        if not keys:
+            return _invalid(f"the token's key {header.kid!r:.80} is unknown", cure)
+        if not any(_is_signed(token, header.alg, key) for key in keys):
+            return _invalid("the token's signature is wrong", cure)
+        claims = _decode(token[2], dict) or {}
+        user = claims.get(self._options.subject_claim)
+        if not isinstance(user, str) or not user.strip():
+            return _invalid(
+                f"the token has no claim {self._options.subject_claim!r} with a text",
+                "name the claim that holds the user in sasl.oauthbearer.sub.claim.name",
+            )
+        if refusal := self._check_times(claims) or self._check_parties(claims):
+            return refusal._replace(user=user)
+        if authzid not in ("", user):
+            return OTHER_AUTHZID._replace(user=user)
+        expires_ms = int(claims["exp"] * 1000)
+        if expires_ms <= self._wall_ms():  # accepted for the clock skew: its session must not be over at once
+            expires_ms += self._options.clock_skew_seconds * 1000
+        return Accepted(user, expires_ms=expires_ms)
+
+    def _check_times(self, claims: dict[str, Any]) -> Refused | None:
+        begins, ends = claims.get("nbf", 0), claims.get("exp", -1)
+        if not all(type(each) in (int, float) and 0 <= each < TIME_MAX for each in (begins, ends)):
+            return _invalid(
+                "the token has no valid exp or nbf", "issue tokens that expire, in seconds since 1970"
+            )
+        now, skew = self._wall_ms() / 1000, self._options.clock_skew_seconds
+        if ends + skew <= now:
+            return _invalid(
+                f"the token expired {now - ends:.0f} s ago", "get a new one, or set the clocks right"
+            )
+        if begins - skew > now:
+            return _invalid(f"the token is valid only in {begins - now:.0f} s", "set the clocks right")
+        return None
+
+    def _check_parties(self, claims: dict[str, Any]) -> Refused | None:
+        options, issuer, audience = self._options, claims.get("iss"), claims.get("aud", [])
+        if options.issuer not in (None, issuer):
+            return _invalid(
+                f"the token's issuer is {issuer!r:.200}", "check sasl.oauthbearer.expected.issuer"
+            )
+        audiences = audience if isinstance(audience, list) else [audience]
+        # RFC 7519 4.1.3: a token with an audience is for that audience alone, also where none is expected
+        if (audiences or options.audiences) and not any(each in options.audiences for each in audiences):
+            return _invalid(
+                f"the token's audience is {audience!r:.200}",
+                "get a token for this cluster, or name that audience in sasl.oauthbearer.expected.audience",
+            )
+        return None
+
+
+def _is_signed(token: re.Match[str], algorithm_name: str, key: Key) -> bool:
+    algorithm = jws.JWSRegistry.algorithms[algorithm_name]
+    try:
+        algorithm.check_key(key)
+        return algorithm.verify(f"{token[1]}.{token[2]}".encode(), urlsafe_b64decode(token[3] + "=="), key)
+    except (JoseError, ValueError):
+        return False
+
+
+def _decode(part: str, kind: type[Any]) -> Any:
+    try:
+        return msgspec.json.decode(urlsafe_b64decode(part + "=="), type=kind)
+    except (ValueError, msgspec.DecodeError, RecursionError):
+        return None
+
+
+def _invalid(why: str, cure: str) -> Refused:
+    return Refused("token", why, cure, message=INVALID_TOKEN, as_challenge=True)

@@ -1,0 +1,130 @@
+"""`Users`: finds the SCRAM credential of a name, among the users of the configuration and those of the cluster's state.
+
+Owns the credentials of the configured users: a thread derives them, again when their file changes.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Callable, Mapping
+from functools import partial
+from hashlib import blake2b
+from typing import NamedTuple, Protocol
+
+from kbroker.observe import logs
+from kbroker.seams import Clock, Random, Threads, Timer
+from kbroker.security.credentials import ScramCredential
+from kbroker.security.sasl.scram import BY_CODE, ITERATIONS_MIN, Mechanism, salt_of
+
+logger = logs.get_logger("security")
+
+# Time between two readings of the file of users.
+RELOAD_SECONDS = 5.0
+
+Credentials = Mapping[str, Mapping[int, ScramCredential]]  # by user, then by the mechanism's code
+
+
+class StoredUsers(Protocol):
+    """The part of the cluster's state that holds users."""
+
+    @property
+    def scram_users(self) -> Credentials: ...
+
+    @property
+    def scram_salt_key(self) -> bytes: ...
+
+
+class _Derived(NamedTuple):
+    fingerprint: bytes  # of the passwords and the key of the salts
+    credentials: Credentials
+
+
+class Users:
+    """The users of one broker. A configured user hides a stored one of the same name."""
+
+    def __init__(
+        self,
+        stored: StoredUsers,
+        read_passwords: Callable[[], dict[str, str]],
+        *,
+        clock: Clock,
+        threads: Threads,
+        random: Random,
+    ) -> None:
+        self._stored = stored
+        self._read_passwords = read_passwords
+        self._clock = clock
+        self._threads = threads
+        self._own_salt_key = random.getrandbits(256).to_bytes(32, "big")
+        self._derived = _Derived(b"", {})
+        self._timer: Timer | None = None
+        self._stopped = False
+        self._logged_failure = ""
+
+    @property
+    def configured(self) -> Credentials:
+        """The credentials of the users that the configuration names."""
+        return self._derived.credentials
+
+    @property
+    def _salt_key(self) -> bytes:
+        """The secret from which the salts of unknown and configured users follow.
+
+        A stored user's salt is the same on all brokers and after a restart. Once there is one, the others' must be too.
+        """
+        return self._stored.scram_salt_key or self._own_salt_key
+
+    def find(self, user: str, mechanism: Mechanism) -> tuple[ScramCredential, bool]:
+        """Return the user's credential and True; for an unknown user a decoy and False, in the same time."""
+        no_key = bytes(mechanism.key_size)
+        decoy = ScramCredential(_salt(self._salt_key, user, mechanism), ITERATIONS_MIN, no_key, no_key)
+        credentials = self.configured.get(user) or self._stored.scram_users.get(user, {})
+        found = credentials.get(mechanism.code, decoy)
+        return found, found is not decoy
+
+    def start(self, done: Callable[[BaseException | None], None]) -> None:
+        """Derive the configured users' credentials, call `done` with the error or None, and follow later changes."""
+        self._load(done)
+
+    def stop(self) -> None:
+        """Stop following the file."""
+        self._stopped = True
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _load(self, done: Callable[[BaseException | None], None]) -> None:
+        def loaded(derived: _Derived | None, error: BaseException | None) -> None:
+            if derived is not None and derived is not self._derived:
+                self._derived = derived
+                logger.info("configured users loaded", users=len(derived.credentials))
+            if not self._stopped:
+                again = partial(self._load, self._log_failure)
+                self._timer = self._clock.call_at(self._clock.monotonic() + RELOAD_SECONDS, again)
+            done(error)
+
+        self._threads.run(partial(_derive, self._read_passwords, self._salt_key, self._derived), loaded)
+
+    def _log_failure(self, error: BaseException | None) -> None:
+        why = str(error or "")
+        if why and why != self._logged_failure:
+            logger.warning("changed users not taken, the ones before stay", why=why)
+        self._logged_failure = why
+
+
+def _derive(read_passwords: Callable[[], dict[str, str]], salt_key: bytes, before: _Derived) -> _Derived:
+    passwords = read_passwords()
+    fingerprint = hmac.digest(salt_key, ascii(passwords).encode(), "sha256")
+    if fingerprint == before.fingerprint:
+        return before
+    credentials = {
+        user: {
+            code: mechanism.derive(password, _salt(salt_key, user, mechanism), ITERATIONS_MIN)
+            for code, mechanism in BY_CODE.items()
+        }
+        for user, password in passwords.items()
+    }
+    return _Derived(fingerprint, credentials)
+
+
+def _salt(key: bytes, user: str, mechanism: Mechanism) -> bytes:
+    return salt_of(blake2b(f"{mechanism.code} {user}".encode(), key=key).digest())

@@ -1,0 +1,136 @@
+"""`Authenticator`: gives each connection of a listener with TLS or SASL its principal."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING
+
+from kbroker.config import Settings
+from kbroker.errors import StartError
+from kbroker.net.connection import Connection
+from kbroker.observe import logs
+from kbroker.seams import Clock, Random, Threads
+from kbroker.security.principals import MappingRules, subject_of
+from kbroker.server.authentication.pending import PendingConnections
+from kbroker.server.authentication.reports import CERTIFICATE, LoginReports
+from kbroker.server.connection_warnings import ConnectionWarnings
+
+if TYPE_CHECKING:
+    from kbroker.net.tls_stream import TlsStream
+    from kbroker.security.sasl.users import Credentials, StoredUsers
+    from kbroker.server.authentication.login import Login
+    from kbroker.server.authentication.mechanisms import Mechanisms
+
+logger = logs.get_logger("security")
+
+RULES = "ssl.principal.mapping.rules"
+# Certificates whose subjects are remembered: clients connect again and again.
+SUBJECTS_KEPT = 256
+
+
+class Authenticator:
+    """The authentication of one broker's clients. StartError if its options cannot be used."""
+
+    def __init__(
+        self, settings: Settings, stored: StoredUsers, *, clock: Clock, threads: Threads, random: Random
+    ) -> None:
+        self.listeners = [at.listener for at in settings.listeners if at.protocol != "PLAINTEXT"]
+        self.reports = LoginReports(self.listeners, ConnectionWarnings(clock))
+        self.pending = PendingConnections(settings, clock, self._expel)
+        self._stored = stored
+        # Without an authorizer a name grants nothing, and mapping rules keep no client out.
+        self._names_matter = bool(settings.value("authorizer.class.name"))
+        self._rules = {
+            at.listener: self._parse_rules(settings.of_listener(at.listener, RULES))
+            for at in settings.listeners
+            if at.protocol == "SSL"
+        }
+        self._subject_of = lru_cache(SUBJECTS_KEPT)(subject_of)
+        self._logins: dict[object, Login] = {}  # by connection
+        self._mechanisms: Mechanisms | None = None
+        if any(at.has_sasl for at in settings.listeners):
+            from kbroker.server.authentication.login import Login, LoginContext
+            from kbroker.server.authentication.mechanisms import Mechanisms
+
+            self._mechanisms = Mechanisms(settings, stored, clock=clock, threads=threads, random=random)
+            context = LoginContext(settings, clock, self._mechanisms, self.pending, self.reports)
+            self._new_login: Callable[[Connection], Login] = partial(Login, context)
+
+    def _parse_rules(self, text: str) -> MappingRules:
+        try:
+            return MappingRules(text)
+        except ValueError as error:
+            cure = "write for example RULE:^CN=([^,]+).*$/$1/,DEFAULT"
+            if self._names_matter:
+                raise StartError(f"{RULES}: {error}: {cure}") from None
+            logger.warning(f"{RULES} is not used", why=str(error), cure=cure)
+            return MappingRules("DEFAULT")
+
+    async def start(self) -> None:
+        """Load the SASL options and the configured users. StartError if they cannot be used."""
+        if self._mechanisms is None:
+            return
+        self._mechanisms.start()
+        loaded: asyncio.Queue[BaseException | None] = asyncio.Queue()
+        self._mechanisms.users.start(loaded.put_nowait)
+        if error := await loaded.get():
+            raise error
+        for listener, options in self._mechanisms.options.items():
+            if not (
+                self.configured_users or self._stored.scram_users or options.oauth or options.plain_passwords
+            ):
+                cure = "name the first one in kbroker.sasl.users.file, or run `kbroker user create` on another listener"
+                logger.warning("a SASL listener has no user yet", listener=listener, cure=cure)
+
+    def stop(self) -> None:
+        """Stop following files and URLs. Idempotent."""
+        if self._mechanisms is not None:
+            self._mechanisms.stop()
+
+    @property
+    def configured_users(self) -> Credentials:
+        """The credentials of the users that this broker's configuration names."""
+        return {} if self._mechanisms is None else self._mechanisms.users.configured
+
+    def begin(self, connection: Connection, stream: TlsStream | None) -> None:
+        """Authenticate a new connection of one of `listeners`, before anything is read from it."""
+        self.pending.add(connection, connection.context.ip)
+        if stream is not None and connection.context.listener in self._rules:
+            stream.when_established(partial(self._take_certificate, connection))
+        else:
+            self._logins[connection] = self._new_login(connection)
+
+    def _take_certificate(self, connection: Connection, certificate: bytes | None) -> None:
+        """Name the client of an SSL listener after its verified certificate. ConnectionError closes the connection."""
+        self.pending.remove(connection)
+        if certificate is None:
+            return
+        peer = connection.context
+        try:
+            subject = self._subject_of(certificate)
+        except ValueError:
+            subject = ""
+        user = subject and self._rules[peer.listener].user_of(subject)
+        if not user and self._names_matter:
+            why = f"{RULES} make no user name of the certificate's subject {subject!r:.300}"
+            cure = "add a rule for it, or DEFAULT" if subject else "issue a certificate with a common name"
+            self.reports.failed(connection, "credentials", why, cure, mechanism=CERTIFICATE)
+            raise ConnectionAbortedError(why)
+        peer.authenticated_as(f"User:{user or subject}")
+        self.reports.succeeded(peer.listener, CERTIFICATE)
+
+    def login_of(self, connection: object) -> Login | None:
+        """Return the SASL state of a connection; None if its listener has no SASL."""
+        return self._logins.get(connection)
+
+    def _expel(self, connection: Connection, why: str, cure: str) -> None:
+        self.reports.failed(connection, "limit", why, cure)
+        connection.close(None)
+
+    def on_close(self, connection: Connection) -> None:
+        """Forget a connection that has closed."""
+        self.pending.remove(connection)
+        if (login := self._logins.pop(connection, None)) is not None:
+            login.end()

@@ -1,0 +1,300 @@
+"""`Login`: the SASL state of one connection, from its first request to the end of its session (KIP-43, KIP-152, KIP-368).
+
+Until the client has authenticated, and again when its session has expired, the connection's frames come here, and only
+those of a login are passed on. In between they go straight to the dispatcher.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from functools import partial
+from math import inf
+from typing import NamedTuple
+
+from kbroker.config import Settings
+from kbroker.config.sasl import OAUTHBEARER
+from kbroker.errors import ErrorCode, ProtocolError
+from kbroker.net.connection import Connection
+from kbroker.net.responses import Slot
+from kbroker.protocol.frames import API_VERSIONS, FRAME_SIZE_MIN, SIZE_BYTES
+from kbroker.protocol.messages import APIS
+from kbroker.protocol.messages.security import SaslAuthenticateResponse, SaslHandshakeResponse
+from kbroker.seams import Clock, Timer
+from kbroker.security.sasl.exchange import Accepted, Challenge, Deferred, Exchange, Outcome, Refused
+from kbroker.server.authentication.mechanisms import Mechanisms
+from kbroker.server.authentication.pending import PendingConnections
+from kbroker.server.authentication.reports import LoginReports
+
+SASL_HANDSHAKE, SASL_AUTHENTICATE = SaslHandshakeResponse.API_KEY, SaslAuthenticateResponse.API_KEY
+
+# Largest frame before a login, but for a token's: room for the longest client id, a name and a password.
+SMALL_FRAME_BYTES_MAX = 40 << 10
+# ApiVersions requests before a login. A client may try each version once; more would pile up responses.
+VERSION_REQUESTS_MAX = 8
+# Time between two re-authentications, as in Kafka. An earlier one is answered ILLEGAL_SASL_STATE.
+RENEWAL_SECONDS_MIN = 1.0
+
+
+class State(Enum):
+    """The frame that a login waits for."""
+
+    HANDSHAKE = auto()  # ApiVersions or SaslHandshake
+    EXCHANGE = auto()  # SaslAuthenticate, or a bare SASL message after SaslHandshake v0
+    WAITING = auto()  # none: a check is under way, or a refusal is being delayed
+    AUTHENTICATED = auto()  # any
+    EXPIRED = auto()  # SaslHandshake
+
+
+_ALLOWED = {
+    State.HANDSHAKE: (API_VERSIONS, SASL_HANDSHAKE),
+    State.EXCHANGE: (SASL_AUTHENTICATE,),
+    State.EXPIRED: (SASL_HANDSHAKE,),
+}
+
+
+class LoginContext(NamedTuple):
+    """The objects that all logins of a broker share."""
+
+    settings: Settings
+    clock: Clock
+    mechanisms: Mechanisms
+    pending: PendingConnections
+    reports: LoginReports
+
+
+class Login:
+    """The authentication of one connection of a SASL listener."""
+
+    __slots__ = (
+        "_bare",
+        "_connection",
+        "_context",
+        "_dispatch",
+        "_exchange",
+        "_expiry",
+        "_mechanism",
+        "_options",
+        "_refusal",
+        "_renewed_at",
+        "_state",
+        "_user",
+        "_version_requests",
+    )
+
+    def __init__(self, context: LoginContext, connection: Connection) -> None:
+        self._context = context
+        self._connection = connection
+        self._dispatch = connection.context.dispatcher.on_frame
+        self._options = context.mechanisms.options[connection.context.listener]
+        self._mechanism = ""
+        self._user = ""  # set by the first successful exchange
+        self._bare = False  # SASL messages come and go without Kafka's headers
+        self._exchange: Exchange | None = None
+        self._refusal: Refused | None = None  # told as a challenge: the client's answer ends the login
+        self._expiry: Timer | None = None  # None: the session has no end
+        self._renewed_at = -inf
+        self._version_requests = 0
+        self._state = State.HANDSHAKE
+        connection.route(self._on_frame, self._admit_frame)
+
+    # -- frames
+
+    def _admit_frame(self, size: int) -> None:
+        """Check the size of a frame, and count its memory, before it is received."""
+        self._check_size(size)
+        if not self._context.pending.charge(self._connection, size):
+            raise ProtocolError(f"a frame of {size} bytes, and the memory for logins is used up: try again")
+
+    def _check_size(self, size: int) -> None:
+        least, most = 1 if self._bare else FRAME_SIZE_MIN, self._options.frame_size_max
+        limit = " (sasl.server.max.receive.size)"
+        if self._mechanism != OAUTHBEARER and most > SMALL_FRAME_BYTES_MAX:
+            most, limit = SMALL_FRAME_BYTES_MAX, ""
+        if not least <= size <= most:
+            raise ProtocolError(
+                f"a frame of {size} bytes before the SASL login: allowed are {least} to {most}{limit}"
+            )
+
+    def _on_frame(self, connection: Connection, buffer: memoryview, start: int, end: int) -> None:
+        state = self._state
+        if state is not State.EXPIRED:
+            self._check_size(end - start)
+            self._context.pending.charge(connection, 0)
+        if self._bare and state is State.EXCHANGE:
+            self.authenticate(bytes(buffer[start:end]))
+            return
+        key = int.from_bytes(buffer[start : start + 2], "big")
+        self._version_requests += key == API_VERSIONS
+        if key in _ALLOWED.get(state, ()) and self._version_requests <= VERSION_REQUESTS_MAX:
+            self._dispatch(connection, buffer, start, end)
+        else:
+            self._close_for(APIS[key][1] if key in APIS else "an unknown request")
+
+    def _close_for(self, request: str) -> None:
+        """Close the connection for a request that must not come now."""
+        if self._state is State.EXPIRED:
+            reason, why = "expired", f"{request} after the end of the session"
+            cure = "the client must re-authenticate in time (KIP-368), or connect again"
+        else:
+            reason, why = "protocol", f"unexpected {request} before the SASL login is complete"
+            cure = "give the client security.protocol=SASL_SSL or SASL_PLAINTEXT, a sasl.mechanism and a user"
+        if self._refusal is None:  # else it is reported already
+            self._report(reason, why, cure, self._user)
+        self._connection.close(None)
+
+    # -- requests
+
+    def handshake(self, mechanism: str, version: int) -> SaslHandshakeResponse | Slot:
+        """Answer SaslHandshake, which begins a login or a re-authentication."""
+        if self._user and not self._begin_renewal(version):
+            return SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE)
+        mechanisms = self._context.mechanisms
+        self._options = mechanisms.options[self._connection.context.listener]
+        offered = [name for name in self._options.mechanisms if self._mechanism in ("", name)]
+        if mechanism not in offered:
+            cure = f"set the client's sasl.mechanism to one of {', '.join(offered)}"
+            self._report("mechanism", f"the client asks for {mechanism!r:.40}", cure, self._user)
+            slot = Slot()
+            refusal = SaslHandshakeResponse(
+                error_code=ErrorCode.UNSUPPORTED_SASL_MECHANISM, mechanisms=offered
+            )
+            self._delay(partial(self._close_with, slot, refusal))
+            return slot
+        self._mechanism, self._bare, self._state = mechanism, version == 0, State.EXCHANGE
+        self._exchange = mechanisms.exchange(self._options, mechanism)
+        return SaslHandshakeResponse(mechanisms=offered)
+
+    def _begin_renewal(self, version: int) -> bool:
+        now = self._context.clock.monotonic()
+        if self._expiry is None or version == 0 or now - self._renewed_at < RENEWAL_SECONDS_MIN:
+            return False
+        self._renewed_at = now
+        self._expiry.cancel()
+        self._context.pending.add(self._connection, self._connection.context.ip)
+        self._connection.route(self._on_frame, self._admit_frame)
+        return True
+
+    def authenticate(self, message: bytes) -> Slot | None:
+        """Take the client's next SASL message. Return the place of the answer; None if no exchange is under way."""
+        if self._exchange is None:
+            return None
+        slot = Slot()
+        if self._refusal is not None:
+            self._close_with(slot, self._error(self._refusal))
+        else:
+            self._follow(slot, self._exchange.step(message))
+        return slot
+
+    # -- outcomes
+
+    def _follow(self, slot: Slot, outcome: Outcome) -> None:
+        if isinstance(outcome, Challenge):
+            self._challenge(slot, outcome.data)
+        elif isinstance(outcome, Deferred):
+            self._state = State.WAITING
+            self._context.pending.hold(self._connection)
+            outcome.start(partial(self._follow_deferred, slot))
+        elif isinstance(outcome, Refused):
+            self._refuse(slot, outcome)
+        elif self._user not in ("", outcome.user):
+            why = f"Cannot change principals during re-authentication from User.{self._user}: User.{outcome.user}"
+            self._refuse(slot, Refused("credentials", why, "open a new connection", self._user, why))
+        else:
+            self._accept(slot, outcome)
+
+    def _follow_deferred(self, slot: Slot, outcome: Accepted | Refused) -> None:
+        if isinstance(outcome, Refused):  # stays held, and is reported even if the client has gone
+            self._refuse(slot, outcome)
+        else:
+            self._resume(partial(self._follow, slot, outcome))
+
+    def _challenge(self, slot: Slot, data: bytes) -> None:
+        self._state = State.EXCHANGE
+        self._answer(slot, data)
+
+    def _accept(self, slot: Slot, accepted: Accepted) -> None:
+        context, connection = self._context, self._connection
+        context.reports.succeeded(connection.context.listener, self._mechanism, renewal=bool(self._user))
+        context.pending.remove(connection)
+        self._user, self._state, self._exchange = accepted.user, State.AUTHENTICATED, None
+        lifetime_ms = self._lifetime_ms(accepted)
+        if lifetime_ms:
+            self._expiry = context.clock.call_at(context.clock.monotonic() + lifetime_ms / 1000, self._expire)
+        connection.context.authenticated_as(f"User:{accepted.user}")
+        connection.route(self._dispatch)
+        self._answer(slot, accepted.data, lifetime_ms)
+        self._bare = False
+
+    def _lifetime_ms(self, accepted: Accepted) -> int:
+        """Return the length of the session; 0: it has no end."""
+        limit_ms = max(self._options.session_ms[self._mechanism], 0)
+        if accepted.expires_ms is None:
+            return limit_ms
+        left_ms = max(accepted.expires_ms - self._context.clock.wall_ms(), 1)
+        return min(left_ms, limit_ms or left_ms)
+
+    def _expire(self) -> None:
+        self._state = State.EXPIRED
+        self._connection.route(self._on_frame)
+
+    def _refuse(self, slot: Slot, refusal: Refused) -> None:
+        self._refusal = refusal
+        self._report(refusal.reason, refusal.why, refusal.cure, refusal.user)
+        if refusal.as_challenge:
+            self._delay(partial(self._challenge, slot, refusal.message.encode()))
+        else:
+            self._delay(partial(self._close_with, slot, self._error(refusal)))
+
+    def _error(self, refusal: Refused) -> SaslAuthenticateResponse:
+        phase = "re-authentication" if self._user else "authentication"
+        general = f"Authentication failed during {phase} due to invalid credentials with SASL mechanism {self._mechanism}"
+        return SaslAuthenticateResponse(
+            error_code=ErrorCode.SASL_AUTHENTICATION_FAILED, error_message=refusal.message or general
+        )
+
+    def _report(self, reason: str, why: str, cure: str, user: str) -> None:
+        self._context.reports.failed(
+            self._connection, reason, why, cure, mechanism=self._mechanism, user=user
+        )
+
+    def _answer(self, slot: Slot, data: bytes, lifetime_ms: int = 0) -> None:
+        if self._bare:
+            self._connection.responses.put(len(data).to_bytes(SIZE_BYTES, "big") + data)
+        else:
+            slot.fill(
+                SaslAuthenticateResponse(error_message="", auth_bytes=data, session_lifetime_ms=lifetime_ms)
+            )
+
+    def _delay(self, then: Callable[[], None]) -> None:
+        """Call `then` after the delay of a failed login, unless the connection has closed."""
+        context = self._context
+        self._state = State.WAITING
+        context.pending.hold(self._connection)
+        seconds = context.settings.connection_failed_authentication_delay_ms / 1000
+        context.clock.call_at(context.clock.monotonic() + seconds, partial(self._resume, then))
+
+    def _resume(self, then: Callable[[], None]) -> None:
+        self._context.pending.release(self._connection)
+        if self._connection.open:
+            then()
+
+    def _close_with(self, slot: Slot, response: SaslAuthenticateResponse | SaslHandshakeResponse) -> None:
+        """Send an error, unless messages are bare, and close. The dispatcher may not have queued the slot yet."""
+        self._state = State.WAITING
+        slot.fill(response)
+        self._context.clock.call_at(self._context.clock.monotonic(), self._send_and_close)
+
+    def _send_and_close(self) -> None:
+        self._connection.responses.send_out()
+        self._connection.close(None)
+
+    def end(self) -> None:
+        """Cancel the session's timer, and leave no cycle of references: the connection has closed."""
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._connection.route(_drop)
+
+
+def _drop(connection: Connection, buffer: memoryview, start: int, end: int) -> None:
+    """Ignore a frame of a closed connection."""

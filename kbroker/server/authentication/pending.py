@@ -1,0 +1,108 @@
+"""`PendingConnections`: the connections that have not authenticated yet, with limits on their number, time and memory."""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+from kbroker.config import Settings
+from kbroker.net.connection import Connection
+from kbroker.seams import Clock, Timer
+
+# Memory for the unfinished frames of all these connections. Beyond it the connection with the largest frame is closed.
+FRAME_BYTES_MAX = 32 << 20
+
+
+@dataclass(slots=True)
+class _Entry:
+    ip: str
+    timer: Timer
+    frame_bytes: int = 0
+    held: bool = False
+
+
+class PendingConnections:
+    """The connections in a TLS handshake or a SASL exchange, oldest first."""
+
+    def __init__(
+        self, settings: Settings, clock: Clock, expel: Callable[[Connection, str, str], None]
+    ) -> None:
+        """`expel(connection, why, cure)` closes a connection that exceeds a limit."""
+        self._settings = settings
+        self._clock = clock
+        self._expel = expel
+        self._entries: OrderedDict[Connection, _Entry] = OrderedDict()
+        self._per_ip: Counter[str] = Counter()
+        self._frame_bytes = 0
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def make_room(self, ip: str) -> str | None:
+        """Return the limit that a new connection of this address would exceed, or None.
+
+        At the limit of all addresses the oldest connection makes way, so that silent ones cannot keep clients out.
+        """
+        allowed = self._settings.kbroker_max_unauthenticated_per_ip
+        if self._per_ip[ip] >= allowed:
+            return f"kbroker.max.unauthenticated.connections.per.ip={allowed}"
+        allowed = self._settings.kbroker_max_unauthenticated
+        if len(self._entries) >= allowed:
+            limit = f"kbroker.max.unauthenticated.connections={allowed}"
+            oldest = next((each for each, entry in self._entries.items() if not entry.held), None)
+            if oldest is None:
+                return limit
+            self._expel(oldest, f"it is the oldest of {limit}", "raise that limit if these are real clients")
+        return None
+
+    def add(self, connection: Connection, ip: str) -> None:
+        """Count a connection until `remove`, and close it when its time is over."""
+        due = self._clock.monotonic() + self._settings.kbroker_authentication_timeout_ms / 1000
+        self._entries[connection] = _Entry(ip, self._clock.call_at(due, partial(self._time_out, connection)))
+        self._per_ip[ip] += 1
+
+    def _time_out(self, connection: Connection) -> None:
+        limit = f"kbroker.authentication.timeout.ms={self._settings.kbroker_authentication_timeout_ms}"
+        self._expel(connection, f"it took longer than {limit}", "check the client's security.protocol")
+
+    def charge(self, connection: Connection, frame_bytes: int) -> bool:
+        """Count the memory of the frame that is arriving; 0: none is. False: there is no room for it."""
+        entry = self._entries[connection]
+        if self._frame_bytes - entry.frame_bytes + frame_bytes > FRAME_BYTES_MAX:
+            largest = max(self._entries, key=lambda each: self._entries[each].frame_bytes)
+            if self._entries[largest].frame_bytes <= frame_bytes:
+                return False
+            self._expel(
+                largest, "its unfinished frame is the largest, and the memory for logins is used up", ""
+            )
+        self._frame_bytes += frame_bytes - entry.frame_bytes
+        entry.frame_bytes = frame_bytes
+        return True
+
+    def hold(self, connection: Connection) -> None:
+        """Count a connection until `release`, even if it closes.
+
+        A client that does not wait for a slow check or a delayed refusal gains no further attempts by that.
+        """
+        self._entries[connection].held = True
+
+    def release(self, connection: Connection) -> None:
+        """End a `hold`."""
+        self._entries[connection].held = False
+        if not connection.open:
+            self.remove(connection)
+
+    def remove(self, connection: Connection) -> None:
+        """Stop counting a connection that has authenticated or closed. Idempotent."""
+        entry = self._entries.get(connection)
+        if entry is None:
+            return
+        entry.timer.cancel()
+        self.charge(connection, 0)
+        if not entry.held:
+            del self._entries[connection]
+            self._per_ip[entry.ip] -= 1
+            if not self._per_ip[entry.ip]:
+                del self._per_ip[entry.ip]

@@ -1,0 +1,37 @@
+"""`LoginReports`: counts logins for the metrics, and logs those that fail."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from kbroker.net.connection import Connection
+from kbroker.server.connection_warnings import ConnectionWarnings
+
+# Stands in the place of a mechanism where a client shows a certificate.
+CERTIFICATE = "SSL"
+REASONS = ("credentials", "token", "mechanism", "protocol", "limit", "expired")
+USER_SHOWN_MAX = 200
+
+
+class LoginReports:
+    """The logins of one broker since its start."""
+
+    def __init__(self, listeners: list[str], warnings: ConnectionWarnings) -> None:
+        self._warnings = warnings
+        self.logins: Counter[tuple[str, ...]] = Counter()  # by listener and mechanism
+        self.renewals: Counter[tuple[str, ...]] = Counter()  # by listener and mechanism
+        self.failures: dict[tuple[str, ...], int] = {(name, why): 0 for name in listeners for why in REASONS}
+
+    def succeeded(self, listener: str, mechanism: str, *, renewal: bool = False) -> None:
+        """Count a login or a re-authentication."""
+        (self.renewals if renewal else self.logins)[listener, mechanism] += 1
+
+    def failed(
+        self, connection: Connection, reason: str, why: str, cure: str, *, mechanism: str = "", user: str = ""
+    ) -> None:
+        """Count and log a failure."""
+        listener = connection.context.listener
+        self.failures[listener, reason] += 1
+        known = {"listener": listener, "mechanism": mechanism, "user": user[:USER_SHOWN_MAX]}
+        fields = {name: value for name, value in known.items() if value}
+        self._warnings.log("authentication failed", connection.peer, why, cure, **fields)
