@@ -1,0 +1,39 @@
+"""The rules of replication. The model and the broker's code name them by these numbers.
+
+A member is a replica in the in-sync set. A position is how far the leader counts a replica's log.
+"""
+
+RULES = {
+    "1a": "A follower's position is its flushed end, which it sends beside the fetch offset.",
+    "1b": "The leader's own position is its flushed end too.",
+    "2": "The high watermark is the lowest position of all members, because any member may be elected.",
+    "3": "While a proposal is undecided, the members of the proposed set count as well.",
+    "4a": "No proposal and no fencing takes the in-sync set below a majority of the replicas.",
+    "4b": "While a lost disk keeps the set below a majority, the high watermark stands still.",
+    "5a": "A follower joins the set only at or beyond the leader's high watermark.",
+    "5b": "A follower joins the set only at or beyond the offset at which the leader's epoch began.",
+    "6": "A proposal names the version that it was made on, and is applied only to that version.",
+    "7a": "A registration with a new directory id takes the replica out of the set, in the same command.",
+    "7b": "Fetches and proposals name directory ids, and the controller compares them with the registered ones.",
+    "8": "Only a member is elected, and each election raises the leader epoch.",
+    "9": "The registration of a restarted broker raises the epoch of the partitions that it led.",
+    "10": "A restarted broker takes no role before it has applied its own registration.",
+    "11": "A leader accepts only fetches of exactly its own epoch.",
+    "12": "A position counts only if the fetch offset and the epoch before it lie on the leader's log.",
+    "13": "A follower truncates only to the divergence point that its leader names, never to its watermark.",
+    "14": "A follower applies a response only at the leader epoch, log end and last epoch of its request.",
+    "15a": "A truncation is on disk before anything is written after it.",
+    "15b": "An fsync covers only bytes that were there when it began and were not truncated since.",
+    "16": "A start reads epochs from the batches wherever the file of epochs may lag behind the log.",
+    "17": "A start fsyncs the recovered log before its end counts as flushed.",
+    "18": "A produce request that waits for the high watermark fails when the leader's epoch ends.",
+    "19a": "Producer state is a function of the log: truncated with it, rebuilt at a start, kept by followers.",
+    "19b": "A duplicate batch is answered only when the high watermark has passed the original.",
+    "20": "ListOffsets(latest) is refused until the high watermark has reached the start of the leader's epoch.",
+    "21": "An undecided proposal is sent again, or withdrawn by proposing the unchanged set.",
+    "22": "Records that are read after their response was made are sent only if the log was not truncated since.",
+    "23": "A follower's high watermark is the lower of its leader's and its own flushed end.",
+    "30a": "A follower learns where the epoch of each batch began, also if compaction removed its first records.",
+    "30b": "A follower also learns the start of an epoch of which compaction has left no record.",
+    "30c": "An epoch start that no batch shows is on disk before the records after it are.",
+}
