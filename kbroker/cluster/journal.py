@@ -25,6 +25,8 @@ JOURNAL_HEADER = b"kbroker\x01"
 SNAPSHOT_HEADER = b"kbrosnp\x01"
 MAGIC = b"kbJ1"
 SYNCED_BEFORE = 1
+# The file that takes the place of all others when the broker becomes part of a cluster: see `raft.format`.
+RAFT_JOURNAL = "raft.journal"
 
 _FRAME = struct.Struct(">4sII")
 _ENTRY = struct.Struct(">IQQ")
@@ -62,12 +64,21 @@ def index_of(name: str, kind: str) -> int | None:
     return int(digits) if prefix == kind and len(digits) == 20 and digits.isdigit() else None
 
 
+def is_local_file(name: str) -> bool:
+    """Tell whether a name is that of a single broker's journal or snapshot."""
+    return index_of(name, "journal") is not None or index_of(name, "snapshot") is not None
+
+
 def frame(entries: Sequence[Entry], *, synced_before: bool) -> bytes:
     """A group of entries, as one append."""
     parts = [bytes((SYNCED_BEFORE if synced_before else 0,))]
     for number, term, command in entries:
         parts += (_ENTRY.pack(len(command), number, term), command)
-    body = b"".join(parts)
+    return frame_of(b"".join(parts))
+
+
+def frame_of(body: bytes) -> bytes:
+    """Return a body, whose first byte is its flags, as a frame."""
     return _FRAME.pack(MAGIC, len(body), crc32c(body)) + body
 
 
@@ -77,16 +88,20 @@ def read_journal(data: bytes, path: str) -> Journal:
         return Journal([], 0)
     if not data.startswith(JOURNAL_HEADER):
         raise _unknown_header(data[: len(JOURNAL_HEADER)], JOURNAL_HEADER, path)
-    entries: list[Entry] = []
-    at = len(JOURNAL_HEADER)
-    while at < len(data):
-        body = _body(data, at)
-        if body is None:
-            _check_torn(data, at, path)
-            break
-        entries += _entries(body, path)
+    bodies, end = whole_frames(data, len(JOURNAL_HEADER))
+    entries = [entry for body in bodies for entry in _entries(body, path)]
+    if was_synced(data, end):
+        raise damaged(path, f"a bad checksum at byte {end}, before what was acknowledged later")
+    return Journal(entries, end)
+
+
+def whole_frames(data: bytes, at: int) -> tuple[list[memoryview], int]:
+    """Return the bodies of the frames from `at` up to the first that is not whole, and the offset where they end."""
+    bodies = []
+    while (body := _body(data, at)) is not None:
+        bodies.append(body)
         at += _FRAME.size + len(body)
-    return Journal(entries, at)
+    return bodies, at
 
 
 def _is_torn_header(data: bytes) -> bool:
@@ -107,14 +122,15 @@ def _body(data: bytes, at: int) -> memoryview | None:
     return body
 
 
-def _check_torn(data: bytes, at: int, path: str) -> None:
-    """Raise StartError if a later frame shows that the broken one at `at` had been synced."""
+def was_synced(data: bytes, at: int) -> bool:
+    """Tell whether a later frame shows that the broken one at `at` had been synced."""
     later = data.find(MAGIC, at + 1)
     while later != -1:
         body = _body(data, later)
         if body is not None and body[0] & SYNCED_BEFORE:
-            raise damaged(path, f"a bad checksum at byte {at}, before what was acknowledged later")
+            return True
         later = data.find(MAGIC, later + 1)
+    return False
 
 
 def _entries(body: memoryview, path: str) -> list[Entry]:

@@ -1,4 +1,4 @@
-"""`LocalLog`: the replicated log of a cluster that has one broker. A Raft log can read its files.
+"""`LocalLog`: the replicated log of a cluster that has one broker. A Raft log can begin with its state.
 
 Commands that arrive while a group is being written form the next group: one append, one fsync. They are applied, in
 order, when their group is on the disk. A failed fsync stops the log for good. A failed append is undone, and so is a group
@@ -18,7 +18,7 @@ from kbroker.cluster import commands, journal
 from kbroker.cluster.commands import Command, FormCluster
 from kbroker.cluster.log import Done, LogStatus, MemberStatus
 from kbroker.cluster.state import Change, ClusterState
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import BrokerId
 from kbroker.observe import logs
 from kbroker.seams import Disk, File, NotOpened, Threads
@@ -382,6 +382,11 @@ class LocalLog:
         # The file names may have survived in the page cache only. Until more is written, an older journal says the same.
         self._names_dirty = self._fsync
         names = disk.list(folder)
+        if journal.RAFT_JOURNAL in names:
+            raise StartError(
+                f"{folder} belongs to a cluster of several brokers: start this broker with kbroker.cluster.voters or "
+                "--seed as before, or run `kbroker recover` if the other brokers' disks are gone for good"
+            )
         self._read_snapshot(names)
         firsts = sorted(
             first for first in (journal.index_of(name, "journal") for name in names) if first is not None

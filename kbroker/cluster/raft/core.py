@@ -1,0 +1,190 @@
+"""`Core`: the Raft protocol of a broker that has a journal. Messages and ticks in; messages and committed entries out.
+
+Knows no disk, no timers and no commands. It checks every message's term, and appends a follower's entries itself:
+PySyncObj's handler cuts off entries that match, and commits entries that it has not compared with the leader's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kbroker.cluster.raft import messages as m
+from kbroker.cluster.raft.elections import Elections
+from kbroker.cluster.raft.engine import Engine, Send
+from kbroker.cluster.raft.followers import Followers
+from kbroker.cluster.raft.format import Snapshot
+from kbroker.cluster.raft.journal import Journal
+from kbroker.cluster.raft.timing import QUORUM_SECONDS, RaftTime
+from kbroker.errors import ProtocolError
+from kbroker.seams import Random
+
+
+class Core:
+    """One member of the Raft group, with or without a vote."""
+
+    def __init__(
+        self,
+        node_id: int,
+        journal: Journal,
+        *,
+        time: RaftTime,
+        random: Random,
+        send: Send,
+        on_commit: Callable[[int, bytes], None],
+        fetch_snapshot: Callable[[int], None],
+    ) -> None:
+        assert journal.origin is not None
+        self.connected: set[int] = set()  # peers that have a journal of the same log
+        self.settled_index = 0  # all responsive brokers have applied up to here
+        self.members: list[tuple[int, int, int, int]] = []  # as a leader last reported them
+        self.members_at = 0.0  # the time of that report
+        self.acknowledged: dict[int, int] = {}  # per broker, a committed entry that it had on its disk
+        self.engine = Engine(node_id, journal, now=time.now, send=send, on_commit=on_commit)
+        self._node_id = node_id
+        self._voters = journal.origin.voters
+        self._journal = journal
+        self._time = time
+        self._send = send
+        self._fetch_snapshot = fetch_snapshot
+        self._elections = Elections(
+            node_id, journal, self.engine, self.connected, time=time, random=random, send=send
+        )
+        self._followers: Followers | None = None
+        self._applied_index = journal.commit_index
+        self._verified = (0, 0)  # a term, and the index up to which the journal equals that of its leader
+
+    @property
+    def due(self) -> float:
+        """The time of the next `tick`, if no message arrives."""
+        return self._elections.due if self._followers is None else self._followers.heartbeat_at
+
+    def tick(self) -> None:
+        """Act on time-outs, hand out committed entries, and send the followers what is new."""
+        self._elections.tick()
+        self.engine.tick(QUORUM_SECONDS + self._time.slack())
+        if not self.engine.leads:
+            self._followers = None
+            return
+        if self._followers is None or self._followers.term != self.engine.term:
+            self._followers = Followers(self._node_id, self._journal, self.connected, self._send)
+        now = self._time.now()
+        self._followers.send(now, self._applied_index)
+        self._note_progress(
+            self._followers.members(now), self._followers.settled_index, self._journal.commit_index
+        )
+
+    def connect(self, peer: int) -> None:
+        """Begin to exchange messages with a peer."""
+        self.connected.add(peer)
+        self.engine.set_connected(peer, True)
+        self._elections.peer_connected()
+
+    def disconnect(self, peer: int) -> None:
+        """Note that the link to a peer has ended."""
+        self.connected.discard(peer)
+        self.engine.set_connected(peer, False)
+        self.engine.discount(peer)
+        if self._followers is not None:
+            self._followers.disconnected(peer)
+        if peer == self.engine.leader:
+            self.engine.follow(self.engine.term)
+            self._elections.leader_lost()
+
+    def applied(self, index: int) -> None:
+        """Note that the state has all entries up to `index`, and tell the leader."""
+        self._applied_index = index
+        if self.engine.leader in self.connected and self._verified[0] == self.engine.term:
+            self._acknowledge()
+
+    def install(self, snapshot: Snapshot) -> bool:
+        """Go on from another broker's snapshot. Return False if the journal has its entries already."""
+        journal = self._journal
+        if snapshot.index <= journal.commit_index or journal.term_at(snapshot.index) == snapshot.term:
+            return False
+        if snapshot.term > self.engine.term:
+            self._raise_term(snapshot.term)
+        journal.reset(snapshot)
+        self.engine.skip_to(snapshot.index)
+        return True
+
+    def receive(self, sender: int, message: m.RaftMessage) -> None:
+        """Handle a connected peer's message. Repeated, late and reordered messages do no harm."""
+        engine = self.engine
+        if message.term > engine.term:
+            self._raise_term(message.term)
+        current = message.term == engine.term
+        match message:
+            case m.Append() if current:
+                self._append(sender, message)
+            case m.Append():
+                self._send(sender, m.PreVote(engine.term, granted=False))  # tells a deposed leader the term
+            case m.Appended() | m.Rejected():
+                if current and engine.leads:
+                    self._answered(sender, message)
+            case m.Forward():
+                if current and engine.leads:
+                    engine.submit(message.data)
+            case _:
+                self._elections.receive(sender, message)
+
+    def _raise_term(self, term: int) -> None:
+        self.engine.follow(term)
+        self._followers = None
+        self._elections.term_raised()
+
+    def _answered(self, sender: int, answer: m.Appended | m.Rejected) -> None:
+        if self._followers is None:
+            return
+        index = answer.index if isinstance(answer, m.Appended) else 0
+        if index > self._journal.last_index:
+            raise ProtocolError(f"broker {sender} acknowledges entry {index}, which was never sent")
+        self._followers.answered(sender, answer, self._time.now())
+        # A learner has forgotten the terms that it knew: it would help a deposed leader to commit.
+        if sender in self._voters and not answer.learning:
+            self.engine.count_answer(sender, index)
+
+    def _append(self, leader: int, message: m.Append) -> None:
+        journal, previous = self._journal, message.previous_index
+        if self.engine.leads or leader not in self._voters:
+            raise ProtocolError(f"broker {leader} sends entries, and does not lead term {message.term}")
+        self.engine.follow(message.term, leader)
+        self._elections.leader_heard()
+        self._note_progress(message.members, message.settled_index, message.commit_index)
+        if previous >= journal.base_index and journal.term_at(previous) != message.previous_term:
+            self._check_uncommitted(leader, previous)
+            if previous <= message.base_index:
+                self._fetch_snapshot(leader)
+            # Committed entries are equal everywhere, so that a conflict of any length costs one round trip.
+            try_index = journal.last_index if previous > journal.last_index else journal.commit_index
+            self._send(leader, m.Rejected(message.term, previous, try_index, journal.ballot.learning))
+            return
+        for index, (term, data) in enumerate(message.entries, previous + 1):
+            if index > journal.base_index and journal.term_at(index) != term:
+                if index <= journal.last_index:
+                    self._check_uncommitted(leader, index)
+                    journal.truncate_from(index)
+                journal.add(data, index, term)
+        self._verified = max(self._verified, (message.term, previous + len(message.entries)))
+        self.engine.commit_to(min(message.commit_index, self._verified[1]))
+        self._acknowledge()
+
+    def _check_uncommitted(self, leader: int, index: int) -> None:
+        if index <= self._journal.commit_index:
+            raise ProtocolError(
+                f"the log of broker {leader} differs from this broker's at the committed entry {index}: voters were "
+                "restored from old copies; remove the folder `cluster` from this broker's data directory to follow them"
+            )
+
+    def _acknowledge(self) -> None:
+        term, index = self._verified
+        self._send(
+            self.engine.leader, m.Appended(term, index, self._applied_index, self._journal.ballot.learning)
+        )
+
+    def _note_progress(
+        self, members: list[tuple[int, int, int, int]], settled_index: int, commit_index: int
+    ) -> None:
+        self.members, self.members_at = members, self._time.now()
+        self.settled_index = max(self.settled_index, settled_index)
+        for member, index, _, _ in members:
+            self.acknowledged[member] = max(self.acknowledged.get(member, 0), min(index, commit_index))

@@ -1,0 +1,190 @@
+"""`Engine`: PySyncObj's `SyncObj` behind typed methods. The only module that knows its private names.
+
+PySyncObj holds term, role and leader, stands for election, decides on votes and counts them, appends or forwards
+proposals, counts commits, steps down without a majority, and hands out committed entries in order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Any
+
+from kbroker.cluster.raft import library
+from kbroker.cluster.raft import messages as m
+from kbroker.cluster.raft.journal import Journal
+from kbroker.cluster.raft.library import syncobj
+from kbroker.model import NO_BROKER
+
+Send = Callable[[int, m.Message], None]
+
+_Node = syncobj.Node
+_Role = syncobj._RAFT_STATE
+
+
+class _Trimmed(syncobj.SyncObj):  # type: ignore[misc]
+    """`SyncObj` without the parts that lose data."""
+
+    def __init__(self, *arguments: Any, on_commit: Callable[[int, bytes], None], **options: Any) -> None:
+        self.on_commit = on_commit
+        super().__init__(*arguments, **options)
+
+    def _SyncObj__doApplyCommand(self, data: bytes) -> None:
+        """Only queue the entry. The original unpickles it, and applies it again if a callback raises."""
+        self.on_commit(self.raftLastApplied + 1, data)
+
+    def _SyncObj__sendAppendEntries(self) -> None:
+        """Leave sending to `Followers`. The original spins while it has no snapshot, and garbles large entries."""
+
+    def _SyncObj__tryLogCompaction(self) -> None:
+        """Leave compaction to `RaftLog`. The original drops entries even where no snapshot is on the disk."""
+
+    def _SyncObj__generateRaftTimeout(self) -> float:
+        """Leave the election timer to `Elections`. The original has no pre-vote."""
+        return inf
+
+
+class _Transport(syncobj.Transport):  # type: ignore[misc]
+    """A transport that turns PySyncObj's dictionaries into typed messages."""
+
+    def __init__(self, journal: Journal, send: Send) -> None:
+        super().__init__(None, None, None)
+        self._journal = journal
+        self._send = send
+
+    def send(self, node: Any, message: dict[str, Any]) -> None:
+        term = self._journal.ballot.term
+        match message["type"]:
+            case "request_vote":
+                self._send(node.id, m.RequestVote(term, message["last_log_term"], message["last_log_index"]))
+            case "response_vote":
+                self._send(node.id, m.Vote(term))
+            case "timeout_now":
+                self._send(node.id, m.TimeoutNow(term))
+            case "apply_command":
+                self._send(node.id, m.Forward(term, message["command"]))
+            case other:
+                raise AssertionError(f"PySyncObj sends {other}")
+
+
+class Engine:
+    """One broker's `SyncObj`. Entries up to the journal's commit index count as applied."""
+
+    def __init__(
+        self,
+        node_id: int,
+        journal: Journal,
+        *,
+        now: Callable[[], float],
+        send: Send,
+        on_commit: Callable[[int, bytes], None],
+    ) -> None:
+        assert journal.origin is not None
+        voters = journal.origin.voters
+        self._journal = journal
+        self._now = now
+        self._transport = _Transport(journal, send)
+        library.now.set(now())
+        self._raft: Any = _Trimmed(
+            _Node(node_id) if node_id in voters else None,
+            [_Node(voter) for voter in voters if voter != node_id],
+            syncobj.SyncObjConf(
+                autoTick=False, journalFile=journal, commandsWaitLeader=False, commandsQueueSize=0
+            ),
+            transport=self._transport,
+            on_commit=on_commit,
+        )
+        self.skip_to(journal.commit_index)
+
+    @property
+    def term(self) -> int:
+        """The current term."""
+        return self._journal.ballot.term
+
+    @property
+    def leader(self) -> int:
+        """The leader of the current term, or NO_BROKER."""
+        node = self._raft._getLeader()
+        return NO_BROKER if node is None else int(node.id)
+
+    @property
+    def leads(self) -> bool:
+        """Whether this broker is the leader."""
+        return bool(self._raft._isLeader())
+
+    def set_connected(self, peer: int, connected: bool) -> None:
+        """Note whether a peer can be reached."""
+        if connected:
+            self._transport._onNodeConnected(_Node(peer))
+        else:
+            self._transport._onNodeDisconnected(_Node(peer))
+
+    def tick(self, quorum_seconds: float = inf) -> None:
+        """Append or forward proposals, and commit. A leader steps down if no majority answered for `quorum_seconds`."""
+        library.now.set(self._now())
+        self._raft.conf.leaderFallbackTimeout = quorum_seconds
+        self._raft._checkCommandsToApply()
+        self._raft.doTick()
+
+    def submit(self, data: bytes) -> None:
+        """Append an entry, or forward it to the leader. Without a leader it is dropped."""
+        library.now.set(self._now())
+        self._raft._applyCommand(data, None)
+        self._raft._checkCommandsToApply()
+
+    def stand(self) -> None:
+        """Begin the next term as a candidate."""
+        self._raft._SyncObj__raftElectionDeadline = -inf
+        self.tick()
+        self._raft._SyncObj__raftElectionDeadline = inf
+
+    def decide_vote(self, candidate: int, request: m.RequestVote) -> None:
+        """Vote for the candidate if the term's vote is free and the candidate's log is not behind."""
+        self._receive(
+            candidate,
+            type="request_vote",
+            term=request.term,
+            last_log_term=request.last_term,
+            last_log_index=request.last_index,
+        )
+
+    def count_vote(self, voter: int, vote: m.Vote) -> None:
+        """Count a vote, and lead with a majority. The caller leaves out repeated ones."""
+        self._receive(voter, type="response_vote", term=vote.term)
+
+    def count_answer(self, voter: int, index: int) -> None:
+        """Count a voter as alive, and as holding the entries up to `index`."""
+        self._receive(voter, type="next_node_idx", next_node_idx=index + 1, reset=False, success=True)
+
+    def discount(self, voter: int) -> None:
+        """Forget which entries a voter holds: it may come back without them."""
+        self._raft._SyncObj__raftMatchIndex[_Node(voter)] = 0
+
+    def hand_over(self) -> None:
+        """Tell a voter that holds all entries, if there is one, to stand for election."""
+        self._raft.transferLeadership()
+
+    def follow(self, term: int, leader: int = NO_BROKER) -> None:
+        """Become a follower in the current term or a later one."""
+        if term > self.term:
+            self._raft._SyncObj__setCurrentTerm(term, None)
+        self._raft._SyncObj__setState(_Role.FOLLOWER)
+        self._raft._SyncObj__raftLeader = None if leader == NO_BROKER else _Node(leader)
+
+    def spend_vote(self) -> None:
+        """Give the vote of the current term to its leader, or to nobody."""
+        self._raft._SyncObj__setCurrentTerm(self.term, self.leader)
+
+    def commit_to(self, index: int) -> None:
+        """Raise a follower's commit index."""
+        if index > self._journal.commit_index:
+            self._raft._SyncObj__raftCommitIndex = index
+            self._journal.setRaftCommitIndex(index)
+
+    def skip_to(self, index: int) -> None:
+        """Go on after a snapshot."""
+        self._raft._SyncObj__raftCommitIndex = self._raft._SyncObj__raftLastApplied = index
+
+    def _receive(self, sender: int, **message: Any) -> None:
+        library.now.set(self._now())
+        self._transport._onMessageReceived(_Node(sender), message)

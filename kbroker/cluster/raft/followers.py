@@ -1,0 +1,127 @@
+"""`Followers`: a leader's view of the other brokers' logs during one term, and the entries that it sends them.
+
+A follower gets entries only when it has acknowledged all that it was sent. Until then it gets heartbeats, which also
+find the last entry that both logs share. So one batch is in flight per follower, and stale answers are recognised.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from dataclasses import dataclass
+from math import inf
+
+from kbroker.cluster.raft import messages as m
+from kbroker.cluster.raft.engine import Send
+from kbroker.cluster.raft.journal import Journal
+from kbroker.cluster.raft.timing import HEARTBEAT_SECONDS, LEASE_SECONDS
+
+# Bytes of entries in one message; a larger entry goes alone.
+BATCH_BYTES_MAX = 1 << 20
+
+
+@dataclass(slots=True)
+class _Follower:
+    """A follower's progress on its present link."""
+
+    sent_index: int  # the next Append goes on from here
+    match_index: int = 0  # acknowledged; 0 until the logs are known to agree somewhere
+    applied_index: int = 0
+    told: tuple[int, int] | None = None  # commit index and settled index of the last Append
+
+
+@dataclass(slots=True)
+class _Seen:
+    """A follower's last answer, on any link."""
+
+    index: int
+    heard_at: float
+    caught_up_at: float = -inf
+
+
+class Followers:
+    """The followers of one leader, with or without a vote. `connected` is the live set of peers with the same log."""
+
+    def __init__(self, node_id: int, journal: Journal, connected: Set[int], send: Send) -> None:
+        self.term = journal.ballot.term
+        self.heartbeat_at = -inf
+        self.settled_index = 0  # the leader and all responsive followers have applied up to here
+        self._node_id = node_id
+        self._journal = journal
+        self._connected = connected
+        self._send = send
+        self._followers: dict[int, _Follower] = {}
+        self._seen: dict[int, _Seen] = {}
+
+    def send(self, now: float, applied_index: int) -> None:
+        """Send each follower what is new for it, or a heartbeat if one is due."""
+        journal = self._journal
+        heartbeat = now >= self.heartbeat_at
+        if heartbeat:
+            self.heartbeat_at = now + HEARTBEAT_SECONDS
+        self._settle(now, applied_index)
+        news = journal.commit_index, self.settled_index
+        for peer in sorted(self._connected):
+            follower = self._followers.setdefault(peer, _Follower(journal.last_index))
+            previous = follower.sent_index = max(follower.sent_index, journal.base_index)
+            idle = follower.match_index == previous
+            entries = journal.after(previous, BATCH_BYTES_MAX) if idle else []
+            if entries or heartbeat or follower.told is None or (idle and follower.told != news):
+                follower.sent_index += len(entries)
+                follower.told = news
+                self._send(peer, self._append(previous, entries, now))
+
+    def _append(self, previous: int, entries: list[tuple[int, bytes]], now: float) -> m.Append:
+        journal = self._journal
+        term = journal.term_at(previous)
+        assert term is not None
+        return m.Append(
+            self.term,
+            previous,
+            term,
+            entries,
+            journal.commit_index,
+            journal.base_index,
+            self.settled_index,
+            self.members(now),
+        )
+
+    def _settle(self, now: float, applied_index: int) -> None:
+        for peer, follower in self._followers.items():
+            if follower.match_index and now - self._seen[peer].heard_at < LEASE_SECONDS:
+                applied_index = min(applied_index, follower.applied_index)
+        self.settled_index = max(self.settled_index, applied_index)
+
+    def answered(self, peer: int, answer: m.Appended | m.Rejected, now: float) -> None:
+        """Note a follower's answer of this term."""
+        follower = self._followers.get(peer)
+        if follower is None:
+            return
+        if isinstance(answer, m.Appended):
+            follower.match_index = max(follower.match_index, answer.index)
+            follower.sent_index = max(follower.sent_index, answer.index)
+            follower.applied_index = max(follower.applied_index, answer.applied_index)
+            seen = self._seen.setdefault(peer, _Seen(0, now))
+            seen.index, seen.heard_at = follower.match_index, now
+            if follower.match_index == self._journal.last_index:
+                seen.caught_up_at = now
+        elif answer.previous_index == follower.sent_index:
+            index = max(answer.try_index, follower.match_index, self._journal.base_index)
+            if index < follower.sent_index:  # else it is fetching the snapshot
+                follower.sent_index, follower.told = index, None
+
+    def disconnected(self, peer: int) -> None:
+        """Forget a follower's progress: it may come back with another disk."""
+        self._followers.pop(peer, None)
+
+    def members(self, now: float) -> list[tuple[int, int, int, int]]:
+        """Return the fields of a `MemberStatus` for the leader, the voters that have answered and connected others."""
+        assert self._journal.origin is not None
+
+        def ms_ago(then: float) -> int:
+            return -1 if then == -inf else int((now - then) * 1000)
+
+        return [(self._node_id, self._journal.last_index, 0, 0)] + [
+            (peer, seen.index, ms_ago(seen.heard_at), ms_ago(seen.caught_up_at))
+            for peer, seen in self._seen.items()
+            if peer in self._connected or peer in self._journal.origin.voters
+        ]

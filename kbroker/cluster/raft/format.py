@@ -1,0 +1,123 @@
+"""The format of `raft.journal`, the one file that holds a broker's copy of the Raft log. Opens no file.
+
+8 bytes of header ("kbroraf", version 1), then frames as in `cluster.journal`. The body of a frame is a byte of flags and
+a MessagePack array: `Head` in the first frame, `Write` in all others. The file gets its name when its first frame is
+synced, so that snapshot, entries and vote are replaced in one step. A new field goes to the end, with a default.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, NamedTuple
+
+import msgspec
+
+from kbroker.cluster import journal
+from kbroker.errors import StartError
+
+HEADER = b"kbroraf\x01"
+# The term of a cluster that has held no election yet.
+FIRST_TERM = 1
+
+Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 62)]
+
+
+class Origin(msgspec.Struct, frozen=True, array_like=True):
+    """The facts that are fixed when a cluster is formed."""
+
+    cluster_id: str
+    log_id: Count  # random; a cluster that is formed again after `kbroker recover` has another
+    voters: tuple[int, ...]
+    founder: int
+
+
+class Snapshot(msgspec.Struct, frozen=True, array_like=True):
+    """The state after the committed entry `index`, as `StateMachine` encodes it."""
+
+    index: Count
+    term: Count
+    data: bytes
+
+
+class Start(msgspec.Struct, frozen=True, array_like=True):
+    """One start of a broker: its number, counted on the broker's disk, and a random id."""
+
+    number: Count = 0
+    id: Count = 0
+
+
+class Ballot(msgspec.Struct, frozen=True, array_like=True):
+    """A broker's term and vote, and the facts that decide who may vote."""
+
+    term: Count = FIRST_TERM
+    voted_for: int | None = None
+    learning: bool = False  # it has lost entries or votes, and neither votes nor counts
+    starts: dict[int, Start] = {}  # the latest known start of each voter, this broker included
+
+
+class Write(msgspec.Struct, frozen=True, array_like=True):
+    """Changes that are synced together. `entries` replace all entries from `first_index` on."""
+
+    ballot: Ballot
+    commit_index: Count  # a lower bound: a commit alone causes no write
+    first_index: Count
+    entries: list[tuple[Count, bytes]]  # term, data
+
+
+class Head(msgspec.Struct, frozen=True, array_like=True):
+    """The first frame: all that the journal held when the file was written."""
+
+    origin: Origin
+    snapshot: Snapshot
+    write: Write
+
+
+class Stored(NamedTuple):
+    """The content of a file."""
+
+    origin: Origin
+    snapshot: Snapshot
+    ballot: Ballot
+    commit_index: int
+    entries: list[tuple[int, bytes]]  # those after the snapshot
+    end: int  # offset where the whole frames end
+
+
+def frame(record: Head | Write) -> bytes:
+    """Return a record as one frame."""
+    return journal.frame_of(bytes((journal.SYNCED_BEFORE,)) + msgspec.msgpack.encode(record))
+
+
+def read(data: bytes, path: str) -> Stored:
+    """Return the content of a file. A torn last frame is left out; other damage is a StartError."""
+    if not data.startswith(HEADER):
+        if data.startswith(HEADER[:-1]) and data[: len(HEADER)] > HEADER:
+            raise journal.newer(path, f"format {data[len(HEADER) - 1]}, {HEADER[-1]} is known")
+        raise damaged(path, "its header is wrong")
+    bodies, end = journal.whole_frames(data, len(HEADER))
+    if not bodies:
+        raise damaged(path, "its snapshot has a bad checksum")
+    if journal.was_synced(data, end):
+        raise damaged(path, f"a bad checksum at byte {end}, before what was acknowledged later")
+    try:
+        head = msgspec.msgpack.decode(bodies[0][1:], type=Head)
+        writes = [head.write, *(msgspec.msgpack.decode(body[1:], type=Write) for body in bodies[1:])]
+    except (ValueError, msgspec.MsgspecError) as error:
+        raise damaged(path, str(error)) from error
+    entries: list[tuple[int, bytes]] = []
+    for write in writes:
+        kept = write.first_index - head.snapshot.index - 1
+        if not 0 <= kept <= len(entries):
+            raise damaged(path, f"entries before {write.first_index} are missing")
+        entries[kept:] = write.entries
+    last = writes[-1]
+    if not 0 <= last.commit_index - head.snapshot.index <= len(entries):
+        raise damaged(path, f"the committed entry {last.commit_index} is missing")
+    return Stored(head.origin, head.snapshot, last.ballot, last.commit_index, entries, end)
+
+
+def damaged(path: str, why: str) -> StartError:
+    """Return the StartError for a damaged Raft journal."""
+    return StartError(
+        f"{path} is damaged ({why}): move it away and start again while the other voters run, "
+        "and this broker copies the cluster's log from them"
+    )

@@ -1,0 +1,153 @@
+"""`Journal`: a broker's entries, snapshot and vote in memory, and which of them are unwritten. Knows no disk."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from kbroker.cluster.raft.format import Ballot, Head, Origin, Snapshot, Start, Stored, Write
+
+Entry = tuple[bytes, int, int]  # data, index, term: PySyncObj's order
+
+
+class Journal:
+    """The Raft state that must survive a crash. Empty, and without an origin, until the broker forms or joins a cluster."""
+
+    def __init__(self, stored: Stored | None) -> None:
+        self.origin: Origin | None = None
+        self.snapshot = Snapshot(0, 0, b"")
+        self.ballot = Ballot()
+        self.commit_index = 0
+        self.version = 0  # grows with each change that must be synced before anybody learns of it
+        self.reset_version = 0  # the last change that cannot be appended to the file
+        self._entries: list[Entry] = [(b"", 0, 0)]  # only index and term of the first one count
+        if stored is not None:
+            self.origin, self.snapshot, self.ballot = stored.origin, stored.snapshot, stored.ballot
+            self.commit_index = stored.commit_index
+            entries = enumerate([(self.snapshot.term, b""), *stored.entries], self.snapshot.index)
+            self._entries = [(data, index, term) for index, (term, data) in entries]
+        self._unwritten_index = self.last_index + 1
+
+    @property
+    def base_index(self) -> int:
+        """The entry before the first one that can be read. base_index <= snapshot.index <= commit_index."""
+        return self._entries[0][1]
+
+    @property
+    def last_index(self) -> int:
+        """The index of the last entry."""
+        return self._entries[-1][1]
+
+    @property
+    def last_term(self) -> int:
+        """The term of the last entry."""
+        return self._entries[-1][2]
+
+    def term_at(self, index: int) -> int | None:
+        """Return an entry's term; None outside of `base_index` to `last_index`."""
+        if self.base_index <= index <= self.last_index:
+            return self._entries[index - self.base_index][2]
+        return None
+
+    def after(self, index: int, bytes_max: float = float("inf")) -> list[tuple[int, bytes]]:
+        """Return term and data of the entries after `index`. The first one may be larger than `bytes_max`."""
+        assert index >= self.base_index
+        found: list[tuple[int, bytes]] = []
+        for at in range(index - self.base_index + 1, len(self._entries)):
+            data, _, term = self._entries[at]
+            bytes_max -= len(data)
+            if found and bytes_max < 0:
+                break
+            found.append((term, data))
+        return found
+
+    def begin(self, origin: Origin, snapshot: Snapshot, *, learning: bool) -> None:
+        """Begin the journal of a broker that forms or joins a cluster."""
+        self.origin = origin
+        self._change_ballot(term=snapshot.term, learning=learning)
+        self.reset(snapshot)
+
+    def reset(self, snapshot: Snapshot) -> None:
+        """Replace all entries by another broker's snapshot."""
+        self.snapshot = snapshot
+        self.commit_index = snapshot.index
+        self._entries = [(b"", snapshot.index, snapshot.term)]
+        self._unwritten_index = snapshot.index + 1
+        self.version += 1
+        self.reset_version = self.version
+
+    def compact(self, snapshot: Snapshot) -> None:
+        """Take a newer snapshot. Entries since the former one stay in memory, for followers that are a little behind."""
+        del self._entries[: self.snapshot.index - self.base_index]
+        self.snapshot = snapshot
+
+    def truncate_from(self, index: int) -> None:
+        """Remove the entry `index` and all after it."""
+        assert index > self.commit_index
+        del self._entries[index - self.base_index :]
+        self._unwritten_index = min(self._unwritten_index, index)
+        self.version += 1
+
+    def set_learning(self, learning: bool) -> None:
+        """Note whether this voter must abstain."""
+        self._change_ballot(learning=learning)
+
+    def start_of(self, voter: int) -> Start:
+        """Return a voter's latest known start."""
+        return self.ballot.starts.get(voter, Start())
+
+    def note_start(self, voter: int, start: Start) -> None:
+        """Remember a voter's start, if it is later than the known one."""
+        if start.number > self.start_of(voter).number:
+            self._change_ballot(starts=self.ballot.starts | {voter: start})
+
+    def _change_ballot(self, **fields: Any) -> None:
+        ballot = replace(self.ballot, **fields)
+        if ballot != self.ballot:
+            self.ballot = ballot
+            self.version += 1
+
+    def take_write(self) -> Write:
+        """Return the changes since the last call."""
+        first, self._unwritten_index = self._unwritten_index, self.last_index + 1
+        return Write(self.ballot, self.commit_index, first, self.after(first - 1))
+
+    def head(self) -> Head:
+        """Return the whole content, for a new file."""
+        assert self.origin is not None
+        index = self.snapshot.index
+        return Head(
+            self.origin, self.snapshot, Write(self.ballot, self.commit_index, index + 1, self.after(index))
+        )
+
+    # PySyncObj's interface of a journal ------------------------------------------------------------------------
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __getitem__(self, at: int | slice) -> Entry | list[Entry]:
+        return self._entries[at]
+
+    def add(self, data: bytes, index: int, term: int) -> None:
+        assert index == self.last_index + 1
+        self._entries.append((data, index, term))
+        self.version += 1
+
+    def getCurrentTerm(self) -> int:
+        return self.ballot.term
+
+    def getVotedForNodeId(self) -> int | None:
+        return self.ballot.voted_for
+
+    def setCurrentTerm(self, term: int, voted_for: int | None) -> None:
+        self._change_ballot(term=term, voted_for=voted_for)
+
+    def getRaftCommitIndex(self) -> int:
+        return self.commit_index
+
+    def setRaftCommitIndex(self, index: int) -> None:
+        self.commit_index = index
+
+    def onOneSecondTimer(self) -> None:
+        """Do nothing: the commit index is saved with the next write."""

@@ -1,0 +1,476 @@
+"""`RaftLog`: the replicated log of a cluster of several brokers. Connects the parts of this folder to links and timers.
+
+A message, a proposal or a finished write changes memory and asks for a step. Only a step writes, sends, applies and
+calls back, and it sends and applies only what relies on nothing unsynced.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from math import inf
+
+from kbroker.cluster import commands
+from kbroker.cluster.commands import Command
+from kbroker.cluster.journal import is_local_file
+from kbroker.cluster.local import LocalLog
+from kbroker.cluster.log import Done, LogStatus, MemberStatus
+from kbroker.cluster.peers import Channel, Peers
+from kbroker.cluster.raft import machine
+from kbroker.cluster.raft import messages as m
+from kbroker.cluster.raft.core import Core
+from kbroker.cluster.raft.format import Snapshot
+from kbroker.cluster.raft.machine import StateMachine, Unreadable
+from kbroker.cluster.raft.membership import Membership
+from kbroker.cluster.raft.outbox import Outbox
+from kbroker.cluster.raft.proposals import Proposals, call_back
+from kbroker.cluster.raft.store import Store
+from kbroker.cluster.raft.timing import TICK_SECONDS, RaftTime
+from kbroker.cluster.raft.transfer import Download, piece_of
+from kbroker.cluster.state import Change
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError, StartError
+from kbroker.model import NO_BROKER, BrokerId, new_uuid, uuid_text
+from kbroker.observe import logs
+from kbroker.seams import Clock, Disk, Random, Threads, Timer
+
+logger = logs.get_logger("cluster")
+
+# Bytes appended to the journal, and at least the size of its snapshot, after which a new snapshot replaces them. The
+# entries of two such stretches are kept in memory.
+JOURNAL_BYTES_MAX = 1 << 20
+# Longest time that a stopping leader tries to hand the lead over.
+HAND_OVER_SECONDS = 1.0
+# Time for applying entries after which the event loop serves others.
+SLICE_SECONDS = 0.01
+# Added to each timer, so that rounding never lets it fire before what it waits for.
+LATE_SECONDS = 0.001
+
+
+class RaftLog:
+    """A ReplicatedLog of several brokers. It forms or joins a cluster by itself; build it before the links run.
+
+    `cluster_id`: the id that the configuration or the data directory names, if any.
+    `may_form`: False where the directory has partitions and no log, so that an empty cluster would disown them.
+    `on_joined(cluster_id)` is called once, when the disk holds a journal. `on_refused(error)`: this broker cannot be
+    part of the cluster. `on_failure(why, error)`: its disk has failed. After these two the log is closed.
+    """
+
+    def __init__(
+        self,
+        folder: str,
+        *,
+        peers: Peers,
+        disk: Disk,
+        threads: Threads,
+        clock: Clock,
+        random: Random,
+        cluster_id: str | None,
+        may_form: bool = True,
+        on_joined: Callable[[str], None],
+        on_refused: Callable[[StartError], None],
+        on_failure: Callable[[str, BaseException], None],
+    ) -> None:
+        self.leader = NO_BROKER  # this broker only once it has applied all entries of earlier terms
+        self.restored = False  # a peer knew this voter in a later state than its disk held
+        self._peers = peers
+        self._clock = clock
+        self._random = random
+        self._on_joined: Callable[[str], None] | None = on_joined
+        self._on_refused = on_refused
+        self._on_failure = on_failure
+        self._change_listeners: list[Callable[[Change], None]] = []
+        self._leader_listeners: list[Callable[[], None]] = []
+        self._refusal: KafkaError | None = None  # set when the log is closed
+        self._timer: Timer | None = None
+        self._step_at = inf
+        self._route = (0, int(NO_BROKER))  # term and leader to which proposals were sent
+        self._leader_term = 0  # of `leader`
+        self._promoting = False  # a learner's barrier is under way
+        self._handing_over: list[Callable[[], None]] = []
+        self._hand_over_until = inf
+        # Snapshots and entries (term, data) to apply, each after the journal's version that must be synced first.
+        self._committed: deque[tuple[int, Snapshot | tuple[int, bytes]]] = deque()
+        self._core: Core | None = None  # None until there is a journal
+
+        # A thread of its own: a vote must not wait behind the partitions' flushes.
+        self._store = Store(
+            folder,
+            disk=disk,
+            threads=threads.pool("raft", 1),
+            clock=clock,
+            on_synced=self._wake,
+            on_failure=self._fail,
+        )
+        journal = self._journal = self._store.journal
+        self._time = RaftTime(clock, lambda: self._store.write_seconds)
+        self._outbox = Outbox(peers, self._store)
+        self._download = Download(clock, self._outbox.send)
+        self._machine = StateMachine()
+        self.state = self._machine.state
+        alone = None
+        if any(is_local_file(name) for name in disk.list(folder)):
+            alone = LocalLog(
+                folder,
+                node_id=peers.node_id,
+                disk=disk,
+                threads=threads,
+                new_cluster_id=lambda: cluster_id or uuid_text(new_uuid(random)),
+            )
+            alone.close()
+        self._membership = Membership(
+            folder,
+            journal,
+            peers=peers,
+            random=random,
+            send=self._outbox.send,
+            cluster_id=cluster_id,
+            alone=alone,
+            may_form=may_form,
+        )
+        self._proposals = Proposals(peers.node_id, self._membership.start_id, clock)
+        if journal.origin is not None:
+            committed = journal.after(journal.base_index)[: journal.commit_index - journal.base_index]
+            self._machine.load(journal.snapshot, committed, self._store.path)
+            self._start_core()
+        peers.on_message(Channel.RAFT, self._receive)
+        peers.on_message(Channel.FORMING, self._receive)
+        peers.on_connected(self._connected)
+        peers.on_disconnected(self._disconnected)
+        self._wake()
+
+    @property
+    def status(self) -> LogStatus:
+        """The log's position and size, and the progress of its members."""
+        members: dict[int, MemberStatus] = {}
+        if self._core is not None:
+            age_ms = int((self._time.now() - self._core.members_at) * 1000)
+            for id, index, *times in sorted(self._core.members):
+                members[id] = MemberStatus(id, index, *(ms if ms < 0 else ms + age_ms for ms in times))
+        voters = tuple(members.pop(id, MemberStatus(id)) for id in self._peers.voters)
+        return LogStatus(
+            index=self._machine.index,
+            term=self._journal.ballot.term,
+            pending=len(self._proposals),
+            journal_bytes=self._store.size,
+            snapshot_index=self._journal.snapshot.index,
+            failed=None if self._refusal is None else self._refusal.message,
+            voters=voters,
+            observers=tuple(members.values()),
+            learning=self._journal.ballot.learning,
+        )
+
+    def waiting_for(self) -> str:
+        """Return why proposals are not applied yet, for a log line: who is missing and why, and the cure."""
+        if self.leader != NO_BROKER:
+            return f"broker {self.leader} leads, and this broker has applied the log up to entry {self._machine.index}"
+        return self._membership.waiting_for()
+
+    def on_change(self, call: Callable[[Change], None]) -> None:
+        """Call `call` after each command or snapshot that changed something, before the command's `done`."""
+        self._change_listeners.append(call)
+
+    def on_leader(self, call: Callable[[], None]) -> None:
+        """Call `call` after each change of `leader`."""
+        self._leader_listeners.append(call)
+
+    def propose(self, command: Command, done: Done) -> None:
+        """Call `done(result, None)` once the command is durable on a majority and applied, or `done(None, KafkaError)`."""
+        self._propose(commands.encode(command), done)
+
+    def propose_as_leader(self, command: Command, done: Done) -> None:
+        """Propose a command that is never forwarded. NOT_CONTROLLER if this broker does not lead, or stops leading."""
+        if self.leader == self._peers.node_id and self._route == (self._leader_term, self.leader):
+            self._propose(commands.encode(command), done, self._leader_term)
+        else:
+            done(None, KafkaError(ErrorCode.NOT_CONTROLLER))
+
+    def barrier(self, done: Done) -> None:
+        """Call `done(None, None)` once all that was committed before, and all that this broker proposed, is applied."""
+        self._propose(b"", done)
+
+    def hand_over(self, done: Callable[[], None]) -> None:
+        """Let another voter lead. Call `done` when this broker does not lead, or when no other can take over."""
+        if self._refusal is not None or self._core is None or not self._core.engine.leads:
+            done()
+            return
+        self._handing_over.append(done)
+        self._hand_over_until = self._clock.monotonic() + HAND_OVER_SECONDS
+        self._wake()
+
+    def close(self) -> None:
+        """Refuse new commands and those that wait, and send nothing more."""
+        self._close(KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, "the broker is stopping"))
+
+    # Events ----------------------------------------------------------------------------------------------------
+
+    def _propose(self, command: bytes, done: Done, term: int | None = None) -> None:
+        if self._refusal is not None:
+            done(None, self._refusal)
+            return
+        self._proposals.add(command, done, term)
+        self._wake()
+
+    def _connected(self, peer: int) -> None:
+        self._wake()
+
+    def _disconnected(self, peer: int) -> None:
+        self._outbox.forget(peer)
+        self._membership.forget(peer)
+        self._download.forget(peer)
+        if self._core is not None:
+            if peer == self._core.engine.leader:
+                self._proposals.send_again()
+            self._core.disconnect(peer)
+        self._wake()
+
+    def _receive(self, sender: int, payload: bytes) -> None:
+        if self._refusal is not None:
+            return
+        self._wake()
+        match message := m.decode(payload):
+            case m.Hello():
+                self._membership.hear(sender, message)
+                self._meet_members()
+            case m.FetchSnapshot():
+                if self._core is not None:
+                    self._outbox.send(sender, piece_of(self._journal.snapshot, message))
+            case m.SnapshotPiece():
+                if snapshot := self._download.receive(sender, message):
+                    self._take_snapshot(sender, snapshot)
+            case _ if self._core is not None and sender in self._core.connected:
+                if isinstance(message, m.Forward):
+                    _check_forwarded(sender, message)
+                self._core.receive(sender, message)
+
+    def _take_snapshot(self, sender: int, snapshot: Snapshot) -> None:
+        if self._core is None:
+            if self._membership.join(sender, snapshot):
+                self._begin()
+        elif self._core.install(snapshot):
+            logger.info("snapshot of the cluster log received", index=snapshot.index, sender=sender)
+            self._committed.append((self._journal.version, snapshot))
+
+    def _begin(self) -> None:
+        self._committed.append((self._journal.version, self._journal.snapshot))
+        self._start_core()
+
+    def _start_core(self) -> None:
+        assert self._journal.origin is not None
+        self._peers.set_cluster_id(self._journal.origin.cluster_id)
+        self._core = Core(
+            self._peers.node_id,
+            self._journal,
+            time=self._time,
+            random=self._random,
+            send=self._outbox.send,
+            on_commit=self._queue_entry,
+            fetch_snapshot=self._download.fetch_from,
+        )
+        self._meet_members()
+
+    def _queue_entry(self, index: int, data: bytes) -> None:
+        term = self._journal.term_at(index)
+        assert term is not None
+        self._committed.append((self._journal.version, (term, data)))
+
+    def _meet_members(self) -> None:
+        """Let Raft talk to the peers that have the same log, once each side knows what the other remembers of it."""
+        core = self._core
+        if core is None:
+            return
+        witness = self._membership.compare_starts()
+        if witness is not None and not self._journal.ballot.learning:
+            logger.warning(
+                "Raft journal is older than a peer remembers, as after a restore: no vote until it has caught up",
+                path=self._store.path,
+                peer=witness,
+            )
+            self.restored = True
+            self._journal.set_learning(True)
+            core.engine.follow(core.engine.term)
+        self._greet()
+        for peer in self._membership.members():
+            if peer not in core.connected:
+                core.connect(peer)
+
+    def _greet(self) -> None:
+        acknowledged = {} if self._core is None else self._core.acknowledged
+        self._membership.greet(leads=self.leader == self._peers.node_id, acknowledged=acknowledged)
+
+    # The step --------------------------------------------------------------------------------------------------
+
+    def _wake(self, seconds: float = 0.0) -> None:
+        when = self._clock.monotonic() + seconds
+        if when < self._step_at and self._refusal is None:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._step_at, self._timer = when, self._clock.call_at(when, self._step)
+
+    def _step(self) -> None:
+        self._step_at, self._timer = inf, None
+        self._wake(TICK_SECONDS)
+        if error := self._membership.refusal():
+            self._greet()  # the peer may have to refuse too
+            self._outbox.release()
+            self._refuse(error)
+            return
+        if self._core is None:
+            self._form_or_join()
+        self._outbox.release()
+        if self._core is not None:
+            self._advance(self._core)
+        self._proposals.expire()
+        if self._refusal is None:
+            self._greet()
+            self._store.write()
+            self._outbox.release()
+            self._end_hand_over()
+
+    def _form_or_join(self) -> None:
+        source = self._membership.source()
+        if source is None:
+            return
+        if source.broker == self._peers.node_id:
+            self._membership.found()
+            self._begin()
+        else:
+            self._download.fetch_from(source.broker)
+
+    def _advance(self, core: Core) -> None:
+        # Entries are applied one step after their commit: the followers have been told, and apply them meanwhile.
+        self._apply(core)
+        if self._refusal is not None:
+            return
+        self._submit(core)
+        core.tick()
+        if self._handing_over:
+            core.engine.hand_over()
+        self._announce_leader(core)
+        self._proposals.answer(core.settled_index)
+        if self._can_apply() or self._route != (core.engine.term, core.engine.leader):
+            self._wake()
+        else:
+            seconds = min(core.due - self._time.now(), self._proposals.due - self._clock.monotonic())
+            self._wake(max(seconds, 0.0) + LATE_SECONDS)
+
+    def _submit(self, core: Core) -> None:
+        engine = core.engine
+        if self._route != (engine.term, engine.leader):
+            self._route = engine.term, engine.leader
+            self._proposals.send_again()
+            self._proposals.end_decisions(engine.term if engine.leads else None)
+        if engine.leader == NO_BROKER:
+            return
+        if self._journal.ballot.learning and not self._promoting:
+            self._promoting = True
+            self.barrier(lambda _, error: self._promote(core, error))
+        for entry in self._proposals.take_unsent():
+            engine.submit(entry)
+
+    def _promote(self, core: Core, error: BaseException | None) -> None:
+        """Let a learner vote: a majority without it has committed a new entry, and it holds all entries up to that."""
+        self._promoting = False
+        if error is None:
+            core.engine.spend_vote()  # it may have voted in this term on its former disk
+            self._journal.set_learning(False)
+            logger.info("voter has caught up and votes again", index=self._machine.index)
+
+    def _can_apply(self) -> bool:
+        return bool(self._committed) and self._committed[0][0] <= self._store.synced_version
+
+    def _apply(self, core: Core) -> None:
+        before, until = self._machine.index, self._clock.monotonic() + SLICE_SECONDS
+        try:
+            while self._can_apply() and self._clock.monotonic() < until:
+                self._apply_one(self._committed.popleft()[1])
+        except Unreadable as error:
+            self._refuse(
+                StartError(
+                    f"the cluster's log holds what a newer version wrote ({error}): upgrade this broker"
+                )
+            )
+            return
+        if self._on_joined is not None and self._machine.index:
+            joined, self._on_joined = self._on_joined, None
+            call_back(joined, self.state.cluster_id)
+        if self._machine.index > before:
+            core.applied(self._machine.index)
+            snapshot = self._journal.snapshot
+            full = self._store.appended_bytes > max(JOURNAL_BYTES_MAX, len(snapshot.data))
+            if full and self._machine.index > snapshot.index:
+                self._store.compact(self._machine.snapshot())
+
+    def _apply_one(self, item: Snapshot | tuple[int, bytes]) -> None:
+        if isinstance(item, Snapshot):
+            self._tell(self._machine.install(item))
+            self._proposals.skipped_to(
+                self._machine.last_applied(self._peers.node_id, self._membership.start_id)
+            )
+        elif outcome := self._machine.apply(*item):
+            self._tell(outcome.change)
+            self._proposals.applied(self._machine.index, outcome)
+
+    def _tell(self, change: Change) -> None:
+        if not change.empty:
+            for call in self._change_listeners:
+                call_back(call, change)
+
+    def _announce_leader(self, core: Core) -> None:
+        engine = core.engine
+        leader = NO_BROKER if engine.leads and self._machine.term < engine.term else BrokerId(engine.leader)
+        self._leader_term = engine.term
+        if leader != self.leader and self._refusal is None:
+            if leader == NO_BROKER:
+                logger.info("cluster log has no leader", was=self.leader, term=engine.term)
+            else:
+                logger.info("cluster log has a leader", leader=leader, term=engine.term)
+            self.leader = leader
+            for call in self._leader_listeners:
+                call_back(call)
+
+    def _end_hand_over(self) -> None:
+        """Call back a stopping leader once another leads: until then its vote may be needed."""
+        if not self._handing_over:
+            return
+        voters = self._peers.voters
+        majority_remains = 2 * sum(voter in self._peers.connected for voter in voters) > len(voters)
+        replaced = self.leader not in (NO_BROKER, self._peers.node_id)
+        if replaced or not majority_remains or self._clock.monotonic() >= self._hand_over_until:
+            calls, self._handing_over = self._handing_over, []
+            for call in calls:
+                call_back(call)
+
+    # The end ---------------------------------------------------------------------------------------------------
+
+    def _refuse(self, error: StartError) -> None:
+        call_back(self._on_refused, error)
+        self._close(KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, str(error)))
+
+    def _fail(self, why: str, error: BaseException) -> None:
+        refusal = KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, why)
+        refusal.__cause__ = error
+        call_back(self._on_failure, why, error)
+        self._close(refusal)
+
+    def _close(self, refusal: KafkaError) -> None:
+        if self._refusal is not None:
+            return
+        self._refusal = refusal
+        self.leader = NO_BROKER
+        if self._timer is not None:
+            self._timer.cancel()
+        self._store.close()
+        self._committed.clear()
+        self._proposals.close(refusal)
+        self._hand_over_until = -inf
+        self._end_hand_over()
+
+
+def _check_forwarded(sender: int, message: m.Forward) -> None:
+    """Keep an entry out of the log that would stop every broker which applies it."""
+    try:
+        machine.decode(message.data)
+    except Unreadable as error:
+        raise ProtocolError(
+            f"broker {sender} proposes a command that this version does not know: {error}"
+        ) from error

@@ -1,0 +1,167 @@
+"""`Proposals`: this broker's commands from `propose` to their answer. Every wait ends.
+
+A proposal is sent again to each new leader until it is applied; `StateMachine` ignores the repetitions.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+from typing import Any
+
+from kbroker.cluster.log import Done
+from kbroker.cluster.peers import PAYLOAD_BYTES_MAX, QUEUED_BYTES_MAX
+from kbroker.cluster.raft import machine
+from kbroker.cluster.raft.machine import Outcome, Proposal
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.observe import logs
+from kbroker.seams import Clock
+
+logger = logs.get_logger("cluster")
+
+# Half of the time that clients give a request by default, and time for several elections.
+TIMEOUT_SECONDS = 15.0
+# Time without progress after which proposals are sent to the same leader again.
+RESEND_SECONDS = 3.0
+# Longest time that an answer waits for the other brokers to apply its command: a client may ask any of them next.
+SETTLE_SECONDS = 0.25
+# An entry must fit into one message. A partition of a new topic takes some 4 bytes.
+COMMAND_BYTES_MAX = PAYLOAD_BYTES_MAX - (1 << 20)
+# Proposals that wait; all of them must fit into the queue of a link. Further ones are refused, and clients retry.
+WAITING_MAX = 10_000
+WAITING_BYTES_MAX = QUEUED_BYTES_MAX // 2
+
+
+@dataclass(frozen=True, slots=True)
+class _Waiting:
+    """A proposal that is not applied yet."""
+
+    command: bytes
+    done: Done
+    deadline: float
+    term: int | None  # of a controller's decision: the term in which this broker led
+
+
+def call_back(call: Callable[..., None], *facts: Any) -> None:
+    """Call a listener. Its failure is logged, and keeps neither the log nor other listeners from going on."""
+    try:
+        call(*facts)
+    except Exception as error:  # one of the doors at which errors end
+        logger.exception("listener of the cluster log failed", error)
+
+
+class Proposals:
+    """The proposals of one start of a broker, by number."""
+
+    def __init__(self, node_id: int, start_id: int, clock: Clock) -> None:
+        self._identity = node_id, start_id
+        self._clock = clock
+        self._waiting: dict[int, _Waiting] = {}
+        self._waiting_bytes = 0
+        self._settling: deque[tuple[int, float, Done, Outcome]] = deque()  # with index and deadline
+        self._last_number = 0
+        self._sent_number = 0
+        self._resend_at = inf
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    @property
+    def due(self) -> float:
+        """The time at which an answer stops waiting for other brokers."""
+        return self._settling[0][1] if self._settling else inf
+
+    def add(self, command: bytes, done: Done, term: int | None) -> None:
+        """Take a proposal, or refuse it at once."""
+        if len(command) > COMMAND_BYTES_MAX:
+            why = f"the change takes {len(command)} bytes, {COMMAND_BYTES_MAX} are allowed: split the request"
+            done(None, KafkaError(ErrorCode.POLICY_VIOLATION, why))
+        elif len(self._waiting) >= WAITING_MAX or self._waiting_bytes + len(command) > WAITING_BYTES_MAX:
+            done(
+                None,
+                KafkaError(
+                    ErrorCode.REQUEST_TIMED_OUT, "too many changes wait for the cluster's log: try again"
+                ),
+            )
+        else:
+            self._last_number += 1
+            self._waiting[self._last_number] = _Waiting(
+                command, done, self._clock.monotonic() + TIMEOUT_SECONDS, term
+            )
+            self._waiting_bytes += len(command)
+
+    def send_again(self) -> None:
+        """Count all proposals as unsent: there is another leader, or another link to it."""
+        self._sent_number = 0
+
+    def take_unsent(self) -> list[bytes]:
+        """Return the entries to give to the leader now."""
+        now = self._clock.monotonic()
+        if now >= self._resend_at:
+            self.send_again()
+        if self._sent_number == self._last_number:
+            return []
+        entries, after = [], 0
+        for number, waiting in self._waiting.items():
+            if number > self._sent_number:
+                entries.append(machine.encode(Proposal(*self._identity, number, after, waiting.command)))
+            after = number
+        if len(entries) == len(self._waiting):
+            self._resend_at = now + RESEND_SECONDS
+        self._sent_number = self._last_number
+        return entries
+
+    def applied(self, index: int, outcome: Outcome) -> None:
+        """Note that a proposal of any broker was applied as the entry `index`."""
+        proposal = outcome.proposal
+        if (proposal.broker, proposal.start_id) != self._identity or proposal.number not in self._waiting:
+            return
+        now = self._clock.monotonic()
+        self._resend_at = now + RESEND_SECONDS
+        waiting = self._remove(proposal.number)
+        if waiting.term is None:
+            self._settling.append((index, now + SETTLE_SECONDS, waiting.done, outcome))
+        else:
+            call_back(waiting.done, outcome.result, outcome.error)
+
+    def skipped_to(self, last_number: int) -> None:
+        """End the proposals that a snapshot holds. It does not hold their results."""
+        unknown = KafkaError(
+            ErrorCode.REQUEST_TIMED_OUT, "the change was applied while this broker was behind"
+        )
+        for waiting in [self._remove(number) for number in list(self._waiting) if number <= last_number]:
+            call_back(waiting.done, None, unknown if waiting.command else None)
+
+    def answer(self, settled_index: float) -> None:
+        """Answer the proposals that the other brokers have applied too, or that have waited long enough for them."""
+        settling = self._settling
+        while settling and (settling[0][0] <= settled_index or settling[0][1] <= self._clock.monotonic()):
+            _, _, done, outcome = settling.popleft()
+            call_back(done, outcome.result, outcome.error)
+
+    def expire(self) -> None:
+        """End the proposals whose time is over."""
+        now = self._clock.monotonic()
+        if self._waiting and next(iter(self._waiting.values())).deadline <= now:
+            why = f"no majority of the voters confirmed the change within {TIMEOUT_SECONDS:g} s; it may still be applied"
+            self._fail(lambda waiting: waiting.deadline <= now, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why))
+
+    def end_decisions(self, led_term: int | None) -> None:
+        """End the controller's decisions of all terms but the one that this broker leads."""
+        self._fail(lambda waiting: waiting.term not in (None, led_term), KafkaError(ErrorCode.NOT_CONTROLLER))
+
+    def close(self, error: KafkaError) -> None:
+        """Answer the proposals that are applied, and end the others with `error`."""
+        self.answer(inf)
+        self._fail(lambda waiting: True, error)
+
+    def _fail(self, chosen: Callable[[_Waiting], bool], error: KafkaError) -> None:
+        for waiting in [self._remove(number) for number, each in list(self._waiting.items()) if chosen(each)]:
+            call_back(waiting.done, None, error)
+
+    def _remove(self, number: int) -> _Waiting:
+        waiting = self._waiting.pop(number)
+        self._waiting_bytes -= len(waiting.command)
+        return waiting

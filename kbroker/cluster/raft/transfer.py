@@ -1,0 +1,71 @@
+"""Copy a snapshot from another broker, piece by piece. The receiver asks for each piece, so the sender keeps no state."""
+
+from __future__ import annotations
+
+from kbroker.cluster.raft.engine import Send
+from kbroker.cluster.raft.format import Snapshot
+from kbroker.cluster.raft.messages import FetchSnapshot, SnapshotPiece
+from kbroker.errors import ProtocolError
+from kbroker.model import NO_BROKER
+from kbroker.protocol.crc import crc32c
+from kbroker.seams import Clock
+
+PIECE_BYTES = 1 << 20
+# Time without a piece after which it is asked for again.
+RETRY_SECONDS = 2.0
+
+
+def piece_of(snapshot: Snapshot, request: FetchSnapshot) -> SnapshotPiece:
+    """Return the answer to a request."""
+    data = snapshot.data
+    offset = request.offset if request.index == snapshot.index else 0
+    return SnapshotPiece(
+        snapshot.index, snapshot.term, len(data), crc32c(data), offset, data[offset : offset + PIECE_BYTES]
+    )
+
+
+class Download:
+    """The snapshot that this broker is fetching, if any."""
+
+    def __init__(self, clock: Clock, send: Send) -> None:
+        self._clock = clock
+        self._send = send
+        self._source: int = NO_BROKER
+        self._index = 0
+        self._data = bytearray()
+        self._asked_at = 0.0
+
+    def fetch_from(self, source: int) -> None:
+        """Begin to fetch a peer's snapshot, or go on with it."""
+        if source != self._source:
+            self._source, self._index, self._data = source, 0, bytearray()
+            self._ask()
+        elif self._clock.monotonic() - self._asked_at > RETRY_SECONDS:
+            self._ask()
+
+    def forget(self, peer: int) -> None:
+        """Drop what has come from a peer."""
+        if peer == self._source:
+            self._source, self._data = NO_BROKER, bytearray()
+
+    def receive(self, sender: int, piece: SnapshotPiece) -> Snapshot | None:
+        """Take a piece, and return the snapshot when it is whole."""
+        if sender != self._source:
+            return None
+        if piece.index > self._index and piece.offset == 0:
+            self._index, self._data = piece.index, bytearray()
+        if (piece.index, piece.offset) != (self._index, len(self._data)):
+            return None
+        self._data += piece.data
+        if piece.data and len(self._data) < piece.size:
+            self._ask()
+            return None
+        data = bytes(self._data)
+        self.forget(sender)
+        if (len(data), crc32c(data)) != (piece.size, piece.crc):
+            raise ProtocolError(f"the snapshot of broker {sender} arrived damaged; it is fetched again")
+        return Snapshot(piece.index, piece.term, data)
+
+    def _ask(self) -> None:
+        self._asked_at = self._clock.monotonic()
+        self._send(self._source, FetchSnapshot(self._index, len(self._data)))
