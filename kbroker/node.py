@@ -329,6 +329,7 @@ class Node:
                 self.settings.apply_dynamic(name, self.cluster.state.config(kind, name))
         if change.quotas_changed:
             self._follow_quotas()
+        self.groups.resign_moved(change)
         self.partitions.apply(change)
         self.groups.apply(change)
 

@@ -13,7 +13,7 @@ from typing import cast
 from uuid import UUID
 
 from kbroker.cluster.names import GROUPS_TOPIC
-from kbroker.cluster.state import Change, ClusterState, Topic
+from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
 from kbroker.cooperative import RoundRobin, Work, run_now
 from kbroker.errors import ErrorCode, KafkaError
@@ -100,7 +100,9 @@ class GroupCoordinator:
         clock: Clock,
         threads: Threads,
         random: Random,
+        leased: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._leased = leased  # False while the controller may have given this broker's groups to another
         self._settings = settings
         self._state = state
         self._partitions = partitions
@@ -108,7 +110,6 @@ class GroupCoordinator:
         self._random = random
         self._stopped = False
         self._shards: dict[int, GroupShard] = {}
-        self._topic: tuple[UUID, int] | None = None  # the topic and the partitions it had when first seen
         self._to_expire: Iterator[HostedGroup] = iter(())
         self._timer: Timer | None = None
         self._context = GroupContext(
@@ -128,6 +129,7 @@ class GroupCoordinator:
             work=RoundRobin(clock, partial(logger.exception, "work on groups ended")),
             codec=settings.offsets_topic_compression_codec,
             id_of=self._id_of,
+            was_deleted=lambda topic_id: UUID(bytes=topic_id) in state.deleted,
         )
 
     def _id_of(self, name: str) -> bytes | None:
@@ -145,8 +147,8 @@ class GroupCoordinator:
         Loading goes on in the background.
         """
         for partition in self._partitions:
-            if partition.tp.topic == GROUPS_TOPIC and partition.log.end > partition.log.start:
-                self.lead(partition)
+            if partition.tp.topic == GROUPS_TOPIC:
+                self._load_if_led(partition)
         self._schedule(self._settings.offsets_retention_check_interval_ms * 0.001, self._begin_expiry)
 
     @property
@@ -176,23 +178,39 @@ class GroupCoordinator:
         if shard is not None:
             shard.end()
 
-    def apply(self, change: Change) -> None:
-        """Load or drop groups after a change of the cluster state. `Replicas` must have applied it before."""
-        names = frozenset(topic.name for topic in change.topics_deleted)
-        if GROUPS_TOPIC in names:
+    def resign_moved(self, change: Change) -> None:
+        """Stop serving the groups whose leader epoch a change has ended.
+
+        Called before `Replicas` applies the change: a shard whose writes fail first would begin to load again.
+        """
+        if any(topic.name == GROUPS_TOPIC for topic in change.topics_deleted):
             for index in list(self._shards):
                 self.resign(index)
-        if names:
-            self.topics_deleted(names)
         for topic, index in change.partitions_changed:
-            if topic.name == GROUPS_TOPIC and index in self._shards:
-                self._follow_leadership(index)
+            shard = self._shards.get(index) if topic.name == GROUPS_TOPIC else None
+            if shard is not None:
+                view = topic.partitions[index]
+                if view.leader_epoch != shard.epoch or view.leader != shard.state_log.partition.leader:
+                    self.resign(index)
 
-    def _follow_leadership(self, index: int) -> None:
-        partition = self._shards[index].state_log.partition
-        if not partition.is_leader:
-            self.resign(index)
-        elif partition.leader_epoch != self._shards[index].epoch:
+    def apply(self, change: Change) -> None:
+        """Load groups and remove offsets after a change of the cluster state. `Replicas` must have applied it before."""
+        if change.topics_deleted:
+            self.topics_deleted(frozenset(topic.name for topic in change.topics_deleted))
+        if self._timer is None:  # before the start, or after the stop
+            return
+        for topic, index in change.partitions_changed:
+            if topic.name == GROUPS_TOPIC:
+                self._load_if_led(self._partitions.if_open(GROUPS_TOPIC, index))
+
+    def _load_if_led(self, partition: Partition | None) -> None:
+        """Load stored groups without waiting for a request: their sessions must end, and ListGroups must name them."""
+        if (
+            partition is not None
+            and partition.is_leader
+            and partition.log.end > partition.log.start
+            and partition.tp.partition not in self._shards
+        ):
             self.lead(partition)
 
     def topics_deleted(self, names: frozenset[str]) -> None:
@@ -203,26 +221,20 @@ class GroupCoordinator:
     def partition_of(self, group_id: str) -> int:
         """Return the partition that holds a group.
 
-        Partitions that were added to the topic since it was first seen do not count: groups would move.
+        Partitions that were added to the topic after its creation do not count: groups would move.
         """
-        topic = self._state.topics.get(GROUPS_TOPIC)
-        if topic is None:
-            return spread(group_id) % self._settings.offsets_topic_num_partitions
-        return spread(group_id) % self._partition_count(topic)
-
-    def _partition_count(self, topic: Topic) -> int:
-        if self._topic is None or self._topic[0] != topic.id:
-            self._topic = topic.id, len(topic.partitions)
-        return self._topic[1]
+        return spread(group_id) % (
+            self._state.group_partitions or self._settings.offsets_topic_num_partitions
+        )
 
     def _serving_shard(self, group_id: str) -> GroupShard:
         """Return the shard that serves a group. KafkaError for the client if there is none, or not yet."""
         if self._stopped:
             raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
-        topic = self._state.topics.get(GROUPS_TOPIC)
-        if topic is None:
+        count = self._state.group_partitions
+        if not count or not self._leased():
             raise KafkaError(ErrorCode.NOT_COORDINATOR)
-        index = spread(group_id) % self._partition_count(topic)
+        index = spread(group_id) % count
         shard = self._shards.get(index)
         if shard is None:
             shard = self._open(index)

@@ -85,6 +85,7 @@ class GroupContext(NamedTuple):
     work: RoundRobin  # on groups, in slices
     codec: int
     id_of: Callable[[str], bytes | None]  # of the topic that has this name now
+    was_deleted: Callable[[bytes], bool]  # the topic of this id, in this cluster
 
 
 class HostedGroup:
@@ -223,7 +224,7 @@ class GroupShard:
         self._unreadable: dict[str, int] = {}  # reason -> number of records
         self._deleted_while_loading: set[str] = set()  # names of topics
         # groups with offsets of topics that were deleted and created again, with the names of these topics
-        self._recreated: list[tuple[HostedGroup, set[str]]] = []
+        self._outdated: list[tuple[HostedGroup, set[str]]] = []
         self._deleting: list[frozenset[str]] = []  # deleted topics whose offsets are being removed
         self._last_removal_failed = False
         self.state_log = StateMachineLog(
@@ -267,7 +268,7 @@ class GroupShard:
         groups, self.groups = self.groups, {}
         self._loaded_groups = {}
         self._unreadable = {}
-        self._recreated = []
+        self._outdated = []
         self._deleted_while_loading.update(*self._deleting)  # if the log is read again: begin again
         self._deleting = []
         for hosted in groups.values():
@@ -297,22 +298,26 @@ class GroupShard:
     def finish(self) -> Iterator[None]:
         """Create the groups from the records of the log; sessions of their members begin again.
 
-        Offsets of topics that were deleted and created again are removed: their deletion may have been interrupted.
-        Offsets of topics that do not exist stay until they expire: in the log of an Apache Kafka cluster they may be of
+        Offsets of deleted topics are removed: no broker may have led at the deletion, or it was interrupted.
+        Offsets of unknown topics stay until they expire: in the log of an Apache Kafka cluster they may be of
         topics that other brokers held, or that were empty.
         """
         for why, count in self._unreadable.items():
             logger.warning("records left out", partition=str(self.state_log.tp), why=why, count=count)
         self._unreadable = {}
-        id_of = self.context.id_of
+        id_of, was_deleted = self.context.id_of, self.context.was_deleted
         while self._loaded_groups:
             group_id, found = self._loaded_groups.popitem()
             hosted = HostedGroup(self, self._new_group(group_id, found.record), found.offsets, in_log=True)
             self.groups[group_id] = hosted
             hosted.set_alarm()
-            recreated = {name for name, topic_id in found.offsets.topics() if is_other(topic_id, id_of(name))}
-            if recreated:
-                self._recreated.append((hosted, recreated))
+            outdated = {
+                name
+                for name, topic_id in found.offsets.topics()
+                if is_other(topic_id, id_of(name)) or was_deleted(topic_id)
+            }
+            if outdated:
+                self._outdated.append((hosted, outdated))
             yield
 
     def loaded(self) -> None:
@@ -320,8 +325,8 @@ class GroupShard:
         deleted, self._deleted_while_loading = frozenset(self._deleted_while_loading), set()
         if deleted:
             self.topics_deleted(deleted)
-        recreated, self._recreated = self._recreated, []
-        for hosted, names in recreated:
+        outdated, self._outdated = self._outdated, []
+        for hosted, names in outdated:
             if not hosted.gone:
                 offsets = hosted.offsets
                 offsets.remove(offsets.partitions(names.__contains__), self._removal_ended)

@@ -172,13 +172,22 @@ class Partition:
 
     def lead(self, leader: BrokerId, epoch: int, isr: tuple[int, ...], replicas: int) -> None:
         """Serve as the leader of `epoch`. Waiters of an older epoch are answered NOT_LEADER_OR_FOLLOWER."""
+        self._take_role(leader, epoch, isr, replicas, leads=True)
+
+    def follow(self, leader: BrokerId, epoch: int, isr: tuple[int, ...], replicas: int) -> None:
+        """Stop leading: `leader` leads in `epoch`, or no broker does. Waiters are answered NOT_LEADER_OR_FOLLOWER."""
+        self._take_role(leader, epoch, isr, replicas, leads=False)
+
+    def _take_role(
+        self, leader: BrokerId, epoch: int, isr: tuple[int, ...], replicas: int, *, leads: bool
+    ) -> None:
         if self.gone is not None:
             return
-        before = self.leader_epoch
+        before, led = self.leader_epoch, self.is_leader
         assert epoch >= before, f"{self.tp}: leader epoch {epoch} after {before}"
-        self.leader, self.leader_epoch, self.isr, self.is_leader = leader, epoch, isr, True
+        self.leader, self.leader_epoch, self.isr, self.is_leader = leader, epoch, isr, leads
         self.replicas = replicas
-        if epoch != before:
+        if epoch != before or leads != led:
             self._fail_waiters(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             self._call_watchers()
         self.log_moved()

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from uuid import UUID
 
-from kbroker.cluster.state import Change, ClusterState, Topic
+from kbroker.cluster.state import Change, ClusterState, PartitionState, Topic
 from kbroker.config import Settings
 from kbroker.config.options import ResourceType
 from kbroker.cooperative import Work, run_now
@@ -53,7 +53,7 @@ class Replicas:
         self._by_name: dict[tuple[str, int], Partition] = {}
         self._by_id: dict[tuple[bytes, int], Partition] = {}
         self._logged_as_broken: set[TopicPartition] = set()  # told that they cannot be opened
-        self._with_deadlines: set[Partition] = set()
+        self._with_deadlines: dict[Partition, None] = {}
         self._deadline_timer: Timer | None = None
         self.traffic: dict[str, TopicTraffic] = {}  # of the topics that have an open partition
 
@@ -83,9 +83,35 @@ class Replicas:
         """The partitions whose log could not be opened at the last try."""
         return frozenset(self._logged_as_broken)
 
-    def knows(self, topic_id: bytes) -> bool:
-        """Tell whether there is a topic of this id, with or without the partition that a client asks for."""
-        return UUID(bytes=topic_id) in self._state.topics_by_id
+    def hosted(self, topic: str | bytes, partition: int) -> Partition:
+        """Return a partition by the topic's name or id, opened if necessary.
+
+        KafkaError for the client if it does not exist, is hosted elsewhere, or cannot be opened.
+        """
+        found = self.get(topic, partition) if isinstance(topic, str) else self.by_id(topic, partition)
+        if found is None:
+            raise KafkaError(self.why_not_hosted(topic, partition))
+        return found
+
+    def why_not_hosted(self, topic: str | bytes, partition: int) -> ErrorCode:
+        """Return the error for a client that asks for a partition that is not hosted here."""
+        if self.view_of(topic, partition) is not None:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        if isinstance(topic, bytes) and self._topic(topic) is None:
+            return ErrorCode.UNKNOWN_TOPIC_ID
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+    def view_of(self, topic: str | bytes, partition: int) -> PartitionState | None:
+        """Return what the cluster state says of a partition, hosted here or not; None if it does not exist."""
+        found = self._topic(topic)
+        if found is None or not 0 <= partition < len(found.partitions):
+            return None
+        return found.partitions[partition]
+
+    def _topic(self, topic: str | bytes) -> Topic | None:
+        if isinstance(topic, str):
+            return self._state.topics.get(topic)
+        return self._state.topics_by_id.get(UUID(bytes=topic))
 
     def __iter__(self) -> Iterator[Partition]:
         """Iterate over the open partitions: those with data, and those used since the start."""
@@ -129,8 +155,14 @@ class Replicas:
             traffic=self.traffic.setdefault(topic.name, TopicTraffic()),
         )
         self._by_name[tp] = self._by_id[topic.id.bytes, index] = partition
-        partition.lead(view.leader, view.leader_epoch, view.isr, len(view.replicas))
+        self._take_role(partition, view)
         return partition
+
+    def _take_role(self, partition: Partition, view: PartitionState) -> None:
+        if view.leader == self._node_id:
+            partition.lead(view.leader, view.leader_epoch, view.isr, len(view.replicas))
+        else:
+            partition.follow(view.leader, view.leader_epoch, view.isr, len(view.replicas))
 
     # -- changes
 
@@ -141,8 +173,7 @@ class Replicas:
         for topic, index in change.partitions_changed:
             partition = self._by_name.get((topic.name, index))
             if partition is not None:
-                view = topic.partitions[index]
-                partition.lead(view.leader, view.leader_epoch, view.isr, len(view.replicas))
+                self._take_role(partition, topic.partitions[index])
         for kind, name in change.configs_changed:
             if kind == ResourceType.TOPIC:
                 self._reconfigure(name)
@@ -151,7 +182,7 @@ class Replicas:
 
     def reconfigure_all(self) -> None:
         """Apply their topics' configs to all open partitions, after a change of a broker-wide default."""
-        for name in {topic for topic, _ in self._by_name}:
+        for name in dict.fromkeys(topic for topic, _ in self._by_name):
             self._reconfigure(name)
 
     def _reconfigure(self, name: str) -> None:
@@ -172,7 +203,7 @@ class Replicas:
             partition = self._by_name.pop(tp, None)
             self._by_id.pop((topic.id.bytes, index), None)
             if partition is not None:
-                self._with_deadlines.discard(partition)
+                self._with_deadlines.pop(partition, None)
                 partition.drop(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
             try:
                 self._directory.delete(tp)
@@ -182,7 +213,7 @@ class Replicas:
     # -- deadlines
 
     def _watch_deadlines(self, partition: Partition) -> None:
-        self._with_deadlines.add(partition)
+        self._with_deadlines[partition] = None
         if self._deadline_timer is None:
             self._deadline_timer = self._clock.call_at(
                 self._clock.monotonic() + DEADLINES_SECONDS, self._expire_waits
@@ -191,7 +222,7 @@ class Replicas:
     def _expire_waits(self) -> None:
         now = self._clock.monotonic()
         self._deadline_timer = None
-        waiting, self._with_deadlines = self._with_deadlines, set()  # an answered client may wait elsewhere
+        waiting, self._with_deadlines = self._with_deadlines, {}  # an answered client may wait elsewhere
         for partition in waiting:
             try:
                 waits = partition.expire(now)

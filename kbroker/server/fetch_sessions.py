@@ -108,19 +108,8 @@ class SessionPartition:
         partition = self.partition
         try:
             if partition is None or partition.gone is not None:
-                topic = self.topic
-                partition = (
-                    partitions.get(topic, self.index)
-                    if isinstance(topic, str)
-                    else partitions.by_id(topic, self.index)
-                )
-                self.partition, self.watched = partition, False
-                if partition is None:
-                    known = isinstance(topic, str) or partitions.knows(topic)
-                    return _error_of(
-                        self.index,
-                        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if known else ErrorCode.UNKNOWN_TOPIC_ID,
-                    )
+                self.partition, self.watched = None, False
+                partition = self.partition = partitions.hosted(self.topic, self.index)
             log = partition.log
             partition.check_epoch(self.epoch)
             if self.last_fetched_epoch >= 0:

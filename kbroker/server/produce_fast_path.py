@@ -26,6 +26,7 @@ from kbroker.protocol.records import HEADER_BYTES
 from kbroker.protocol.validation import BIG_RECORDS
 from kbroker.replication.partition import Appended, Partition
 from kbroker.replication.recompression import RECOMPRESSED_ON_LOOP_BYTES_MAX
+from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.produce import FIRST_WITH_TOPIC_IDS, fill_refusal
 from kbroker.server.services import Services
 
@@ -66,6 +67,7 @@ class ProduceFastPath:
         request: ProduceRequest,
         partition: Partition,
         *,
+        services: Services,
         version: int,
     ) -> None:
         topic = request.topic_data[0]
@@ -78,7 +80,7 @@ class ProduceFastPath:
         self._partition = partition
         self._acks = request.acks
         self._timeout_ms = request.timeout_ms
-        self._target = _ResponseTemplate(version, topic, topic.partition_data[0].index)
+        self._target = _ResponseTemplate(services, version, topic, topic.partition_data[0].index)
         self._meter: RequestMeter | None = None
 
     def measure(self, meter: RequestMeter | None) -> None:
@@ -117,7 +119,7 @@ class ProduceFastPath:
             or size < HEADER_BYTES
             or (size > RECOMPRESSED_ON_LOOP_BYTES_MAX and partition.is_slow(buffer[at:stop]))
             or _COUNT.unpack_from(buffer, at + _COUNT_AT)[0] > BIG_RECORDS
-            or partition.gone is not None
+            or not partition.is_leader
         ):
             return False
         if partition.is_congested(size):
@@ -134,10 +136,13 @@ class ProduceFastPath:
         try:
             appended = partition.append(buffer[at:stop], self._acks)
         except KafkaError as error:
-            slot.fill(target.refusal(error, partition))
+            slot.fill(target.refusal(error, connection))
         else:
             partition.when(
-                appended, self._acks, self._timeout_ms, _Wait(slot, target, appended, partition.log.start)
+                appended,
+                self._acks,
+                self._timeout_ms,
+                _Wait(slot, connection, target, appended, partition.log.start),
             )
         connection.responses.put(slot)
         return True
@@ -159,7 +164,7 @@ def fast_path_of(
         if version >= FIRST_WITH_TOPIC_IDS
         else services.partitions.get(topic.name, data.index)
     )
-    if partition is None or data.records is None:
+    if partition is None or not partition.is_leader or data.records is None:
         return None
     size = len(data.records)
     if version >= flexible_from(PRODUCE):
@@ -175,16 +180,19 @@ def fast_path_of(
         return None
     key_and_version = int.from_bytes(buffer[start : start + _CORRELATION_AT], "big")
     like = bytes(buffer[start + _CORRELATION_END : like_end])
-    return ProduceFastPath(key_and_version, like, request, partition, version=version)
+    return ProduceFastPath(key_and_version, like, request, partition, services=services, version=version)
 
 
 class _Wait:
     """A batch's answer, while it is open; called once with NONE or the error that ended the wait."""
 
-    __slots__ = ("_appended", "_slot", "_start", "_target")
+    __slots__ = ("_appended", "_connection", "_slot", "_start", "_target")
 
-    def __init__(self, slot: Slot, target: _ResponseTemplate, appended: Appended, start: int) -> None:
+    def __init__(
+        self, slot: Slot, connection: Connection, target: _ResponseTemplate, appended: Appended, start: int
+    ) -> None:
         self._slot = slot
+        self._connection = connection
         self._target = target
         self._appended = appended
         self._start = start
@@ -195,7 +203,7 @@ class _Wait:
         if queue is None or not queue.open:
             return
         if error:
-            return slot.fill(self._target.refusal(KafkaError(error), None))
+            return slot.fill(self._target.refusal(KafkaError(error), self._connection))
         slot.fill_encoded(self._target.pack(slot.correlation_id, self._appended, self._start))
 
 
@@ -205,9 +213,20 @@ class _ResponseTemplate:
     The layout stays declared once: an answer is encoded with known values, and packed from then on by where these went.
     """
 
-    __slots__ = ("_after", "_before", "_head", "_index", "_pack", "_topic", "_with_start", "version")
+    __slots__ = (
+        "_after",
+        "_before",
+        "_head",
+        "_index",
+        "_pack",
+        "_services",
+        "_topic",
+        "_with_start",
+        "version",
+    )
 
-    def __init__(self, version: int, topic: TopicProduceData, index: int) -> None:
+    def __init__(self, services: Services, version: int, topic: TopicProduceData, index: int) -> None:
+        self._services = services
         self.version = version
         self._topic = topic
         self._index = index
@@ -234,11 +253,13 @@ class _ResponseTemplate:
             )
         return self._pack(self._head, correlation_id, self._before, base, append_time_ms, self._after)
 
-    def refusal(self, error: KafkaError, partition: Partition | None) -> ProduceResponse:
+    def refusal(self, error: KafkaError, connection: Connection) -> ProduceResponse:
         """The response that says why not."""
         answer = PartitionProduceResponse(index=self._index)
-        fill_refusal(answer, error, partition)
-        return self._response(answer)
+        fill_refusal(answer, error)
+        response = self._response(answer)
+        LeaderHints(self._services, connection.context.listener).add_to_produce(response, self.version)
+        return response
 
     def _response(self, answer: PartitionProduceResponse) -> ProduceResponse:
         topic, answers = self._topic, [answer]

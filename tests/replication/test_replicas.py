@@ -61,8 +61,8 @@ def test_unknown_topics_partitions_and_those_of_other_brokers_are_not_found(host
 def test_an_id_is_known_whether_or_not_its_partition_exists(hosted):
     topic = hosted.create("orders")
 
-    assert hosted.replicas.knows(topic.id.bytes)
-    assert not hosted.replicas.knows(bytes(16))
+    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == hosted.replicas.why_not_hosted(topic.id.bytes, 99)
+    assert ErrorCode.UNKNOWN_TOPIC_ID == hosted.replicas.why_not_hosted(bytes(16), 0)
 
 
 def test_partitions_are_opened_when_touched_and_get_a_folder_when_written(hosted):

@@ -65,6 +65,7 @@ class GroupHouse:
         )
         self.fsync = fsync
         self.created = 0
+        self.leased = True
         self.path = path
         self.broker = Broker(self.disk, path, fsync=fsync, clock=clock)
         self.clock = self.broker.clock
@@ -88,6 +89,7 @@ class GroupHouse:
             clock=self.clock,
             threads=self.broker.threads,
             random=random.Random(1),
+            leased=lambda: self.leased,
         )
         if state is None:
             self.do(FormCluster("cluster"))
@@ -112,6 +114,7 @@ class GroupHouse:
     def do(self, command: Any) -> Any:
         """Apply a command, and let everybody hear of it."""
         result, change = self.state.apply(command)
+        self.groups.resign_moved(change)
         self.partitions.apply(change)
         self.groups.apply(change)
         return result

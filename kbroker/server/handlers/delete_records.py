@@ -100,9 +100,7 @@ class _PendingDeletion:
 
 
 def _partition_to_cut(services: Services, topic: str, asked: DeleteRecordsPartition) -> Partition:
-    partition = services.partitions.get(topic, asked.partition_index)
-    if partition is None:
-        raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    partition = services.partitions.hosted(topic, asked.partition_index)
     if topic in INTERNAL_TOPICS:
         raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
     if partition.config.cleanup_policy == {"compact"}:

@@ -26,6 +26,7 @@ from kbroker.server.fetch_sessions import (
     SessionPartition,
     TopicKey,
 )
+from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.large_requests import DECODED_TIMES, Answer, Awaited, in_slices
 from kbroker.server.services import Services
 from kbroker.storage.region import Region
@@ -196,7 +197,7 @@ class _Fetch:
         self._session.add_unsent_changes(found, self._services.partitions)
         topics: Topics = {}
         self._add(topics, found.answers)
-        return self._response(topics)
+        return self._response(topics, found)
 
     def _add(self, topics: Topics, answers: list[tuple[SessionPartition, PartitionData]]) -> None:
         """Put these answers into the response, and remember what the reader knows then."""
@@ -215,11 +216,14 @@ class _Fetch:
                 entry.partition.traffic.fetched(records.size)
         self._session.mark_sent(answers)
 
-    def _response(self, topics: Topics) -> FetchResponse:
+    def _response(self, topics: Topics, found: ReadResult) -> FetchResponse:
         session = self._session
         if session.id == NO_SESSION:
             session.end()
-        return FetchResponse(session_id=session.id, responses=list(topics.values()))
+        response = FetchResponse(session_id=session.id, responses=list(topics.values()))
+        if found.failed:
+            LeaderHints(self._services, self._call.listener).add_to_fetch(response, self._call.version)
+        return response
 
     def _throttled_response(self) -> FetchResponse:
         """Return an empty response: the client has to wait, and everything stays to be found.
@@ -415,7 +419,7 @@ class _Fetch:
                 for entry in entries:
                     entry.unwatch()
                 yield None
-        return self._response(topics)
+        return self._response(topics, found)
 
 
 class _SessionWaiter:

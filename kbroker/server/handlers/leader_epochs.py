@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kbroker.cooperative import Pace, Work
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import KafkaError
 from kbroker.protocol.messages.list_offsets import (
     EpochEndOffset,
     OffsetForLeaderEpochRequest,
@@ -44,9 +44,7 @@ def _answers(services: Services, request: OffsetForLeaderEpochRequest) -> Work[O
 
 def _answer(services: Services, topic: str, asked: OffsetForLeaderPartition) -> EpochEndOffset:
     try:
-        partition = services.partitions.get(topic, asked.partition)
-        if partition is None:
-            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        partition = services.partitions.hosted(topic, asked.partition)
         partition.check_epoch(asked.current_leader_epoch)
     except KafkaError as error:
         return EpochEndOffset(error_code=error.code, partition=asked.partition)

@@ -102,9 +102,7 @@ def _answer(
     try:
         if double:
             raise KafkaError(ErrorCode.INVALID_REQUEST)
-        partition = services.partitions.get(topic, asked.partition_index)
-        if partition is None:
-            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        partition = services.partitions.hosted(topic, asked.partition_index)
         partition.check_epoch(asked.current_leader_epoch)
         found = _find(partition, asked.timestamp, call.version, decided=decided)
     except KafkaError as error:

@@ -11,7 +11,6 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.produce import (
     BatchIndexAndErrorMessage,
-    LeaderIdAndEpoch,
     PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
@@ -28,7 +27,8 @@ from kbroker.replication.partition import (
     Partition,
 )
 from kbroker.replication.recompression import Recompression
-from kbroker.server.call import NO_RESPONSE, Call, NoResponse, Pause, RequestTrace
+from kbroker.server.call import NO_RESPONSE, Call, NoResponse, Pause
+from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.large_requests import DECODED_TIMES, Awaited, Large
 from kbroker.server.services import Services
 
@@ -58,13 +58,7 @@ def handle_produce(
     """
     acks = request.acks
     topics = request.topic_data
-    produce = _Produce(
-        services,
-        request,
-        with_ids=call.version >= FIRST_WITH_TOPIC_IDS,
-        internal=call.client_id == ADMIN_CLIENT_ID,
-        trace=call.trace,
-    )
+    produce = _Produce(services, call, request)
     if services.quotas.active:
         services.quotas.produced(
             call, sum(len(_view(data)) for topic in topics for data in topic.partition_data)
@@ -153,11 +147,13 @@ class _Produce:
 
     __slots__ = (
         "_acks",
+        "_call",
         "_clock",
         "_deadline",
         "_failed",
         "_internal",
         "_partitions",
+        "_services",
         "_timeout_ms",
         "_topics",
         "_trace",
@@ -167,24 +163,18 @@ class _Produce:
         "refused",
     )
 
-    def __init__(
-        self,
-        services: Services,
-        request: ProduceRequest,
-        *,
-        with_ids: bool,
-        internal: bool,
-        trace: RequestTrace | None,
-    ) -> None:
+    def __init__(self, services: Services, call: Call, request: ProduceRequest) -> None:
+        self._services = services
+        self._call = call
         self._partitions = services.partitions
         self.background = services.background
         self._timeout_ms = request.timeout_ms
         self._clock = services.clock
         self._deadline = 0.0  # of the waits for congested logs, from the first one on
         self._acks = request.acks
-        self._with_ids = with_ids
-        self._trace = trace
-        self._internal = internal  # may write to internal topics
+        self._with_ids = call.version >= FIRST_WITH_TOPIC_IDS
+        self._trace = call.trace
+        self._internal = call.client_id == ADMIN_CLIENT_ID  # may write to internal topics
         self._topics: list[TopicProduceResponse] = []
         self._waiting: list[Waiting] = []
         self._failed: PartitionProduceResponse | None = None  # the first that was refused
@@ -206,14 +196,13 @@ class _Produce:
         """Append one partition's batch, or note why not."""
         answer = PartitionProduceResponse(index=data.index)
         answers.append(answer)
-        partition = None
         try:
             partition = self._partition(topic, data.index)
             if self._trace is not None:
                 self._trace.append_begins()
             self._note_appended(partition, partition.append(_view(data), self._acks), answer)
         except KafkaError as error:
-            self._refuse(answer, error, partition)
+            self._refuse(answer, error)
 
     def append_in_slices(
         self, topic: TopicProduceData, data: PartitionProduceData, answers: list[PartitionProduceResponse]
@@ -223,7 +212,6 @@ class _Produce:
             return self.append(topic, data, answers)
         answer = PartitionProduceResponse(index=data.index)
         answers.append(answer)
-        partition = None
         try:
             partition = self._partition(topic, data.index)
             if self._trace is not None:
@@ -231,7 +219,7 @@ class _Produce:
             appended = yield from partition.append_in_slices(_view(data), self._acks)
             self._note_appended(partition, appended, answer)
         except KafkaError as error:
-            self._refuse(answer, error, partition)
+            self._refuse(answer, error)
 
     def is_slow(self, topic: TopicProduceData, data: PartitionProduceData) -> bool:
         """Tell whether the loop should serve others while this is appended."""
@@ -271,8 +259,8 @@ class _Produce:
         else:
             found = self._partitions.get(topic.name, index)
         if found is None:
-            known = not self._with_ids or self._partitions.knows(topic.topic_id)
-            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if known else ErrorCode.UNKNOWN_TOPIC_ID)
+            key = topic.topic_id if self._with_ids else topic.name
+            raise KafkaError(self._partitions.why_not_hosted(key, index))
         if found.internal and not self._internal:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
         return found
@@ -287,12 +275,10 @@ class _Produce:
         if self._trace is not None:
             self._trace.appended(partition, appended)
 
-    def _refuse(
-        self, answer: PartitionProduceResponse, error: KafkaError, partition: Partition | None = None
-    ) -> None:
+    def _refuse(self, answer: PartitionProduceResponse, error: KafkaError) -> None:
         if self._failed is None:
             self._failed = answer
-        fill_refusal(answer, error, partition)
+        fill_refusal(answer, error)
 
     def answer(self) -> Response:
         """Return what leaves: nothing, the response, or the response once the batches are durable."""
@@ -304,12 +290,22 @@ class _Produce:
                     code, self._failed.error_message or f"partition {self._failed.index}, acks=0"
                 )
             return NO_RESPONSE
-        response = ProduceResponse(responses=self._topics)
+        response = self._response()
         if not self._waiting:
             return response
         later = Slot()
-        self._wait(_Answer(later, response, len(self._waiting)), self._waiting)
+        self._wait(_Answer(self, later, response, len(self._waiting)), self._waiting)
         return later
+
+    def _response(self) -> ProduceResponse:
+        response = ProduceResponse(responses=self._topics)
+        if self._failed is not None:
+            self.name_leaders(response)
+        return response
+
+    def name_leaders(self, response: ProduceResponse) -> None:
+        """Name the leaders of the partitions that are led elsewhere."""
+        LeaderHints(self._services, self._call.listener).add_to_produce(response, self._call.version)
 
     def _wait(self, whole: _Answer, appended: list[Waiting]) -> None:
         """Fill in the response when these batches are as durable as the request wants them."""
@@ -321,8 +317,8 @@ class _Produce:
     async def answer_to_many(self) -> ProduceResponse:
         """Return the response once the batches are durable."""
         ended: Awaited[Message] = Awaited()
-        response = ProduceResponse(responses=self._topics)
-        whole = _Answer(_CallbackSlot(ended), response, len(self._waiting) + 1)
+        response = self._response()
+        whole = _Answer(self, _CallbackSlot(ended), response, len(self._waiting) + 1)
         for appended in slices(self._waiting):
             self._wait(whole, appended)
             await breathe()
@@ -331,10 +327,8 @@ class _Produce:
         return response
 
 
-def fill_refusal(
-    answer: PartitionProduceResponse, error: KafkaError, partition: Partition | None = None
-) -> None:
-    """Say in `answer` why nothing was appended, and where the leader is if it is not this broker."""
+def fill_refusal(answer: PartitionProduceResponse, error: KafkaError) -> None:
+    """Say in `answer` why nothing was appended."""
     answer.error_code = error.code
     answer.error_message = error.message
     answer.base_offset = -1
@@ -343,18 +337,16 @@ def fill_refusal(
             BatchIndexAndErrorMessage(batch_index=index, batch_index_error_message=why)
             for index, why in error.record_errors
         ]
-    if error.code == ErrorCode.NOT_LEADER_OR_FOLLOWER and partition is not None:
-        answer.current_leader = LeaderIdAndEpoch(
-            leader_id=partition.leader, leader_epoch=partition.leader_epoch
-        )
 
 
 class _Answer:
     """A response that waits for its partitions."""
 
-    __slots__ = ("later", "left", "response")
+    __slots__ = ("failed", "later", "left", "produce", "response")
 
-    def __init__(self, later: Slot, response: ProduceResponse, left: int) -> None:
+    def __init__(self, produce: _Produce, later: Slot, response: ProduceResponse, left: int) -> None:
+        self.produce = produce
+        self.failed = False  # a wait has ended with an error
         self.later = later
         self.response = response
         self.left = left
@@ -363,6 +355,8 @@ class _Answer:
         """Count one partition as answered, and fill the slot after the last."""
         self.left -= 1
         if not self.left:
+            if self.failed:
+                self.produce.name_leaders(self.response)
             self.later.fill(self.response)
 
 
@@ -394,7 +388,5 @@ class _Wait:
             answer = self._answer
             answer.error_code = error
             answer.base_offset = answer.log_append_time_ms = answer.log_start_offset = -1
-        whole = self._whole  # `one_less`, in line: each partition of each request passes here
-        whole.left -= 1
-        if not whole.left:
-            whole.later.fill(whole.response)
+            self._whole.failed = True
+        self._whole.one_less()

@@ -1,0 +1,64 @@
+"""`LeaderHints`: names the leader and its address in responses that refuse a partition led elsewhere (KIP-951)."""
+
+from __future__ import annotations
+
+from kbroker.errors import ErrorCode
+from kbroker.model import NO_BROKER
+from kbroker.protocol.messages import fetch, produce
+from kbroker.server.services import Services
+
+FIRST_PRODUCE = 10
+FIRST_FETCH = 16
+
+_MOVED = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
+
+
+class LeaderHints:
+    """The leaders that one response names, for a client of one listener."""
+
+    __slots__ = ("_listener", "_named", "_services")
+
+    def __init__(self, services: Services, listener: str) -> None:
+        self._services = services
+        self._listener = listener
+        self._named: dict[int, tuple[str, int, str | None]] = {}  # host, port and rack of each leader
+
+    def add_to_produce(self, response: produce.ProduceResponse, version: int) -> None:
+        """Complete a Produce response."""
+        if version < FIRST_PRODUCE:
+            return
+        for topic in response.responses:
+            for each in topic.partition_responses:
+                if each.error_code in _MOVED and (
+                    led := self._name(topic.name or topic.topic_id, each.index)
+                ):
+                    each.current_leader = produce.LeaderIdAndEpoch(leader_id=led[0], leader_epoch=led[1])
+        response.node_endpoints = [
+            produce.NodeEndpoint(node_id=broker, host=host, port=port, rack=rack)
+            for broker, (host, port, rack) in self._named.items()
+        ]
+
+    def add_to_fetch(self, response: fetch.FetchResponse, version: int) -> None:
+        """Complete a Fetch response."""
+        if version < FIRST_FETCH:
+            return
+        for topic in response.responses:
+            for each in topic.partitions:
+                if each.error_code in _MOVED and (led := self._name(topic.topic_id, each.partition_index)):
+                    each.current_leader = fetch.LeaderIdAndEpoch(leader_id=led[0], leader_epoch=led[1])
+        response.node_endpoints = [
+            fetch.NodeEndpoint(node_id=broker, host=host, port=port, rack=rack)
+            for broker, (host, port, rack) in self._named.items()
+        ]
+
+    def _name(self, topic: str | bytes, index: int) -> tuple[int, int] | None:
+        """Return a partition's leader and its epoch, and note its address. None if the client cannot reach a leader."""
+        view = self._services.partitions.view_of(topic, index)
+        if view is None or view.leader == NO_BROKER:
+            return None
+        broker = self._services.cluster.state.brokers.get(view.leader)
+        endpoint = None if broker is None else broker.endpoint(self._listener)
+        if broker is None or endpoint is None:
+            return None
+        self._named[broker.id] = (endpoint.host, endpoint.port, broker.rack)
+        return view.leader, view.leader_epoch
