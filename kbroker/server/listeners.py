@@ -25,6 +25,10 @@ if TYPE_CHECKING:
 
 logger = logs.get_logger("server")
 
+# So many clients of a broker that is joining its cluster wait for it, at most so long. Then they try another broker.
+EARLY_MAX = 16
+EARLY_SECONDS = 1.0
+
 
 class Listeners:
     """The listeners of one broker. `bind`, then `serve` until `close`."""
@@ -37,6 +41,7 @@ class Listeners:
         self._sockets: list[tuple[str, Any]] = []  # each with its listener
         self._accepting = False
         self._clients: Callable[..., None] | None = None  # takes a client's socket
+        self._early: list[tuple[str, Any, Any]] = []  # clients that came before `serve`
         self._links: Links | None = None
         self._tls: dict[str, TlsListener] = {}  # of the listeners that speak it
 
@@ -69,9 +74,10 @@ class Listeners:
         """Accept clients."""
         self._clients = partial(connections.add, dispatcher=dispatcher)
         self._accept()
+        self._release_early()
 
     def serve_peers(self, links: Links) -> None:
-        """Accept other brokers. Until `serve` is called, clients are disconnected: they try another broker then."""
+        """Accept other brokers. Until `serve` is called, clients wait for a moment and are then disconnected."""
         self._links = links
         self._accept()
 
@@ -91,9 +97,25 @@ class Listeners:
 
     def _on_client(self, listener: str, sock: Any, address: Any) -> None:
         if self._clients is None:
-            sock.close()
+            self._hold_early(listener, sock, address)
         else:
             self._clients(sock, address, listener=listener, secure=self._tls.get(listener))
+
+    def _hold_early(self, listener: str, sock: Any, address: Any) -> None:
+        if len(self._early) >= EARLY_MAX or not self._sockets:
+            sock.close()
+            return
+        if not self._early:
+            self._clock.call_at(self._clock.monotonic() + EARLY_SECONDS, self._release_early)
+        self._early.append((listener, sock, address))
+
+    def _release_early(self) -> None:
+        early, self._early = self._early, []
+        for listener, sock, address in early:
+            if self._clients is None:
+                sock.close()
+            else:
+                self._on_client(listener, sock, address)
 
     def certificate_expiries(self) -> dict[tuple[str, ...], float]:
         """Return when certificates end, in seconds since 1970, by listener and store."""
@@ -121,6 +143,7 @@ class Listeners:
             sock.close()
         self._sockets.clear()
         self._clients = None
+        self._release_early()
 
 
 def bind_all(net: Net, endpoint: Endpoint, buffers: SocketBuffers) -> list[Any]:
