@@ -1,4 +1,4 @@
-"""pytest fixtures: `kafka_broker` (alias `kbroker`), `kafka_topic`, `kafka_broker_factory`.
+"""pytest fixtures: `kafka_broker` (alias `kbroker`), `kafka_topic`, `kafka_broker_factory`, `kafka_cluster`.
 
 pytest loads this module in every run, by its entry point. So it imports nothing of kbroker before a test asks for a
 broker. KBROKER_TEST_BOOTSTRAP=host:port points the same tests at another Kafka.
@@ -16,15 +16,20 @@ from typing import Any
 import pytest
 
 BOOTSTRAP_VARIABLE = "KBROKER_TEST_BOOTSTRAP"
+# The report of a test shows so much of the end of each log of its cluster.
+REPORTED_LOG_CHARS = 8000
+_BROKERS_ATTRIBUTE = "kbroker_cluster_brokers"
 
 
 @pytest.hookimpl(hookwrapper=True, trylast=True)  # while the test's log is still captured
-def pytest_runtest_call() -> Iterator[None]:
+def pytest_runtest_call(item: pytest.Item) -> Iterator[None]:
     """Put what the brokers have logged into the test's report."""
     yield
     process = sys.modules.get("kbroker.testing.process")
     if process is not None:
         process.hand_over_lines()
+    for broker in getattr(item, _BROKERS_ATTRIBUTE, ()):
+        item.add_report_section("call", f"log of broker {broker.id}", broker.log()[-REPORTED_LOG_CHARS:])
 
 
 @pytest.fixture(scope="session")
@@ -73,6 +78,18 @@ def kafka_broker_factory() -> Iterator[Callable[..., Any]]:
             return brokers.enter_context(Broker(config, **options))
 
         yield start
+
+
+@pytest.fixture
+def kafka_cluster(request: pytest.FixtureRequest) -> Iterator[Any]:
+    """Three brokers for this test alone, each a process: `.bootstrap_servers`, `.kill(id)`, `.start(id)`, `.leader_of`."""
+    if os.environ.get(BOOTSTRAP_VARIABLE):
+        pytest.skip(f"{BOOTSTRAP_VARIABLE} is set: brokers that a test can kill are kbroker's only")
+    from kbroker.testing import Cluster
+
+    with Cluster(3) as cluster:
+        setattr(request.node, _BROKERS_ATTRIBUTE, cluster.brokers)
+        yield cluster
 
 
 _numbers: dict[str, int] = {}

@@ -22,6 +22,7 @@ MODULES = sorted((ROOT / "kbroker").rglob("*.py"))
 
 # Files in the data directory are opened by storage/disk.py, through the Disk seam; the rest reads what a user names.
 MAY_OPEN = {
+    "kbroker/testing/cluster_broker.py": "the log lines of a child process",
     "kbroker/storage/disk.py": "the Disk itself",
     "kbroker/storage/locks.py": "the directory's lock, and the system's list of who holds it",
     "kbroker/testing/host.py": "/dev/null",

@@ -40,6 +40,18 @@ if TYPE_CHECKING:
     "--set", "assignments", multiple=True, metavar="NAME=VALUE", help="One setting, above FILE. Repeatable."
 )
 @click.option(
+    "--seed",
+    "seeds",
+    multiple=True,
+    metavar="HOST:PORT",
+    help="Form or join a cluster with the brokers at this address. Needs --voters, and --set node.id=N. Repeatable.",
+)
+@click.option(
+    "--voters",
+    metavar="N",
+    help="With --seed: the brokers with the ids 0 to N-1 vote. Without: ID@HOST:PORT,... of all voters.",
+)
+@click.option(
     "--insecure", is_flag=True, help="Listen beyond loopback even without TLS and client authentication."
 )
 def start(
@@ -48,13 +60,15 @@ def start(
     data_dir: Path | None,
     config: Path | None,
     assignments: tuple[str, ...],
+    seeds: tuple[str, ...],
+    voters: str | None,
     insecure: bool,
 ) -> None:
     """Start a broker and serve until SIGTERM or Ctrl-C."""
     gc.disable()  # until it serves: imports and recovery make no garbage worth a collection
     with failures_reported():
         log_lines(os.environ)
-        overrides = [*assignments, *log_dir_of(data_dir, assignments)]
+        overrides = [*assignments, *log_dir_of(data_dir, assignments), *cluster_of(seeds, voters)]
         settings = load(port=port, overrides=overrides, config=config)
         settings.check_exposure(insecure)
         serve(settings, announce)
@@ -101,6 +115,14 @@ def log_dir_of(data_dir: Path | None, assignments: Sequence[str]) -> list[str]:
                 f"--data-dir {data_dir} and --set {assignment} both name the data's folder: give one"
             )
     return [f"log.dirs={data_dir.absolute()}"]
+
+
+def cluster_of(seeds: Sequence[str], voters: str | None) -> list[str]:
+    """Return --seed and --voters as settings."""
+    settings = [f"kbroker.cluster.seed={','.join(seeds)}"] if seeds else []
+    if voters is not None:
+        settings.append(f"kbroker.cluster.{'voters' if '@' in voters else 'voter.count'}={voters}")
+    return settings
 
 
 def serve(settings: Settings, on_ready: Callable[[str], None]) -> None:
@@ -151,7 +173,7 @@ def warn(settings: Settings) -> None:
 
         check_ports(settings)
     factor = settings.default_replication_factor
-    if factor > 1:
+    if factor > 1 and settings.cluster is None:
         logs.get_logger("start").warning(
             "there is one broker: topics that ask for the default replication factor are refused",
             factor=factor,

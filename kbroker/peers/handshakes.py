@@ -25,6 +25,7 @@ from kbroker.peers.messages import (
 from kbroker.peers.tls import LinkTls
 from kbroker.peers.wire import READ_BYTES, Wire
 from kbroker.seams import Clock, Net, Timer
+from kbroker.security.tls_failures import explain_connect
 from kbroker.turn import Turn
 
 logger = logs.get_logger("cluster")
@@ -261,15 +262,4 @@ def _tls_refusal(error: ssl.SSLError) -> Refusal:
     reason = str(getattr(error, "reason", None) or error)
     if reason.endswith(("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")):
         return protocol_mismatch()
-    if isinstance(error, ssl.SSLCertVerificationError):
-        why = f"the other broker's certificate is not accepted: {error.verify_message}"
-    elif "ALERT" in reason:
-        why = f"the other broker does not accept this one's certificate or TLS options: {reason}"
-    else:
-        why = f"the TLS handshake failed: {reason}"
-    return Refusal(
-        Kind.CERTIFICATE,
-        why,
-        "every broker needs a valid certificate for serverAuth and clientAuth, from an authority in the "
-        "ssl.truststore.location of all others",
-    )
+    return Refusal(Kind.CERTIFICATE, *explain_connect(error))

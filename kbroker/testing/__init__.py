@@ -1,6 +1,7 @@
 """Brokers for tests: `Broker` starts a kbroker beside the test, `ExternalBroker` uses a Kafka that is already running.
 
-Both have the same methods, so the same tests run against either. `kbroker.pytest_plugin` makes fixtures of them.
+Both have the same methods, so the same tests run against either. `Cluster` starts several brokers that can be killed
+one by one. `kbroker.pytest_plugin` makes fixtures of them.
 """
 
 from __future__ import annotations
@@ -13,12 +14,17 @@ from kbroker.protocol.record import Record
 
 if TYPE_CHECKING:
     from kbroker.testing.broker import Broker
+    from kbroker.testing.cluster import Cluster
     from kbroker.testing.external import ExternalBroker
 
-__all__ = ["Broker", "ErrorCode", "ExternalBroker", "KafkaError", "Record", "StartError"]
+__all__ = ["Broker", "Cluster", "ErrorCode", "ExternalBroker", "KafkaError", "Record", "StartError"]
 
-# Imported when first asked for: few tests need both, and the process of brokers needs neither.
-_HOMES = {"Broker": "kbroker.testing.broker", "ExternalBroker": "kbroker.testing.external"}
+# Imported when first asked for: few tests need all, and the process of brokers needs none.
+_HOMES = {
+    "Broker": "kbroker.testing.broker",
+    "Cluster": "kbroker.testing.cluster",
+    "ExternalBroker": "kbroker.testing.external",
+}
 
 
 def __getattr__(name: str) -> Any:

@@ -125,16 +125,10 @@ class ExternalBroker:
 
     def create_topic(self, name: str, partitions: int = 1, config: Mapping[str, Any] | None = None) -> str:
         """Create a topic, wait until every partition has a leader, and return its name. KafkaError where Kafka refuses."""
-        configs = [
-            CreatableTopicConfig(name=key, value=config_text(value)) for key, value in (config or {}).items()
-        ]
-        topic = CreatableTopic(
-            name=name, num_partitions=partitions, replication_factor=BROKERS_DEFAULT, configs=configs
-        )
-        request = CreateTopicsRequest(topics=[topic], timeout_ms=int(ANSWER_SECONDS_MAX * 1000))
+        request = creation_of(name, partitions, config, BROKERS_DEFAULT)
         raise_if_refused(self._ask_controller(request, CREATE_TOPICS).topics[0])
         self._created.append(name)
-        _until(partial(self._see_led, name, partitions))
+        until(partial(self._see_led, name, partitions))
         return name
 
     def delete_topic(self, name: str) -> None:
@@ -147,7 +141,7 @@ class ExternalBroker:
 
     def records(self, topic: str, partition: int | None = None) -> list[Record]:
         """Return all records of a topic, or of one partition, that consumers may read; partition by partition."""
-        leaders = self._leaders(topic)
+        leaders = self._leaders(topic, partition)
         if partition is not None and partition not in leaders:
             raise KeyError(f"topic {topic!r} has no partition {partition}")
         found: list[Record] = []
@@ -169,7 +163,7 @@ class ExternalBroker:
         for result in self._ask_controller(request, DELETE_TOPICS).responses:
             raise_if_refused(result)
         self._created = [name for name in self._created if name not in names]
-        _until(partial(self._see_gone, names))
+        until(partial(self._see_gone, names))
 
     def _read(self, topic: str, index: int, leaders: Leaders) -> list[Record]:
         offset = self._offset(topic, index, EARLIEST, leaders)
@@ -224,19 +218,20 @@ class ExternalBroker:
         if set(names) & set(self.topics()):
             raise NotYet(f"{', '.join(names)} not deleted after {ANSWER_SECONDS_MAX:.0f} s")
 
-    def _leaders(self, name: str) -> Leaders:
+    def _leaders(self, name: str, only: int | None) -> Leaders:
         answer = self._metadata([name])
         topic = answer.topics[0]
         if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             raise KeyError(f"there is no topic {name!r}")
         raise_if_refused(topic)
         brokers = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
-        for part in topic.partitions:
+        wanted = [part for part in topic.partitions if only in (None, part.partition_index)]
+        for part in wanted:
             if part.leader_id not in brokers:
                 raise KafkaError(
                     ErrorCode.LEADER_NOT_AVAILABLE, f"partition {part.partition_index} of {name}"
                 )
-        return {part.partition_index: brokers[part.leader_id] for part in topic.partitions}
+        return {part.partition_index: brokers[part.leader_id] for part in wanted}
 
     def _ask_leader(
         self,
@@ -253,15 +248,15 @@ class ExternalBroker:
         """
 
         def ask() -> Any:
-            if not leaders:
-                leaders.update(self._leaders(topic))
+            if index not in leaders:
+                leaders.update(self._leaders(topic, index))
             part = part_of(self._wire(leaders[index]).ask(request, version))
             if part.error_code in NOT_THERE:
                 leaders.clear()
             raise_if_refused(part)
             return part
 
-        return _until(ask)
+        return until(ask)
 
     def _ask_controller(self, request: Message, version: int) -> Any:
         answer = self._metadata([])
@@ -339,7 +334,20 @@ class Wire:
         self._sock.close()
 
 
-def _until(look: Callable[[], T]) -> T:
+def creation_of(
+    name: str, partitions: int, config: Mapping[str, Any] | None, replication_factor: int
+) -> CreateTopicsRequest:
+    """Return the request that creates one topic."""
+    configs = [
+        CreatableTopicConfig(name=key, value=config_text(value)) for key, value in (config or {}).items()
+    ]
+    topic = CreatableTopic(
+        name=name, num_partitions=partitions, replication_factor=replication_factor, configs=configs
+    )
+    return CreateTopicsRequest(topics=[topic], timeout_ms=int(ANSWER_SECONDS_MAX * 1000))
+
+
+def until(look: Callable[[], T]) -> T:
     """Call `look` until it returns, and return that. An error that does not pass is raised, any after the time limit."""
     deadline = time.monotonic() + ANSWER_SECONDS_MAX
     while True:

@@ -24,7 +24,7 @@ def test_version():
     [
         ("prodcue", "No such command 'prodcue': did you mean produce?"),
         ("topics", "No such command 'topics': did you mean topic?"),
-        ("fly", "No such command 'fly': choose among start, topic, produce, "),
+        ("fly", "No such command 'fly': choose among start, dev, topic, produce, "),
     ],
 )
 def test_an_unknown_verb_is_refused(word, said):

@@ -9,12 +9,12 @@ from contextlib import ExitStack
 
 import pytest
 
+from kbroker.children.ports import reserve_port
 from kbroker.cluster.peers import Channel
 from kbroker.config import Settings
 from kbroker.net.loop import LoopClock, new_loop
 from kbroker.peers.links import Links
 from kbroker.server.listeners import Listeners
-from kbroker.testing.ports import reserve_port
 from kbroker.turn import Turn
 
 WAIT_SECONDS = 60

@@ -1,0 +1,77 @@
+"""The command line and the options of a broker that is a child process in a cluster on one machine."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from typing import IO
+
+import kbroker
+
+# More brokers than this on one machine are a typing error.
+BROKERS_MAX = 32
+
+# A child outlives its parent by a moment at most, even if the parent is killed. `exec` ends the threads that still write.
+_CODE = """\
+import sys; sys.path += {paths!r}
+import _thread, os, signal, time
+def watch(parent={parent}, temporary={temporary!r}):
+    while os.getppid() == parent: time.sleep(0.25)
+    try:
+        if temporary: os.execv(sys.executable, [sys.executable, "-ISc", {remove!r}, temporary])
+    finally: os.kill(os.getpid(), signal.SIGTERM)
+_thread.start_new_thread(watch, ())
+from kbroker.__main__ import main; main()
+"""
+_REMOVE = "import shutil, sys; shutil.rmtree(sys.argv[1], ignore_errors=True)"
+
+
+def voter_count(brokers: int) -> int:
+    """Return how many of so many brokers vote. A fourth voter would let no further broker fail."""
+    return 5 if brokers >= 5 else min(brokers, 3)
+
+
+def cluster_options(node_id: int, voter_ports: Sequence[int]) -> dict[str, str]:
+    """Return the options that make a broker a member of a cluster on 127.0.0.1."""
+    voters = ",".join(f"{voter}@127.0.0.1:{port}" for voter, port in enumerate(voter_ports))
+    return {"node.id": str(node_id), "kbroker.cluster.voters": voters}
+
+
+def start_command(options: Mapping[str, str], *, temporary: str | None, home: str | None = None) -> list[str]:
+    """Return the command of `kbroker start` as a child of this process.
+
+    `temporary`: a folder that the child removes if this process ends first. `home`: the folder that holds kbroker.
+    """
+    paths = [home or os.path.dirname(kbroker.__path__[0]), *filter(None, sys.path)]
+    code = _CODE.format(
+        paths=[os.path.abspath(path) for path in paths],
+        parent=os.getpid(),
+        temporary=temporary,
+        remove=_REMOVE,
+    )
+    command = [sys.executable, "-I", "-S"]  # `site` costs as much time as Python itself
+    if sys.dont_write_bytecode:
+        command.append("-B")
+    if sys.pycache_prefix:
+        command += ["-X", f"pycache_prefix={sys.pycache_prefix}"]
+    return [*command, "-c", code, "start", *(f"--set={name}={value}" for name, value in options.items())]
+
+
+def spawn(
+    command: Sequence[str], *, stderr: IO[bytes] | int, environment: Mapping[str, str] | None = None
+) -> subprocess.Popen[bytes]:
+    """Start a broker, which writes one line to its stdout when it serves.
+
+    The child has a process group of its own: Ctrl-C reaches only the parent, which stops its children.
+    """
+    return subprocess.Popen(
+        command,
+        bufsize=0,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=stderr,
+        env=environment,
+        process_group=0,
+    )

@@ -1,0 +1,294 @@
+"""`Cluster`: several brokers for a test, each a process of its own that can be killed.
+
+with Cluster(3) as cluster:
+    cluster.create_topic("orders")
+    cluster.kill(cluster.leader_of("orders", 0))
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Self
+
+from kbroker.children.spawning import BROKERS_MAX, cluster_options, start_command, voter_count
+from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from kbroker.protocol.record import Record
+from kbroker.protocol.wire import Message
+from kbroker.testing import external
+from kbroker.testing.broker import TEST_CONFIG
+from kbroker.testing.cluster_broker import ClusterBroker
+from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
+from kbroker.testing.folders import make_folder, remove_folder
+from kbroker.testing.text import raise_if_refused
+
+# A start is waited for in steps, which are counted: a test may have frozen the time.
+START_STEP_MS = 50
+START_STEPS_MAX = 1200
+
+_PLAIN_LISTENER = "PLAINTEXT://127.0.0.1:{port}"
+
+
+class Cluster:
+    """Brokers with the ids 0, 1, 2 and so on, on 127.0.0.1. Use it with `with`, or call `start` and `stop`.
+
+    `config` and `options` hold options of all brokers, as for `Broker`, and `per_broker` those of single ones by id. In a
+    value, `{id}` stands for the broker's id, `{port}` for its port, and `{port:NAME}` for a further free port.
+    """
+
+    def __init__(
+        self,
+        brokers: int = 3,
+        config: Mapping[str, Any] | None = None,
+        *,
+        per_broker: Mapping[int, Mapping[str, Any]] | None = None,
+        voters: int | None = None,
+        data_dir: str | Path | None = None,
+        **options: Any,
+    ) -> None:
+        if not isinstance(brokers, int) or not 1 <= brokers <= BROKERS_MAX:
+            raise ValueError(f"brokers={brokers!r}: give a number from 1 to {BROKERS_MAX}")
+        self._voters = voter_count(brokers) if voters is None else voters
+        if not 1 <= self._voters <= brokers:
+            raise ValueError(f"voters={voters}: give a number from 1 to {brokers}, the number of brokers")
+        self.config = _named({**(config or {}), **options})  # read at each start of a broker
+        self.brokers = [ClusterBroker(node_id, {}) for node_id in range(brokers)]
+        for node_id, own in (per_broker or {}).items():
+            self[node_id].config.update(_named(own))
+        self._kept_dir = None if data_dir is None else Path(data_dir).absolute()
+        self._temporary_dir: str | None = None
+        self._owner = os.getpid()
+
+    def __getitem__(self, node_id: int) -> ClusterBroker:
+        if node_id not in range(len(self.brokers)):
+            raise IndexError(f"there is no broker {node_id!r}: the ids are 0 to {len(self.brokers) - 1}")
+        return self.brokers[node_id]
+
+    # -- start and stop
+
+    def start(self, *brokers: int, wait: bool = True) -> Self:
+        """Start these brokers, or all, unless they run; return when they serve. StartError says why one does not.
+
+        A broker serves only while a majority of the voters runs: start them together, or with `wait=False`.
+        """
+        chosen = self._chosen(brokers)
+        launched = [broker for broker in chosen if not broker.running]
+        try:
+            for broker in launched:
+                folder = self._folder() / f"broker-{broker.id}"
+                options = broker.expand(self._options_of(broker)) | {"log.dirs": str(folder)}
+                broker.launch(self._command(broker, options), folder)
+            if wait:
+                self._wait_until_served(chosen)
+        except BaseException:
+            self._end(launched, signal.SIGKILL)
+            raise
+        return self
+
+    def stop(self, *brokers: int) -> None:
+        """Stop these brokers by SIGTERM. Without any: end the cluster, and remove its data unless `data_dir` was given."""
+        if brokers:
+            return self._stop(self._chosen(brokers))
+        if self._owner != os.getpid():  # a forked child leaves the `with` block, too
+            return None
+        self._end(self.brokers, signal.SIGTERM if self._kept_dir else signal.SIGKILL)
+        for broker in self.brokers:
+            broker.release(keep_folder=self._kept_dir is not None)
+        if self._temporary_dir is not None:
+            remove_folder(self._temporary_dir)
+            self._temporary_dir = None
+        return None
+
+    def kill(self, *brokers: int) -> None:
+        """End these brokers, or all, by SIGKILL. `start` brings them back with their ports and data."""
+        self._end(self._chosen(brokers), signal.SIGKILL)
+
+    def restart(self, *brokers: int) -> None:
+        """Stop these brokers, or all, by SIGTERM, and start them again."""
+        self._stop(self._chosen(brokers))
+        self.start(*brokers)
+
+    def pause(self, *brokers: int) -> None:
+        """Freeze these brokers, or all, by SIGSTOP: their connections stay open and silent."""
+        for broker in self._chosen(brokers):
+            broker.send(signal.SIGSTOP)
+
+    def resume(self, *brokers: int) -> None:
+        """Let paused brokers go on."""
+        for broker in self._chosen(brokers):
+            broker.send(signal.SIGCONT)
+
+    def add_broker(self, config: Mapping[str, Any] | None = None) -> int:
+        """Start a further broker, without a vote, and return its id."""
+        broker = ClusterBroker(len(self.brokers), _named(config or {}))
+        self.brokers.append(broker)
+        self.start(broker.id)
+        return broker.id
+
+    def __enter__(self) -> Self:
+        try:
+            return self.start()
+        except BaseException:
+            self.stop()
+            raise
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    async def __aenter__(self) -> Self:
+        return self.__enter__()
+
+    async def __aexit__(self, *_: object) -> None:
+        self.stop()
+
+    def _chosen(self, ids: Sequence[int]) -> list[ClusterBroker]:
+        return [self[node_id] for node_id in dict.fromkeys(ids)] or list(self.brokers)
+
+    def _folder(self) -> Path:
+        if self._kept_dir is not None:
+            self._kept_dir.mkdir(parents=True, exist_ok=True)
+            return self._kept_dir
+        self._temporary_dir = self._temporary_dir or make_folder()
+        return Path(self._temporary_dir)
+
+    def _options_of(self, broker: ClusterBroker) -> dict[str, Any]:
+        given = {**TEST_CONFIG, "listeners": _PLAIN_LISTENER, **self.config, **broker.config}
+        between = given.get("inter.broker.listener.name", "")
+        port_name = between if f"{{port:{between}}}" in str(given["listeners"]) else ""
+        ports = [voter.port(port_name) for voter in self.brokers[: self._voters]]
+        return cluster_options(broker.id, ports) | given
+
+    def _command(self, broker: ClusterBroker, options: Mapping[str, str]) -> list[str]:
+        return start_command(options, temporary=self._temporary_dir)
+
+    def _wait_until_served(self, brokers: list[ClusterBroker]) -> None:
+        for _ in range(START_STEPS_MAX):
+            late = [broker for broker in brokers if not broker.serves()]
+            for broker in late:
+                if not broker.running:
+                    raise broker.start_error()
+            if not late:
+                break
+            late[0].serves(START_STEP_MS)
+        else:
+            raise late[0].start_error()
+        if all(
+            _PLAIN_LISTENER in str(self._options_of(each)["listeners"]).split(",") for each in self.brokers
+        ):
+            ids = {broker.id for broker in brokers if not broker.paused}
+            self._wait_for(
+                [], "list the started brokers", lambda view: ids <= {b.node_id for b in view.brokers}
+            )
+
+    def _stop(self, brokers: list[ClusterBroker]) -> None:
+        for broker, status in zip(brokers, self._end(brokers, signal.SIGTERM), strict=True):
+            if status not in (None, 0, -signal.SIGTERM):
+                raise RuntimeError(f"broker {broker.id} ended with status {status}:\n{broker.log()[-2000:]}")
+
+    @staticmethod
+    def _end(brokers: list[ClusterBroker], number: signal.Signals) -> list[int | None]:
+        for broker in brokers:
+            broker.send(number)
+        return [broker.reap() for broker in brokers]
+
+    # -- use: these methods are clients of `{port}`, in plain text
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """host:port of every broker, running or not, with commas."""
+        return ",".join(broker.bootstrap_servers for broker in self.brokers)
+
+    def leader_of(self, topic: str, partition: int = 0) -> int:
+        """Return the id of a partition's leader. Waits until the running brokers agree on one of themselves."""
+
+        def leader_in(view: MetadataResponse) -> int | None:
+            leaders = {part.partition_index: part.leader_id for part in view.topics[0].partitions}
+            return leaders.get(partition)
+
+        if all(leader_in(view) is None for view in self._views([topic])):
+            raise KeyError(f"there is no partition {partition} of a topic {topic!r}")
+        return self._agreed([topic], f"leader of {topic}-{partition}", leader_in)
+
+    def controller(self) -> int:
+        """Return the id of the controller. Waits until the running brokers agree on one of themselves."""
+        return self._agreed([], "controller", lambda view: view.controller_id)
+
+    def create_topic(
+        self,
+        name: str,
+        partitions: int = 1,
+        config: Mapping[str, Any] | None = None,
+        *,
+        replication_factor: int = external.BROKERS_DEFAULT,
+    ) -> str:
+        """Create a topic, wait until every running broker knows it, and return its name. KafkaError where refused."""
+        request = external.creation_of(name, partitions, config, replication_factor)
+        raise_if_refused(self._ask(self[self.controller()], request, external.CREATE_TOPICS).topics[0])
+        self._wait_for([name], f"know the topic {name}", lambda view: bool(view.topics[0].partitions))
+        return name
+
+    def delete_topic(self, name: str) -> None:
+        """Delete a topic and its records, and wait until every running broker knows that."""
+        with ExternalBroker(self[self.controller()].bootstrap_servers) as client:
+            client.delete_topic(name)
+        unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        self._wait_for([name], f"forget the topic {name}", lambda view: view.topics[0].error_code == unknown)
+
+    def topics(self) -> list[str]:
+        """Return the names of all topics but the internal ones."""
+        with ExternalBroker(self[self.controller()].bootstrap_servers) as client:
+            return client.topics()
+
+    def records(self, topic: str, partition: int | None = None) -> list[Record]:
+        """Return all records of a topic, or of one partition, that consumers may read; partition by partition."""
+        count = max(len(view.topics[0].partitions) for view in self._views([topic]))
+        found: list[Record] = []
+        for index in range(count or 1) if partition is None else (partition,):
+            with ExternalBroker(self[self.leader_of(topic, index)].bootstrap_servers) as client:
+                found += client.records(topic, index)
+        return found
+
+    def _awake(self) -> list[ClusterBroker]:
+        awake = [broker for broker in self.brokers if broker.serves() and not broker.paused]
+        if not awake:
+            raise RuntimeError("no broker of the cluster serves: start it, or use it in a with block")
+        return awake
+
+    def _ask(self, broker: ClusterBroker, request: Message, version: int) -> Any:
+        with closing(Wire(("127.0.0.1", broker.port()))) as wire:
+            return wire.ask(request, version)
+
+    def _views(self, topics: list[str]) -> list[MetadataResponse]:
+        asked = [MetadataRequestTopic(name=name) for name in topics]
+        request = MetadataRequest(topics=asked, allow_auto_topic_creation=False)
+        return [self._ask(broker, request, external.METADATA) for broker in self._awake()]
+
+    def _wait_for(self, topics: list[str], what: str, holds: Callable[[MetadataResponse], bool]) -> None:
+        def look() -> None:
+            if not all(map(holds, self._views(topics))):
+                raise NotYet(f"not all brokers {what} after {external.ANSWER_SECONDS_MAX:.0f} s")
+
+        until(look)
+
+    def _agreed(self, topics: list[str], role: str, named: Callable[[MetadataResponse], int | None]) -> int:
+        def look() -> int:
+            names = set(map(named, self._views(topics)))
+            for broker in self._awake():
+                if names == {broker.id}:
+                    return broker.id
+            raise NotYet(f"no running broker is the {role} after {external.ANSWER_SECONDS_MAX:.0f} s")
+
+        return until(look)
+
+
+def _named(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return options by their names with dots. A name that has dots keeps its underscores, as in a listener's name."""
+    named = {name if "." in name else name.replace("_", "."): value for name, value in options.items()}
+    for name in ("log.dirs", "log.dir"):
+        if name in named:
+            raise ValueError(f"{name}: say where the data are with data_dir={named[name]!r}")
+    return named

@@ -1,0 +1,139 @@
+"""`ClusterBroker`: one broker of a `Cluster`. Its ports, data and log stay while its processes come and go."""
+
+from __future__ import annotations
+
+import re
+import select
+import signal
+import socket
+import subprocess
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from kbroker.children.ports import reserve_port
+from kbroker.children.spawning import spawn
+from kbroker.errors import StartError
+from kbroker.testing.text import config_text
+
+STOP_SECONDS_MAX = 60.0
+_CANNOT_START = "kbroker cannot start: "
+_PLACEHOLDER = re.compile(r"\{(id|port)(?::(\w+))?\}")
+
+
+class ClusterBroker:
+    """A broker of a `Cluster`, which starts and ends it. `config` holds its own options, read at each start."""
+
+    def __init__(self, node_id: int, config: dict[str, Any]) -> None:
+        self.id = node_id
+        self.config = config
+        self.paused = False
+        self._folder: Path | None = None
+        self._ports: dict[str, socket.socket] = {}
+        self._process: subprocess.Popen[bytes] | None = None
+        self._announced = False
+        self._log_start = 0  # where the lines of the latest process begin
+
+    def port(self, name: str = "") -> int:
+        """Return the port that `{port}` stands for in options, or `{port:NAME}`."""
+        if name not in self._ports:
+            self._ports[name] = reserve_port()
+        return int(self._ports[name].getsockname()[1])
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """host:port of this broker alone."""
+        return f"127.0.0.1:{self.port()}"
+
+    @property
+    def data_dir(self) -> Path:
+        """The folder with the data."""
+        if self._folder is None:
+            raise RuntimeError(f"broker {self.id} has no folder yet: start it first")
+        return self._folder
+
+    @property
+    def running(self) -> bool:
+        """Whether the broker has a process, paused or not."""
+        return self._process is not None and self._process.poll() is None
+
+    @property
+    def pid(self) -> int:
+        """The id of the running process."""
+        if self._process is None or not self.running:
+            raise RuntimeError(f"broker {self.id} is not running: start({self.id}) starts it")
+        return self._process.pid
+
+    def log(self, *, latest: bool = False) -> str:
+        """Return what the broker has logged: all its processes, or only the latest."""
+        if self._folder is None:
+            return ""
+        content = self._folder.with_suffix(".log").read_bytes()
+        return content[self._log_start if latest else 0 :].decode(errors="replace")
+
+    # -- for the Cluster
+
+    def expand(self, options: Mapping[str, Any]) -> dict[str, str]:
+        """Return options as text, with this broker's id and ports in place. An option that is None is left out."""
+
+        def meant(found: re.Match[str]) -> str:
+            return str(self.id if found[1] == "id" else self.port(found[2] or ""))
+
+        given = {name: config_text(value) for name, value in options.items() if value is not None}
+        return {name: _PLACEHOLDER.sub(meant, value) for name, value in given.items()}
+
+    def launch(self, command: Sequence[str], folder: Path) -> None:
+        """Start a process, without waiting for it."""
+        self.reap()
+        with folder.with_suffix(".log").open("ab") as log:
+            self._folder, self._log_start = folder, log.tell()
+            self._process = spawn(command, stderr=log)
+
+    def serves(self, wait_ms: int = 0) -> bool:
+        """Return whether the process has said that it serves, and still runs."""
+        if self._process is None or self._process.stdout is None:
+            return False
+        if not self._announced:
+            waiting = select.poll()
+            waiting.register(self._process.stdout, select.POLLIN)
+            if waiting.poll(wait_ms):
+                self._announced = bool(self._process.stdout.read(4096))
+                if not self._announced:
+                    self._process.wait(STOP_SECONDS_MAX)
+        return self._announced and self.running
+
+    def start_error(self) -> StartError:
+        """Return the error of a process that does not serve, with its own words."""
+        log = self.log(latest=True).strip()
+        if _CANNOT_START in log:
+            return StartError(f"broker {self.id}: {log.rpartition(_CANNOT_START)[2]}")
+        state = "does not serve in time" if self.running else "has ended"
+        return StartError("\n".join([f"broker {self.id} {state}; its log ends:", *log.splitlines()[-15:]]))
+
+    def send(self, number: signal.Signals) -> None:
+        """Send a signal to the process, if there is one. Any signal but SIGSTOP ends a pause."""
+        if self._process is not None:
+            self._process.send_signal(number)
+            if self.paused and number == signal.SIGTERM:
+                self._process.send_signal(signal.SIGCONT)
+            self.paused = number == signal.SIGSTOP
+
+    def reap(self) -> int | None:
+        """Wait for the end of the process, and kill it if that takes too long. Return its exit status."""
+        process = self._process
+        if process is None:
+            return None
+        try:
+            process.wait(STOP_SECONDS_MAX)
+        except subprocess.TimeoutExpired:
+            process.kill()
+        with process:  # closes the pipe, and waits
+            self._process, self._announced, self.paused = None, False, False
+        return process.returncode
+
+    def release(self, *, keep_folder: bool) -> None:
+        """Give the ports back."""
+        while self._ports:
+            self._ports.popitem()[1].close()
+        if not keep_folder:
+            self._folder = None
