@@ -216,5 +216,9 @@ class DiskFailed(Exception):
     """
 
 
+class Expelled(DiskFailed):
+    """The broker's registration was replaced or removed. It may write no more, and ends as after a failed disk."""
+
+
 class StartError(Exception):
     """The broker cannot start as asked. Its text is one sentence that names the cure."""

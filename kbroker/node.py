@@ -13,14 +13,14 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
-from uuid import UUID
 
 from kbroker import startup
+from kbroker.cluster import features
 from kbroker.cluster.commands import Command
-from kbroker.cluster.local import LocalLog
+from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import Change
 from kbroker.config import ResourceType, Settings
-from kbroker.errors import DiskFailed, StartError
+from kbroker.errors import DiskFailed, Expelled, StartError
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
 from kbroker.monitoring import Monitoring
@@ -47,6 +47,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.admin.admin import Admin
+    from kbroker.membership import Membership
     from kbroker.server.authentication.authenticator import Authenticator
 
 # Time that connections get to receive responses under way when the broker stops.
@@ -108,6 +109,7 @@ class Node:
             random=random,
             fsync=settings.kbroker_fsync_before_ack,
             producer_expiration_ms=lambda: settings.producer_id_expiration_ms,
+            alone=settings.cluster is None,
         )
         self.directory.health.when_failed(self._failed)
         self.quotas = Quotas(
@@ -133,6 +135,8 @@ class Node:
         )
         self._compact_in_process = compact_in_process
         self._opened: _Parts | None = None
+        self.membership: Membership | None = None  # of a broker in a cluster, once it starts
+        self._held_changes: list[Change] | None = None  # those that come while logs are recovered
 
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
@@ -156,7 +160,7 @@ class Node:
         return self._parts.services
 
     @property
-    def cluster(self) -> LocalLog:
+    def cluster(self) -> ReplicatedLog:
         """The cluster's log, with the cluster's state."""
         return self._parts.storage.cluster
 
@@ -171,6 +175,8 @@ class Node:
         return self._parts.services.groups
 
     def _failed(self, failure: DiskFailed) -> None:
+        if self.failure is not None:
+            return
         self.failure = failure
         if self._on_failure is not None:
             self._on_failure()
@@ -189,14 +195,15 @@ class Node:
                 opened.callback(self._listeners.close)
                 opened.callback(self.monitoring.close)
                 self.monitoring.open()  # /livez answers while logs are recovered
-                storage = await startup.open_storage(
-                    self.directory, settings=self.settings, disk=self._disk, threads=self._threads
-                )
-                opened.callback(storage.release)
+                storage = await self._open_storage(opened)
                 parts = self._opened = self._build(storage)
                 opened.callback(parts.services.groups.stop)
-                storage.cluster.on_change(self._changed)
-                await self._recover(parts)
+                if self.membership is None:
+                    await self._recover_alone(parts)
+                else:
+                    await self._join(parts, self.membership)
+                parts.services.groups.start()
+                await self._wait_for_groups()
                 if (authenticator := parts.services.authenticator) is not None:
                     opened.callback(authenticator.stop)
                     await authenticator.start()
@@ -214,6 +221,38 @@ class Node:
         self.monitoring.watch(parts.services, self.connections, self._listeners, parts.cleaner)
         self._listeners.serve(self.connections, parts.dispatcher)
         self.health.serve()
+
+    async def _open_storage(self, opened: ExitStack) -> Storage:
+        """Open the log directory with the cluster's log. `opened` closes them if the start fails."""
+        settings = self.settings
+        membership = None if settings.cluster is None else self._new_membership()
+        storage = await startup.open_storage(
+            self.directory,
+            membership.open_log if membership else partial(startup.open_local_log, self.directory, settings),
+            settings=settings,
+            disk=self._disk,
+        )
+        opened.callback(storage.release)
+        if membership is not None:
+            self.membership = membership
+            opened.callback(membership.close)
+        return storage
+
+    def _new_membership(self) -> Membership:
+        from kbroker.membership import Membership
+
+        return Membership(
+            self.settings,
+            self.directory,
+            startup.advertised(self.settings, self.endpoints),
+            net=self._net,
+            turn=self._turn,
+            clock=self._clock,
+            threads=self._threads,
+            disk=self._disk,
+            random=self._random,
+            on_expelled=lambda why: self._failed(Expelled(why)),
+        )
 
     def _build(self, storage: Storage) -> _Parts:
         """Build the parts that need the open log directory. None of them has begun to work."""
@@ -239,6 +278,7 @@ class Node:
                 clock=clock,
                 threads=self._threads,
                 random=self._random,
+                leased=(lambda: True) if self.membership is None else self.membership.leased,
             ),
             directory=self.directory,
             clock=clock,
@@ -289,25 +329,37 @@ class Node:
             random=self._random,
         )
 
-    async def _recover(self, parts: _Parts) -> None:
-        """Recover the logs, register in the cluster, and load the groups."""
-        storage, services = parts.storage, parts.services
-        adopted = await startup.adopt(services, storage.folders)
+    async def _recover_alone(self, parts: _Parts) -> None:
+        """Recover the logs of a single broker, and register."""
+        folders, services = parts.storage.opened.partitions, parts.services
+        self.cluster.on_change(self._changed)
+        adopted = await startup.adopt(services, folders)
         self._load_configs()
-        await startup.open_partitions(services, storage.folders)
+        await startup.open_partitions(services, folders)
         if adopted:
             await startup.skip_producer_ids(services)
         # Recovered records are on the disk before anybody reads them, so that no high watermark goes back.
         await self._flushed(inf)
-        await startup.register(
-            services,
-            directory_id=storage.directory_id,
-            incarnation=UUID(int=self._random.getrandbits(128)),
-            bound=self.endpoints,
-        )
+        await startup.register(services, self.endpoints)
         await startup.end_transactions(services, partial(self._flushed, inf))
-        services.groups.start()
-        await self._wait_for_groups()
+
+    async def _join(self, parts: _Parts, membership: Membership) -> None:
+        """Serve peers, catch up and register; only then decide about folders, recover the logs and take roles."""
+        opened, services = parts.storage.opened, parts.services
+        self.health.depend_on(membership.why_not_ready)
+        self._listeners.serve_peers(membership.links)
+        membership.links.start()
+        await membership.join(opened)
+        # Rule 10: earlier changes are history. An old deletion would take the folders of a newer topic of its name.
+        self._held_changes = []
+        self.cluster.on_change(self._changed)
+        self._load_configs()
+        await startup.open_partitions(services, opened.partitions)
+        await self._flushed(inf)
+        held, self._held_changes = self._held_changes, None
+        for change in held:
+            self._changed(change)
+        await membership.unfence(startup.epoch_floors(services))
 
     def _load_configs(self) -> None:
         """Apply the dynamic configs and the quotas that the cluster's state holds."""
@@ -324,6 +376,11 @@ class Node:
 
     def _changed(self, change: Change) -> None:
         """Tell the parts of a change of the cluster's state: settings first, since the others read them."""
+        if self._held_changes is not None:
+            self._held_changes.append(change)
+            return
+        if isinstance(self.failure, Expelled):  # the roles of this node id are another process's
+            return
         for kind, name in change.configs_changed:
             if kind == ResourceType.BROKER:
                 self.settings.apply_dynamic(name, self.cluster.state.config(kind, name))
@@ -339,6 +396,7 @@ class Node:
 
     async def propose(self, command: Command) -> Any:
         """Give the cluster's log a command; return its result once it is durable and applied. KafkaError where refused."""
+        features.check(command, self.cluster.state.brokers.values())
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
         def done(result: Any, error: BaseException | None) -> None:
@@ -371,6 +429,9 @@ class Node:
         if len(self.connections) and any(True for _ in self._tasks):
             await asyncio.wait(set(self._tasks), timeout=GOODBYE_SECONDS)
         await self._answer_what_is_written()
+        if self.membership is not None:
+            await self.membership.leave()
+            self.membership.close()
         self.monitoring.unwatch()
         self.groups.stop()
         self._turn.run()
@@ -434,5 +495,7 @@ class Node:
         self.groups.stop()
         for task in list(self._tasks):
             task.cancel()
+        if self.membership is not None:
+            self.membership.close()
         self._parts.storage.abandon()
         self.monitoring.close()

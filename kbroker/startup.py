@@ -14,15 +14,17 @@ from kbroker.cluster import features
 from kbroker.cluster.adoption import adopted_topics
 from kbroker.cluster.commands import AdoptTopics, AllocateProducerIds, EpochFloor, RegisterBroker
 from kbroker.cluster.local import LocalLog
+from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.cooperative import breathe
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import Endpoint, TopicPartition
 from kbroker.observe import logs
-from kbroker.seams import Clock, Disk, Threads
+from kbroker.seams import Clock, Disk
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
 from kbroker.storage.failures import cure_of, passes
+from kbroker.storage.identity import UNKNOWN_EPOCH
 
 logger = logs.get_logger("node")
 
@@ -41,9 +43,8 @@ class Storage:
     """The open log directory, and the cluster's log in it."""
 
     directory: LogDirectory
-    cluster: LocalLog
-    directory_id: UUID
-    folders: dict[TopicPartition, UUID]  # partitions that have a folder, each with its topic's id
+    cluster: ReplicatedLog
+    opened: Opened
 
     def close(self) -> None:
         """Close the files and mark the stop as clean, where all is saved."""
@@ -64,17 +65,20 @@ class Storage:
 
 
 async def open_storage(
-    directory: LogDirectory, *, settings: Settings, disk: Disk, threads: Threads
+    directory: LogDirectory,
+    open_log: Callable[[str, Opened], ReplicatedLog],
+    *,
+    settings: Settings,
+    disk: Disk,
 ) -> Storage:
     """Open the log directory and the cluster's log in it. On an error both are closed."""
     try:
         opened = await _open_directory(directory, settings, disk)
-        return Storage(
-            directory,
-            _open_cluster_log(directory, opened, settings=settings, disk=disk, threads=threads),
-            opened.identity.directory_id,
-            opened.partitions,
-        )
+        folder = f"{settings.log_dir}/{CLUSTER_FOLDER}"
+        if not disk.exists(folder):
+            disk.mkdir(folder)
+            disk.sync_dir(settings.log_dir)
+        return Storage(directory, open_log(folder, opened), opened)
     except BaseException:
         if directory.unchecked:
             directory.abandon()
@@ -112,18 +116,18 @@ def _make_parents(path: str, disk: Disk) -> None:
         disk.sync_dir(folder.rpartition("/")[0] or "/")
 
 
-def _open_cluster_log(
-    directory: LogDirectory, opened: Opened, *, settings: Settings, disk: Disk, threads: Threads
-) -> LocalLog:
-    folder = f"{settings.log_dir}/{CLUSTER_FOLDER}"
-    if not disk.exists(folder):
-        disk.mkdir(folder)
-        disk.sync_dir(settings.log_dir)
+def open_local_log(directory: LogDirectory, settings: Settings, folder: str, opened: Opened) -> LocalLog:
+    """Open the cluster's log of a broker that runs alone."""
+    if "," in settings.static.get("controller.quorum.voters", "").strip(", "):
+        logger.warning(
+            "controller.quorum.voters has no effect: this broker runs alone",
+            cure="for a cluster set kbroker.cluster.voters=ID@HOST:PORT,... with each broker's inter-broker listener",
+        )
     return LocalLog(
         folder,
         node_id=settings.node_id,
-        disk=disk,
-        threads=threads,
+        disk=directory.disk,
+        threads=directory.threads,
         new_cluster_id=lambda: opened.identity.cluster_id,
         on_failure=directory.health.fail,
         fsync=settings.kbroker_fsync_before_ack,
@@ -193,31 +197,38 @@ async def open_partitions(services: Services, folders: dict[TopicPartition, UUID
             directory.put_aside(tp, "no topic of the cluster has its id")
 
 
-async def register(
-    services: Services, *, directory_id: UUID, incarnation: UUID, bound: Iterable[Endpoint]
-) -> None:
-    """Register in the cluster. Each partition led here gets a new leader epoch, above any that its log holds."""
-    settings = services.settings
-    floors = [
+def advertised(settings: Settings, bound: Iterable[Endpoint]) -> list[Endpoint]:
+    """Return the advertised listeners, with the ports that the system has chosen."""
+    ports = {endpoint.listener: endpoint.port for endpoint in bound}
+    return [
+        Endpoint(at.listener, at.host, at.port or ports[at.listener], at.protocol)
+        for at in settings.advertised_listeners
+    ]
+
+
+def epoch_floors(services: Services) -> list[EpochFloor]:
+    """Return the partitions whose leader epoch is not above all that their logs hold."""
+    return [
         EpochFloor(partition.topic_id, partition.tp.partition, partition.log.epochs.last + 1)
         for partition in services.partitions
         if partition.log.epochs.last >= partition.leader_epoch
     ]
-    ports = {endpoint.listener: endpoint.port for endpoint in bound}
-    await services.propose(
-        RegisterBroker(
-            settings.node_id,
-            directory=directory_id,
-            incarnation=incarnation,
-            endpoints=[
-                Endpoint(at.listener, at.host, at.port or ports[at.listener], at.protocol)
-                for at in settings.advertised_listeners
-            ],
-            rack=settings.broker_rack,
-            floors=floors,
-            feature_level=features.LEVEL,
-        )
+
+
+async def register(services: Services, bound: Iterable[Endpoint]) -> None:
+    """Register a single broker. Each partition gets a new leader epoch, above any that its log holds."""
+    settings, directory = services.settings, services.directory
+    directory.registered(UNKNOWN_EPOCH)  # a stop may come before the outcome is known
+    registration = RegisterBroker(
+        settings.node_id,
+        directory=directory.identity.directory_id,
+        incarnation=UUID(int=services.random.getrandbits(128)),
+        endpoints=advertised(settings, bound),
+        rack=settings.broker_rack,
+        floors=epoch_floors(services),
+        feature_level=features.LEVEL,
     )
+    directory.registered(await services.propose(registration))
 
 
 async def end_transactions(services: Services, flushed: Callable[[], Awaitable[None]]) -> None:

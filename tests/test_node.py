@@ -30,6 +30,7 @@ from kbroker.errors import DiskFailed, ErrorCode, KafkaError, StartError
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import TopicPartition
 from kbroker.net.buffers import OWN_LIMIT_MIN
+from kbroker.net.listening import listen
 from kbroker.net.loop import LoopClock
 from kbroker.node import Node
 from kbroker.protocol.messages.metadata import MetadataRequest
@@ -49,6 +50,8 @@ MARKER = "/data/.kafka_cleanshutdown"
 
 class NoNet:
     """Sockets are bound, and nobody comes."""
+
+    listen = staticmethod(listen)
 
     def __init__(self) -> None:
         self.listening: list[Any] = []

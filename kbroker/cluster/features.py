@@ -5,7 +5,11 @@ Each broker registers the highest level that it knows, and the cluster uses the 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from kbroker.cluster import commands as c
+from kbroker.cluster.entities import Broker
+from kbroker.errors import ErrorCode, KafkaError
 
 CLUSTER = 1  # several brokers; each partition has one replica
 REPLICATION = 2  # followers, in-sync sets, reassignments
@@ -14,6 +18,17 @@ LEVEL = CLUSTER  # the highest that this version knows
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
 _LEVELS: dict[type, int] = {}
+
+
+def check(command: c.Command, brokers: Iterable[Broker]) -> None:
+    """Raise UNSUPPORTED_VERSION unless all of these brokers can apply `command`."""
+    level = level_of(command)
+    behind = [str(broker.id) for broker in brokers if max(broker.feature_level, CLUSTER) < level]
+    if behind:
+        raise KafkaError(
+            ErrorCode.UNSUPPORTED_VERSION,
+            f"This needs feature level {level}: upgrade or unregister broker {', '.join(behind)} first.",
+        )
 
 
 def level_of(command: c.Command) -> int:

@@ -19,14 +19,14 @@ class ClusterOptions(NamedTuple):
     """The brokers that vote, and how they are found."""
 
     # by id, sorted: the address of the inter-broker listener, or None where the seeds lead to it
-    voters: Mapping[BrokerId, Address | None]
+    voters: Mapping[int, Address | None]
     seeds: tuple[Address, ...]
 
 
 def cluster_options(options: BrokerOptions) -> ClusterOptions | None:
     """Return the cluster that the options name; None if this broker is the only voter. StartError names the cure."""
     count = options.kbroker_cluster_voter_count
-    voters: Mapping[BrokerId, Address | None]
+    voters: Mapping[int, Address | None]
     if options.kbroker_cluster_voters:
         if options.kbroker_cluster_seed:
             raise StartError(f"{VOTERS} and {SEED} (--seed) both say where the voters are: leave one out")
@@ -42,6 +42,7 @@ def cluster_options(options: BrokerOptions) -> ClusterOptions | None:
     else:
         voters = {BrokerId(voter): None for voter in range(count)}
     if len(voters) > 1:
+        _check_session(options)
         return ClusterOptions(voters, tuple(_address(SEED, text) for text in options.kbroker_cluster_seed))
     if options.node_id not in voters:
         raise StartError(
@@ -51,12 +52,21 @@ def cluster_options(options: BrokerOptions) -> ClusterOptions | None:
     return None
 
 
-def _voters(texts: Sequence[str]) -> dict[BrokerId, Address]:
+def _check_session(options: BrokerOptions) -> None:
+    for name, value, least in (
+        ("broker.heartbeat.interval.ms", options.broker_heartbeat_interval_ms, 10),
+        ("broker.session.timeout.ms", options.broker_session_timeout_ms, 100),
+    ):
+        if value < least:
+            raise StartError(f"{name}={value} is too short: give it {least} milliseconds or more")
+
+
+def _voters(texts: Sequence[str]) -> dict[int, Address]:
     if len(texts) > VOTERS_MAX:
         raise StartError(
             f"{VOTERS} names {len(texts)} voters, and {VOTERS_MAX} is the most: name 3 or 5, the others join without a vote"
         )
-    voters: dict[BrokerId, Address] = {}
+    voters: dict[int, Address] = {}
     for text in texts:
         number, at, rest = (part.strip() for part in text.strip("\"'").partition("@"))
         if not (at and number.isascii() and number.isdigit() and len(number) <= 10):

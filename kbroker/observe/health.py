@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 
 class Health:
     """Whether the broker is ready, as load balancers and orchestrators ask for it."""
 
-    __slots__ = ("_draining", "_serving", "_stopping")
+    __slots__ = ("_cluster", "_draining", "_serving", "_stopping")
 
     def __init__(self) -> None:
+        self._cluster: Callable[[], str | None] = lambda: None
         self._serving = False
         self._draining = False
         self._stopping = False
@@ -20,7 +23,13 @@ class Health:
             return "the broker is stopping"
         if self._draining:
             return "the broker is draining"
+        if why := self._cluster():
+            return why
         return None if self._serving else "the broker is starting: its logs are not recovered yet"
+
+    def depend_on(self, why_not_ready: Callable[[], str | None]) -> None:
+        """Be ready only while the cluster gives no reason against it."""
+        self._cluster = why_not_ready
 
     def serve(self) -> None:
         """Take note that clients are served."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 from uuid import UUID
@@ -19,11 +19,19 @@ from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Lock, Random, Threads
 from kbroker.storage import presence, recovery, removal
 from kbroker.storage.checkpointer import Checkpointer
-from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, read_partition_metadata, replace_file
+from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, read_partition_metadata
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
 from kbroker.storage.flusher import Flusher
 from kbroker.storage.health import FSYNC_FAILED_FILE, DirectoryHealth
-from kbroker.storage.identity import Identity, claim
+from kbroker.storage.identity import (
+    CLEAN_FILE,
+    UNKNOWN_EPOCH,
+    Identity,
+    claim,
+    mark_clean,
+    marked_epoch,
+    write_identity,
+)
 from kbroker.storage.indexes import IndexCache
 from kbroker.storage.locks import NO_LOCKS
 from kbroker.storage.log import PartitionLog
@@ -40,7 +48,6 @@ if TYPE_CHECKING:
 logger = logs.get_logger("storage")
 
 LOCK_FILE = ".lock"
-CLEAN_FILE = ".kafka_cleanshutdown"
 
 FOLDERS_PER_SLICE = 100  # looked at in one go when the directory is opened: some milliseconds
 
@@ -59,10 +66,13 @@ class Opened:
     clean: bool  # the last stop was: nothing has to be checked
     partitions: dict[TopicPartition, UUID]  # folders with data and their topic's id
     lost: frozenset[TopicPartition]  # once flushed, folder missing: this directory lost data
+    clean_epoch: int  # the broker's epoch at the last stop; UNKNOWN_EPOCH unless that was clean
 
 
 class LogDirectory:
     """The partitions' folders under one path."""
+
+    identity: Identity  # once it is open
 
     def __init__(
         self,
@@ -75,6 +85,7 @@ class LogDirectory:
         random: Random,
         fsync: bool,
         producer_expiration_ms: Callable[[], int] = lambda: PRODUCER_EXPIRATION_MS,
+        alone: bool = True,  # False: of a broker in a cluster, which calls `join` and `begin_writing`
     ) -> None:
         self.path = path
         self.disk = disk
@@ -111,6 +122,8 @@ class LogDirectory:
             producer_expiration_ms=producer_expiration_ms,
         )
         self._lock: Lock | None = None
+        self._alone = alone
+        self._broker_epoch = UNKNOWN_EPOCH
         self._clean = True
         self._rewrite = False
         self._unchecked = RecoveryProgress(path, clock)
@@ -168,8 +181,14 @@ class LogDirectory:
 
     def _open(self, node_id: int, cluster_id: str | None) -> Work[Opened]:
         disk, path = self.disk, self.path
-        identity = claim(
-            disk, path, node_id=node_id, cluster_id=cluster_id, random=self.random, fsync=self.fsync
+        self.identity = claim(
+            disk,
+            path,
+            node_id=node_id,
+            cluster_id=cluster_id,
+            random=self.random,
+            fsync=self.fsync,
+            alone=self._alone,
         )
         self._clean = disk.exists(f"{path}/{CLEAN_FILE}")
         self._rewrite = disk.exists(f"{path}/{FSYNC_FAILED_FILE}")
@@ -182,9 +201,9 @@ class LogDirectory:
         names = disk.list(path)
         partitions = yield from self._partitions(names)
         if self._clean:
-            disk.remove(f"{path}/{CLEAN_FILE}")
-            if self.fsync:
-                disk.sync_dir(path)  # before anything is written that a clean stop did not see
+            self._broker_epoch = marked_epoch(disk, path)
+        if self._alone:
+            self.begin_writing()
         self._seen = dict(partitions)
         if not self._clean:
             self._unchecked.begin(partitions)
@@ -198,7 +217,34 @@ class LogDirectory:
         for name in gone:
             self._remove_folder(name)
         _tell_of_strays(path, [name for name in names if name.endswith("-stray")])
-        return Opened(identity=identity, clean=self._clean, partitions=partitions, lost=frozenset(self._lost))
+        return Opened(self.identity, self._clean, partitions, frozenset(self._lost), self._broker_epoch)
+
+    def begin_writing(self) -> None:
+        """Remove the mark of a clean stop, before anything is written that this stop did not see.
+
+        A broker of a cluster keeps the mark until it has compared its epoch, however often it is killed before.
+        """
+        if self._clean:
+            self.disk.remove(f"{self.path}/{CLEAN_FILE}")
+            if self.fsync:
+                self.disk.sync_dir(self.path)
+
+    def join(self, cluster_id: str) -> None:
+        """Write down the cluster that the broker has formed or joined."""
+        if cluster_id != self.identity.cluster_id:
+            self._identify(replace(self.identity, cluster_id=cluster_id))
+
+    def renew_id(self) -> None:
+        """Give the directory a new id: it may lack records that the cluster has seen in it."""
+        self._identify(replace(self.identity, directory_id=new_uuid(self.random)))
+
+    def _identify(self, identity: Identity) -> None:
+        write_identity(self.disk, self.path, identity, fsync=True)
+        self.identity = identity
+
+    def registered(self, broker_epoch: int) -> None:
+        """Take note of the epoch that the mark of a clean stop is to carry."""
+        self._broker_epoch = broker_epoch
 
     def _partitions(self, names: list[str]) -> Work[dict[TopicPartition, UUID]]:
         found = {}
@@ -376,8 +422,7 @@ class LogDirectory:
                 "not a clean stop: partitions were stopped before", path=self.path, partitions=stopped
             )
             return
-        content = b'{"version":0,"brokerEpoch":-1}'
-        replace_file(self.disk, f"{self.path}/{CLEAN_FILE}", content, fsync=self.fsync)
+        mark_clean(self.disk, self.path, self._broker_epoch, fsync=self.fsync)
         if self._rewrite and self.disk.exists(f"{self.path}/{FSYNC_FAILED_FILE}"):
             self.disk.remove(f"{self.path}/{FSYNC_FAILED_FILE}")
 

@@ -1,39 +1,56 @@
-"""The owner of a log directory: `meta.properties`, as Kafka writes it. Errors say in one sentence why it cannot be used."""
+"""The owner of a log directory, in Kafka's files: `meta.properties` and the mark of a clean stop.
+
+Errors say in one sentence why the directory cannot be used.
+"""
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from uuid import UUID
 
 from kbroker.errors import StartError
 from kbroker.model import new_uuid, uuid_of, uuid_text
 from kbroker.seams import Disk, Random
-from kbroker.storage.checkpoints import read_properties, write_properties
+from kbroker.storage.checkpoints import read_properties, replace_file, write_properties
 
 META_FILE = "meta.properties"
+CLEAN_FILE = ".kafka_cleanshutdown"
+UNKNOWN_EPOCH = -1
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
     """The identity of a log directory: its cluster, its broker and its own id."""
 
-    cluster_id: str
+    cluster_id: str  # "" until a broker of a cluster has formed or joined it
     node_id: int
     directory_id: UUID  # of this directory: one that was wiped is another
 
 
 def claim(
-    disk: Disk, path: str, *, node_id: int, cluster_id: str | None, random: Random, fsync: bool
+    disk: Disk,
+    path: str,
+    *,
+    node_id: int,
+    cluster_id: str | None,
+    random: Random,
+    fsync: bool,
+    alone: bool = True,
 ) -> Identity:
     """Return the directory's identity, made now if it has none.
 
     Raises StartError when it is another node's or cluster's. `cluster_id` None: whatever the directory says; a new one
-    gets a random id.
+    gets a random id if its broker runs `alone`.
     """
     meta = f"{path}/{META_FILE}"
+
+    def new_cluster_id() -> str:
+        return cluster_id or (uuid_text(new_uuid(random)) if alone else "")
+
     if not disk.exists(meta):
-        identity = Identity(cluster_id or uuid_text(new_uuid(random)), node_id, new_uuid(random))
-        _write(disk, meta, identity, fsync=fsync)
+        identity = Identity(new_cluster_id(), node_id, new_uuid(random))
+        write_identity(disk, path, identity, fsync=fsync)
         return identity
     try:
         values = read_properties(disk, meta)
@@ -62,20 +79,33 @@ def claim(
     except (KeyError, ValueError):
         directory_id = None
     identity = Identity(
-        found_cluster or cluster_id or uuid_text(new_uuid(random)),
+        found_cluster or new_cluster_id(),
         node_id,
         directory_id or new_uuid(random),
     )
     if directory_id is None or not found_cluster:
-        _write(disk, meta, identity, fsync=fsync)
+        write_identity(disk, path, identity, fsync=fsync)
     return identity
 
 
-def _write(disk: Disk, meta: str, identity: Identity, *, fsync: bool) -> None:
+def write_identity(disk: Disk, path: str, identity: Identity, *, fsync: bool) -> None:
+    """Replace the identity of the directory `path`."""
     values = {
         "version": "1",
         "cluster.id": identity.cluster_id,
         "node.id": str(identity.node_id),
         "directory.id": uuid_text(identity.directory_id),
     }
-    write_properties(disk, meta, values, fsync=fsync)
+    known = {name: value for name, value in values.items() if value}
+    write_properties(disk, f"{path}/{META_FILE}", known, fsync=fsync)
+
+
+def mark_clean(disk: Disk, path: str, broker_epoch: int, *, fsync: bool) -> None:
+    """Write the mark of a clean stop. Its epoch tells an older copy of the directory from the directory itself."""
+    replace_file(disk, f"{path}/{CLEAN_FILE}", b'{"version":0,"brokerEpoch":%d}' % broker_epoch, fsync=fsync)
+
+
+def marked_epoch(disk: Disk, path: str) -> int:
+    """Return the broker epoch in the mark of a clean stop, which must exist; UNKNOWN_EPOCH if it names none."""
+    found = re.search(rb'"brokerEpoch"\s*:\s*(\d{1,19})', disk.read(f"{path}/{CLEAN_FILE}"))
+    return int(found[1]) if found else UNKNOWN_EPOCH

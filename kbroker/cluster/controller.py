@@ -1,0 +1,76 @@
+"""`Controller`: decides which brokers are fenced. Lives on the Raft leader, for as long as that leads.
+
+Pure: heartbeats and the time come in, commands go out. Heartbeats stay in its memory; only their consequences are logged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from kbroker.cluster import commands as c
+from kbroker.cluster.state import Broker, ClusterState
+
+
+class Decision(NamedTuple):
+    """A command to propose, with the words of its log line."""
+
+    command: c.Command
+    event: str
+    facts: dict[str, object]
+
+
+class Controller:
+    """The sessions of all brokers. Each begins with a full session, also when the controller is new."""
+
+    def __init__(
+        self, state: ClusterState, *, session_seconds: float, tick_seconds: float, now: float
+    ) -> None:
+        self._state = state
+        self._session_seconds = session_seconds
+        self._tick_seconds = tick_seconds
+        self._ticked_at = now
+        self._silence: dict[int, float] = {}  # seconds since the last heartbeat, by broker epoch
+        self._ready: set[int] = set()  # broker epochs whose last heartbeat asked to serve
+
+    def heard(self, broker_id: int, epoch: int, *, ready: bool) -> bool:
+        """Take a heartbeat. Return whether it renews the broker's lease."""
+        broker = self._state.brokers.get(broker_id)
+        if broker is None or broker.epoch != epoch:
+            return False
+        self._silence[epoch] = 0.0
+        if ready:
+            self._ready.add(epoch)
+        return not broker.fenced
+
+    def tick(self, now: float) -> None:
+        """Count the time since the last tick as silence.
+
+        A late tick counts as two at most: a controller that was paused or starved of CPU could not listen meanwhile.
+        """
+        listened = min(now - self._ticked_at, 2 * self._tick_seconds)
+        self._ticked_at = now
+        epochs = [broker.epoch for broker in self._state.brokers.values()]
+        self._silence = {epoch: self._silence.get(epoch, 0.0) + listened for epoch in epochs}
+        self._ready.intersection_update(epochs)
+
+    def decide(self, ended: Mapping[int, int]) -> Decision | None:
+        """Return the next command, if one is due. `ended` has the epochs of brokers whose process is known to be gone."""
+        for broker in self._state.brokers.values():
+            why = self._why_absent(broker, ended)
+            if why is not None and not broker.fenced:
+                facts = {"broker": broker.id, "why": why}
+                return Decision(c.FenceBroker(broker.id, broker.epoch), "broker fenced", facts)
+            if why is None and broker.fenced and not broker.stopping and broker.epoch in self._ready:
+                return Decision(
+                    c.UnfenceBroker(broker.id, broker.epoch), "broker is back", {"broker": broker.id}
+                )
+        return None
+
+    def _why_absent(self, broker: Broker, ended: Mapping[int, int]) -> str | None:
+        if ended.get(broker.id) == broker.epoch:
+            return "its process has ended"
+        # one tick more: the first after a heartbeat also counts time from before it
+        if self._silence.get(broker.epoch, 0.0) > self._session_seconds + self._tick_seconds:
+            return f"no heartbeat for {self._session_seconds:g} s"
+        return None

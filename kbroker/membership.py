@@ -1,0 +1,312 @@
+"""`Membership`: a broker's place in a cluster of several: its links, its Raft log, its registration, its heartbeats.
+
+`Node` calls the steps in order: `open_log`, `join`, `unfence`, `leave`, `close`. A single broker never imports this.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+from uuid import UUID
+
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.cluster.heartbeats import Heartbeats
+from kbroker.cluster.log import Done
+from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.state import Broker, Change
+from kbroker.config import Settings
+from kbroker.errors import ErrorCode, KafkaError, StartError
+from kbroker.model import Endpoint
+from kbroker.observe import logs
+from kbroker.peers.links import Links
+from kbroker.seams import Clock, Disk, Net, Random, Threads
+from kbroker.storage.directory import LogDirectory, Opened
+from kbroker.storage.identity import UNKNOWN_EPOCH
+from kbroker.turn import Turn
+
+logger = logs.get_logger("cluster")
+
+LINE_SECONDS = 5.0  # between two log lines of a broker that waits for a majority
+# Longest wait of a new cluster's broker for the other voters, so that the first topic is spread over all of them.
+OTHERS_SECONDS = 5.0
+LEASE_SECONDS = 1.0  # longest wait for the first lease, without which groups are not served
+# Longest wait of a stopping broker for its leaderships to move. Afterwards the controller sees that its process has ended.
+LEAVE_SECONDS = 3.0
+
+
+class Membership:
+    """Everything that a broker of a cluster has beyond a single one."""
+
+    log: RaftLog  # from `open_log` on
+    _heartbeats: Heartbeats
+
+    def __init__(
+        self,
+        settings: Settings,
+        directory: LogDirectory,
+        endpoints: Sequence[Endpoint],
+        *,
+        net: Net,
+        turn: Turn,
+        clock: Clock,
+        threads: Threads,
+        disk: Disk,
+        random: Random,
+        on_expelled: Callable[[str], None],  # the broker has lost its registration, and must stop
+    ) -> None:
+        assert settings.cluster is not None
+        self._settings = settings
+        self._directory = directory
+        self._endpoints = endpoints
+        self._clock = clock
+        self._threads = threads
+        self._disk = disk
+        self._random = random
+        self._on_expelled = on_expelled
+        self._incarnation = UUID(int=random.getrandbits(128))
+        self._registered = False
+        self._ready = False
+        self._refusal: BaseException | None = None  # ends the start
+        self._event = asyncio.Event()  # something that a start or a stop may wait for has happened
+        self.links = Links(
+            settings,
+            voters=settings.cluster.voters,
+            seeds=settings.cluster.seeds,
+            incarnation=self._incarnation,
+            cluster_id=None,  # the log names it
+            endpoints=endpoints,
+            registered=self._endpoints_of,
+            net=net,
+            turn=turn,
+            clock=clock,
+            threads=threads,
+        )
+        self.links.on_rejected(lambda sentence: self._refuse(StartError(sentence)))
+        self.links.on_disconnected(lambda peer: self._event.set())
+
+    @property
+    def registration(self) -> Broker | None:
+        """This process's entry in the cluster's state."""
+        broker = self.log.state.brokers.get(self._settings.node_id)
+        return broker if broker is not None and broker.incarnation == self._incarnation else None
+
+    def leased(self) -> bool:
+        """Tell whether the controller has heard of this broker within the last session."""
+        return self._heartbeats.leased
+
+    def why_not_ready(self) -> str | None:
+        """Return the reason why the cluster keeps this broker from serving, or None."""
+        if not self._registered:
+            return f"the broker waits for the cluster: {self.log.waiting_for()}"
+        if not self._ready:
+            return None
+        if not self.leased():
+            return f"the broker has lost touch with the controller: {self.log.waiting_for()}"
+        return None if self._settings.node_id in self.log.state.unfenced else "the broker is fenced"
+
+    # -- start
+
+    def open_log(self, folder: str, opened: Opened) -> RaftLog:
+        """Open the Raft log, which forms or joins the cluster once the links run."""
+        has_log = bool(self._disk.list(folder))
+        if opened.identity.cluster_id and not has_log:  # restored as the manual says: it may lack records
+            self._directory.renew_id()
+        self.log = RaftLog(
+            folder,
+            peers=self.links,
+            disk=self._disk,
+            threads=self._threads,
+            clock=self._clock,
+            random=self._random,
+            cluster_id=opened.identity.cluster_id or None,
+            may_form=has_log or not opened.partitions,
+            on_joined=self._joined,
+            on_refused=self._refuse,
+            on_failure=self._directory.health.fail,
+        )
+        self._heartbeats = Heartbeats(
+            self.log, self.links, settings=self._settings, clock=self._clock, on_lease=self._event.set
+        )
+        self.log.on_leader(self._heartbeats.leader_changed)
+        self.log.on_change(self._changed)
+        return self.log
+
+    async def join(self, opened: Opened) -> None:
+        """Catch up with the cluster's log and register, fenced. Waits for a majority for as long as it takes."""
+        await self._insist(self.log.barrier)
+        if self.log.state.level_in_use > features.LEVEL:
+            raise StartError(
+                f"the cluster uses feature level {self.log.state.level_in_use}, and this version of kbroker knows "
+                f"{features.LEVEL}: start the version that the other brokers run"
+            )
+        if self._is_restored(opened):
+            logger.warning(
+                "log directory is an older copy: it counts as a new one", directory=self._settings.log_dir
+            )
+            self._directory.renew_id()
+        self._directory.begin_writing()
+        await self._register(clean=opened.clean_epoch != UNKNOWN_EPOCH)
+
+    async def unfence(self, floors: Sequence[c.EpochFloor]) -> None:
+        """Begin to lead, in epochs above those of the recovered logs."""
+        if floors:
+            await self._propose(c.RaiseEpochs(floors))
+        epoch = self._epoch()
+        await self._propose(c.UnfenceBroker(self._settings.node_id, epoch))
+        self._ready = True
+        self._heartbeats.registered(epoch, ready=True)
+        await self._until(self.leased, LEASE_SECONDS)
+        state, links = self.log.state, self.links
+        if not state.topics:
+            await self._until(
+                lambda: all(each in state.unfenced for each in links.voters if each in links.connected),
+                OTHERS_SECONDS,
+            )
+        logger.info(
+            "broker registered", cluster=state.cluster_id, broker=links.node_id, controller=self.log.leader
+        )
+
+    def _is_restored(self, opened: Opened) -> bool:
+        """Tell whether the broker has run on since the directory was in this state."""
+        before = self.log.state.brokers.get(self._settings.node_id)
+        if before is None or before.directory != self._directory.identity.directory_id:
+            return False
+        return opened.clean_epoch not in (UNKNOWN_EPOCH, before.epoch) or self.log.restored
+
+    async def _register(self, *, clean: bool) -> None:
+        settings = self._settings
+        self._directory.registered(UNKNOWN_EPOCH)  # a stop may come before the outcome is known
+        await self._propose(
+            c.RegisterBroker(
+                settings.node_id,
+                directory=self._directory.identity.directory_id,
+                incarnation=self._incarnation,
+                endpoints=self._endpoints,
+                rack=settings.broker_rack,
+                feature_level=features.LEVEL,
+                fenced=True,
+                clean=clean,
+            )
+        )
+        self._directory.registered(self._epoch())
+        self._registered = True
+
+    def _epoch(self) -> int:
+        if self.registration is None:
+            raise StartError(self._why_expelled())
+        return self.registration.epoch
+
+    async def _propose(self, command: c.Command) -> None:
+        await self._insist(partial(self.log.propose, command))
+
+    async def _insist(self, ask: Callable[[Done], None]) -> None:
+        """Ask the log until it has answered, and say meanwhile who is missing."""
+        outcomes: list[BaseException | None] = []
+
+        def done(result: Any, error: BaseException | None) -> None:
+            outcomes.append(error)
+            self._event.set()
+
+        ask(done)
+        line_at = self._clock.monotonic() + LINE_SECONDS
+        while True:
+            answered = await self._until(
+                lambda: bool(outcomes or self._refusal), line_at - self._clock.monotonic()
+            )
+            if self._refusal is not None:
+                raise self._refusal
+            if not answered:
+                logger.warning("waiting for the cluster", why=self.log.waiting_for())
+                line_at = self._clock.monotonic() + LINE_SECONDS
+            elif (error := outcomes.pop()) is None:
+                return
+            elif isinstance(error, KafkaError) and error.code == ErrorCode.REQUEST_TIMED_OUT:
+                ask(done)
+            else:
+                raise error
+
+    async def _until(self, there: Callable[[], bool], seconds_max: float) -> bool:
+        """Wait until `there()`, or until the time is over. Return which it was."""
+        over = False
+
+        def end() -> None:
+            nonlocal over
+            over = True
+            self._event.set()
+
+        timer = self._clock.call_at(self._clock.monotonic() + seconds_max, end)
+        try:
+            while not (over or there()):
+                self._event.clear()
+                await self._event.wait()
+        finally:
+            timer.cancel()
+        return there()
+
+    # -- events
+
+    def _endpoints_of(self, broker_id: int) -> Sequence[Endpoint]:
+        broker = self.log.state.brokers.get(broker_id)
+        return () if broker is None else broker.endpoints
+
+    def _joined(self, cluster_id: str) -> None:
+        try:
+            self._directory.join(cluster_id)
+        except OSError as error:
+            self._refuse(error)
+
+    def _refuse(self, error: BaseException) -> None:
+        self._refusal = self._refusal or error
+        self._event.set()
+
+    def _changed(self, change: Change) -> None:
+        self._event.set()
+        if self._settings.node_id not in change.brokers_changed:
+            return
+        if self.registration is not None:
+            self._heartbeats.registered(self.registration.epoch, ready=self._ready)
+        elif self._registered:
+            self._registered = False
+            self._on_expelled(self._why_expelled())
+
+    def _why_expelled(self) -> str:
+        node_id = self._settings.node_id
+        if node_id in self.log.state.brokers:
+            return (
+                f"another process has registered as broker {node_id}: give each broker a node.id of its own"
+            )
+        return f"broker {node_id} was unregistered from the cluster: start it again to have it back"
+
+    # -- stop
+
+    async def leave(self) -> None:
+        """Hand the partitions and the lead of the log to other brokers, as far as a majority is there to agree."""
+        broker = self.registration
+        if broker is not None:
+            fence = c.FenceBroker(broker.id, broker.epoch, stopping=True)
+            await self._while_majority(partial(self.log.propose, fence))
+        await self._while_majority(self.log.hand_over)
+
+    async def _while_majority(self, ask: Callable[[Callable[..., None]], None]) -> None:
+        answers: list[object] = []
+
+        def done(*answer: object) -> None:
+            answers.append(answer)
+            self._event.set()
+
+        ask(done)
+        await self._until(lambda: bool(answers) or not self._has_majority(), LEAVE_SECONDS)
+
+    def _has_majority(self) -> bool:
+        links = self.links
+        there = sum(voter == links.node_id or voter in links.connected for voter in links.voters)
+        return 2 * there > len(links.voters)
+
+    def close(self) -> None:
+        """Close the log and the links."""
+        self._heartbeats.stop()
+        self.log.close()
+        self.links.close()

@@ -1,0 +1,112 @@
+"""Fenced brokers, feature levels and installed snapshots in `ClusterState`; the controller's sessions."""
+
+from uuid import UUID
+
+import pytest
+
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.cluster.controller import Controller
+from kbroker.cluster.placement import place_in
+from kbroker.cluster.state import ClusterState
+from kbroker.config import ConfigOp, ResourceType
+from kbroker.errors import ErrorCode, KafkaError
+from tests.support.states import TOPIC_ID, Scene
+
+
+def test_a_partition_has_no_leader_while_its_broker_is_fenced():
+    scene = Scene((1,))
+
+    scene.fence(1)
+    assert (-1, 1) == (scene.partition.leader, scene.partition.leader_epoch)
+    scene.unfence(1)
+    assert (1, 2) == (scene.partition.leader, scene.partition.leader_epoch)
+
+
+def test_a_late_fencing_spares_the_next_registration():
+    scene = Scene((1,))
+    late = c.FenceBroker(1, scene.epoch(1))
+    scene.restart(1)
+
+    scene.apply(late)
+
+    assert scene.change.empty
+
+
+def test_a_broker_that_stops_is_not_unfenced():
+    scene = Scene((1,))
+    scene.fence(1, stopping=True)
+
+    scene.unfence(1)
+
+    assert [0, 2] == list(scene.state.unfenced)
+
+
+def test_only_a_fenced_broker_is_unregistered():
+    scene = Scene((1,))
+
+    assert ErrorCode.INVALID_REQUEST == scene.apply(c.UnregisterBroker(1)).code
+    scene.fence(1)
+    assert scene.apply(c.UnregisterBroker(1)) is None
+    assert ErrorCode.BROKER_ID_NOT_REGISTERED == scene.apply(c.UnregisterBroker(1)).code
+
+
+def test_one_broker_of_a_lower_level_keeps_replicas_from_all_even_while_it_is_fenced():
+    scene = Scene((1,))
+    for id, level in enumerate([features.REPLICATION, features.CLUSTER, features.REPLICATION]):
+        scene.restart(id, feature_level=level)
+    scene.fence(1)
+    replicated = c.CreateTopics([c.NewTopic("r", UUID(int=2), [(0, 2)])])
+
+    with pytest.raises(KafkaError, match="unregister broker 1 first"):
+        features.check(replicated, scene.state.brokers.values())
+    with pytest.raises(KafkaError, match="one replica"):
+        place_in(scene.state, partitions=1, replication_factor=2, start=0)
+    scene.register(1, feature_level=features.REPLICATION)
+    assert [(0, 2)] == place_in(scene.state, partitions=1, replication_factor=2, start=0)
+
+
+def test_an_installed_snapshot_names_all_that_differs():
+    scene = Scene((0,), (1,))
+    scene.apply(c.CreateTopics([c.NewTopic("again", UUID(int=2), [(0,)])]))
+    scene.apply(
+        c.AlterConfigs([c.ConfigChange(ResourceType.BROKER, "", [ConfigOp("max.connections", 0, "5")])])
+    )
+    behind = ClusterState.restore(scene.state.snapshot())
+    kept = behind.topics["t"]
+    scene.fence(1)
+    scene.apply(c.CreatePartitions([c.MorePartitions(TOPIC_ID, 2, [(2,)])]))
+    scene.apply(c.DeleteTopics([UUID(int=2)]))
+    scene.apply(c.CreateTopics([c.NewTopic("again", UUID(int=3), [(0,)])]))
+    scene.apply(c.AlterConfigs([c.ConfigChange(ResourceType.BROKER, "", [], replace=True)]))
+    scene.apply(c.AlterQuotas([c.QuotaChange((("user", "a"),), {"producer_byte_rate": 1.0})]))
+
+    change = behind.install(scene.state.snapshot())
+
+    assert scene.state.snapshot() == behind.snapshot()
+    assert [2, 3] == [topic.id.int for topic in change.topics_deleted + change.topics_created]
+    assert [(kept, 1), (kept, 2)] == change.partitions_changed
+    assert ([1], [(ResourceType.BROKER, "")]) == (change.brokers_changed, change.configs_changed)
+    assert change.quotas_changed
+    assert behind.install(scene.state.snapshot()).empty
+
+
+def test_time_in_which_the_controller_did_not_run_is_no_silence_of_the_brokers():
+    scene = Scene((0,), brokers=1)
+    controller = Controller(scene.state, session_seconds=9, tick_seconds=0.5, now=0)
+
+    controller.tick(3600)
+    assert controller.decide({}) is None
+    for tick in range(20):
+        controller.tick(3600 + tick / 2)
+    assert c.FenceBroker(0, scene.epoch(0)) == controller.decide({}).command
+
+
+def test_heartbeats_of_a_broker_that_recovers_its_logs_do_not_unfence_it():
+    scene = Scene((0,))
+    controller = Controller(scene.state, session_seconds=9, tick_seconds=0.5, now=0)
+    controller.heard(0, scene.epoch(0), ready=True)
+    scene.register(0)
+
+    assert not controller.heard(0, scene.epoch(0), ready=False)
+    assert controller.decide({}) is None
