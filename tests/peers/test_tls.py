@@ -1,0 +1,111 @@
+"""Links over mutual TLS: who passes as a broker."""
+
+import pytest
+
+from kbroker.cluster.peers import Channel
+from kbroker.errors import StartError
+from kbroker.peers import dialer
+from tests.support.broker_certificates import BrokerCertificates
+
+
+@pytest.fixture
+def certificates(tmp_path):
+    return BrokerCertificates(tmp_path)
+
+
+def test_brokers_exchange_large_messages_and_kafka_frames_over_tls(stage, certificates):
+    a = stage.start(0, certificates.of_broker(0), protocol="SSL")
+    b = stage.start(1, certificates.of_broker(), protocol="SSL")
+    stage.linked(a, b)
+    payload, frames = bytes(range(251)) * 40_000, []
+
+    a.links.send(1, Channel.RAFT, payload)
+    b.links.send(0, Channel.RAFT, payload)
+    b.links.serve_connections(lambda _, data, start, end: frames.append(bytes(data[start:end])), print)
+    frame = len(payload).to_bytes(4) + payload
+    a.links.open_connection(1, lambda connection, _: connection.responses.put(frame), print, print)
+    stage.until(lambda: a.messages and b.messages and frames)
+
+    assert payload == a.messages[0][2] == b.messages[0][2] == frames[0]
+
+
+@pytest.mark.parametrize(
+    ("issue", "logged", "told"),
+    [
+        (BrokerCertificates.of_client, "CN=alice", "is not a broker's"),
+        (lambda certificates: certificates.of_broker(1), "is for urn:kbroker:broker:1", "of its node.id"),
+        (BrokerCertificates.of_another_authority, "certificate is not accepted", "UNKNOWN_CA"),
+        (BrokerCertificates.expired, "has expired", "EXPIRED"),
+    ],
+    ids=["of a client", "of another id", "of another authority", "expired"],
+)
+def test_a_wrong_certificate_is_refused_in_one_line(
+    stage, certificates, caplog, monkeypatch, issue, logged, told
+):
+    monkeypatch.setattr(dialer, "PAUSE_SECONDS_MAX", 0.01)
+    a = stage.start(0, certificates.of_broker(0), protocol="SSL")
+    a.links.serve_connections(print, print)
+    stranger = stage.start(3, issue(certificates), protocol="SSL")
+    opened = []
+
+    stage.until(lambda: told in stranger.links.why_missing(0))
+    stranger.links.open_connection(0, lambda connection, _: opened.append(connection), print, print)
+    stage.until(lambda: opened)
+
+    [line] = [line for line in caplog.messages if "refused peer=127.0.0.1" in line]
+    assert logged in line
+    assert "cure=" in line
+    assert ([], [None]) == (a.events, opened)
+
+
+def test_the_opener_checks_the_certificate_too(stage, certificates):
+    stage.start(0, certificates.of_broker(2), protocol="SSL")
+    member = stage.start(3, certificates.of_broker(3), protocol="SSL")
+
+    stage.until(lambda: "is for urn:kbroker:broker:2" in member.links.why_missing(0))
+
+    assert [] == member.events
+
+
+def test_a_listed_name_counts_as_a_brokers(stage, certificates):
+    options = certificates.of_broker(0) | {"kbroker.cluster.certificate.names": "Kafka-3"}
+
+    stage.linked(
+        stage.start(0, options, protocol="SSL"),
+        stage.start(3, certificates.of_client("kafka-3"), protocol="SSL"),
+    )
+
+
+def test_a_plain_broker_and_one_with_tls_both_learn_why_they_have_no_link(stage, certificates):
+    a, b = stage.start(0, certificates.of_broker(), protocol="SSL"), stage.start(1)
+
+    stage.until(lambda: "speaks TLS" in a.links.why_missing(1) and "speaks TLS" in b.links.why_missing(0))
+
+    assert [] == a.events == b.events
+
+
+@pytest.mark.parametrize(("acceptor", "opener"), [("PLAINTEXT", "SSL"), ("SSL", "PLAINTEXT")])
+def test_a_broker_accepts_both_listeners_while_the_cluster_moves(stage, certificates, acceptor, opener):
+    def start(n, between):
+        ports = stage.ports[4:] if between == "SSL" else stage.ports
+        options = certificates.of_broker(n) | {
+            "listeners": f"PLAINTEXT://127.0.0.1:{stage.ports[n]},SSL://127.0.0.1:{stage.ports[n + 4]}",
+            "inter.broker.listener.name": between,
+            "kbroker.cluster.listeners": "PLAINTEXT,ssl",
+        }
+        return stage.start(n, options, voters={voter: ("127.0.0.1", ports[voter]) for voter in range(3)})
+
+    stage.linked(start(0, acceptor), start(3, opener))
+
+
+@pytest.mark.parametrize(
+    ("protocol", "options", "sentence"),
+    [
+        ("SSL", {}, "has no certificates to trust"),
+        ("SASL_PLAINTEXT", {"sasl.enabled.mechanisms": "SCRAM-SHA-256"}, "by certificates only"),
+        ("PLAINTEXT", {"kbroker.cluster.listeners": "OLD"}, "OLD, which is none of the listeners"),
+    ],
+)
+def test_a_listener_that_cannot_connect_brokers_stops_the_start(stage, protocol, options, sentence):
+    with pytest.raises(StartError, match=sentence):
+        stage.start(0, options, protocol=protocol)
