@@ -23,7 +23,7 @@ class View(NamedTuple):
     """The brokers that a client can reach. `MetadataCache.view` returns one object for equal views."""
 
     reachable: frozenset[int]  # brokers that have the client's listener
-    known: frozenset[int]  # all that there are
+    known: frozenset[int]  # all that are not fenced
     kind: int
 
 
@@ -66,7 +66,7 @@ class MetadataCache:
     def view(self, state: ClusterState, reachable: Iterable[int], version: int) -> View:
         """Return the view of a client that reaches these brokers and speaks this version of Metadata."""
         kind = _LEAVES_OUT if version == 0 else _LISTENER_UNKNOWN if version < 6 else _LISTENER_KNOWN
-        view = View(frozenset(reachable), frozenset(state.brokers), kind)
+        view = View(frozenset(reachable), frozenset(state.unfenced), kind)
         if len(self._views) > _VIEWS_MAX:
             self._views.clear()
         return self._views.setdefault(view, view)

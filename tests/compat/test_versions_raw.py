@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.cluster import (
@@ -22,6 +23,7 @@ from kbroker.protocol.messages.cluster import (
     ListPartitionReassignmentsRequest,
     PartitionData,
     TopicData,
+    UnregisterBrokerRequest,
     UpdateFeaturesRequest,
 )
 from kbroker.protocol.messages.configs import (
@@ -102,6 +104,7 @@ UNSUPPORTED_VERSION = 35
 ILLEGAL_SASL_STATE = 34
 SECURITY_DISABLED = 54
 REFUSED = {
+    64: ErrorCode.BROKER_ID_NOT_REGISTERED,
     **dict.fromkeys((17, 36), ILLEGAL_SASL_STATE),  # the listener has no SASL
     **dict.fromkeys((29, 30, 31), SECURITY_DISABLED),  # no authorizer is configured
     **dict.fromkeys((68, 69), UNSUPPORTED_VERSION),  # groups of the new kind, with group.version=0
@@ -259,6 +262,7 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
         feature_updates=[FeatureUpdateKey(feature="metadata.version", max_version_level=30)]
     ),
     60: lambda version, at: DescribeClusterRequest(),
+    64: lambda version, at: UnregisterBrokerRequest(broker_id=99),
     68: lambda version, at: ConsumerGroupHeartbeatRequest(
         group_id=at.name,
         member_id="member",

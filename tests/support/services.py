@@ -18,6 +18,7 @@ from typing import Any
 from uuid import UUID
 
 from kbroker.cluster.commands import CreateTopics, DeleteTopics, NewTopic, RegisterBroker
+from kbroker.cluster.features import REPLICATION
 from kbroker.cluster.local import LocalLog
 from kbroker.cluster.state import Change, Topic
 from kbroker.config import ResourceType, Settings
@@ -138,7 +139,11 @@ class House:
         return result
 
     def register(self, broker: int, *endpoints: Endpoint, rack: str | None = None) -> None:
-        self.do(RegisterBroker(broker, UUID(int=broker), UUID(int=100 + broker), endpoints, rack))
+        self.do(
+            RegisterBroker(
+                broker, UUID(int=broker), UUID(int=100 + broker), endpoints, rack, feature_level=REPLICATION
+            )
+        )
 
     def create(
         self,

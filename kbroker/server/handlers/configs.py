@@ -35,7 +35,8 @@ from kbroker.protocol.messages.configs import (
 )
 from kbroker.server.call import Call
 from kbroker.server.handlers.loggers import LevelChange, checked_levels, logger_rows
-from kbroker.server.handlers.shared import proposed, reason
+from kbroker.server.handlers.proposals import catch_up, proposed
+from kbroker.server.handlers.shared import reason
 from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.services import Services
 
@@ -303,6 +304,9 @@ def _altering(
     """Check the changes of all resources, propose the valid ones, and fill `response`."""
     pace = Pace()
     named = yield from _count(request.resources, pace)
+    # levels of loggers are not in the cluster's state, and are needed most while there is no majority
+    shared = any(each.resource_type != ResourceType.BROKER_LOGGER for each in request.resources)
+    behind = (yield from catch_up(services)) if shared else None
     levels: list[LevelChange] = []
     changes: list[tuple[ConfigChange, AlterConfigsResourceResponse]] = []
     for each in request.resources:
@@ -311,6 +315,8 @@ def _altering(
         )
         response.responses.append(answer)
         try:
+            if behind is not None:
+                raise KafkaError(behind.code, behind.message)
             _check_count(each.resource_type, too_many=named.too_many)
             if named.times[each.resource_type, each.resource_name] > 1:
                 raise KafkaError(ErrorCode.INVALID_REQUEST, "A resource may be named once in a request.")

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Sequence
+from collections.abc import Coroutine
 from typing import Any
 
 from kbroker.cluster.commands import CreateTopics, NewTopic
 from kbroker.cluster.names import GROUPS_TOPIC
-from kbroker.cluster.placement import place
+from kbroker.cluster.placement import place_in, replicas_max
 from kbroker.cooperative import Pace, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, new_uuid
-from kbroker.observe import logs
 from kbroker.protocol.messages.groups import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from kbroker.server.call import Call
+from kbroker.server.handlers.proposals import proposed_briefly
 from kbroker.server.handlers.shared import endpoint_of
 from kbroker.server.large_requests import Answer, Large, in_slices
 from kbroker.server.services import Services
-
-logger = logs.get_logger("groups")
 
 Found = FindCoordinatorResponse | Large[FindCoordinatorResponse]
 
@@ -45,31 +43,40 @@ def handle_find_coordinator(
 
 
 async def _create_topic_and_answer(services: Services, call: Call, request: FindCoordinatorRequest) -> Found:
-    await create_groups_topic(services)
+    await create_groups_topic(services, call)
     answer = _answer(services, call, request)
     return answer if isinstance(answer, FindCoordinatorResponse) else await answer
 
 
-async def create_groups_topic(services: Services) -> None:
-    """Create `__consumer_offsets` by the broker's options. If that fails, log why."""
+async def create_groups_topic(services: Services, call: Call) -> None:
+    """Create `__consumer_offsets` by the broker's options. If that fails, log why: the client will ask again."""
     try:
-        results: Sequence[object] = await services.propose(CreateTopics([groups_topic(services)]))
+        [result] = await proposed_briefly(services, CreateTopics([groups_topic(services)]), 1)
     except KafkaError as error:
-        results = [error]
-    for result in results:
-        # others may have made it meanwhile
-        if isinstance(result, KafkaError) and result.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-            logger.warning("topic of the groups not created", topic=GROUPS_TOPIC, error=str(result))
+        result = error
+    # others may have made it meanwhile
+    if isinstance(result, KafkaError) and result.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+        services.unsupported_clients.tell(
+            call,
+            "topic of the groups not created",
+            topic=GROUPS_TOPIC,
+            error=str(result),
+            cure="start the brokers that are missing; clients ask again by themselves",
+        )
 
 
 def groups_topic(services: Services) -> NewTopic:
-    """Return `__consumer_offsets` with Kafka's configs for it, and not more replicas than brokers."""
-    settings, brokers = services.settings, services.cluster.state.brokers
-    replicas = place(
-        brokers.values(),
+    """Return `__consumer_offsets` with Kafka's configs for it, and not more replicas than the cluster has brokers.
+
+    Voters count before they have registered: KafkaError while those that the replicas need are missing.
+    """
+    settings, state = services.settings, services.cluster.state
+    brokers = max(len(state.brokers), len(settings.cluster.voters) if settings.cluster else 1)
+    replicas = place_in(
+        state,
         partitions=settings.offsets_topic_num_partitions,
-        replication_factor=max(1, min(settings.offsets_topic_replication_factor, len(brokers))),
-        start=services.random.randrange(0, max(len(brokers), 1)),
+        replication_factor=min(settings.offsets_topic_replication_factor, replicas_max(state, brokers)),
+        start=services.random.randrange(0, brokers),
     )
     configs = {
         "cleanup.policy": "compact",
@@ -114,7 +121,7 @@ def _coordinator(services: Services, call: Call, key_type: int, key: str) -> Coo
     topic = services.cluster.state.topics.get(GROUPS_TOPIC)
     if topic is None:
         return _no_coordinator(
-            key, ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The topic {GROUPS_TOPIC} cannot be made."
+            key, ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The topic {GROUPS_TOPIC} cannot be created yet."
         )
     return _coordinator_at(services, call, key, topic.partitions[services.groups.partition_of(key)].leader)
 

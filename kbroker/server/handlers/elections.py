@@ -1,36 +1,22 @@
-"""ElectLeaders, ListPartitionReassignments, DescribeQuorum: leaders, reassignments, and the quorum of the cluster's log.
-
-Answered from the cluster's state. With one broker each partition is led by its only replica: there is nothing to elect or
-to reassign, and the quorum is this broker.
-"""
+"""ElectLeaders, ListPartitionReassignments: leaders and reassignments of partitions, from the cluster's state."""
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from kbroker.cluster.state import PartitionState
-from kbroker.cooperative import Pace, Work, breathe
+from kbroker.cooperative import Pace, breathe
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER
 from kbroker.protocol.messages.cluster import (
-    DescribeQuorumPartitionData,
-    DescribeQuorumRequest,
-    DescribeQuorumResponse,
-    DescribeQuorumTopicData,
     ElectLeadersRequest,
     ElectLeadersResponse,
-    Listener,
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
-    Node,
     PartitionResult,
     ReplicaElectionResult,
-    ReplicaState,
 )
-from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.call import Call
-from kbroker.server.handlers.topics import CLUSTER_METADATA_TOPIC
-from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
 
 PREFERRED, UNCLEAN = range(2)  # types of election
@@ -121,98 +107,3 @@ def handle_list_partition_reassignments(
     Nothing is being moved: there is one broker. What is asked for and does not exist is left out, as Kafka does.
     """
     return ListPartitionReassignmentsResponse(error_message=None)
-
-
-# DescribeQuorum ------------------------------------------------------------------------------------------------
-
-
-def handle_describe_quorum(
-    services: Services, call: Call, request: DescribeQuorumRequest
-) -> Answer[DescribeQuorumResponse]:
-    """DescribeQuorum: v0-2.
-
-    The cluster's log under Kafka's name for it, with its real term and offsets; this broker is its voter and leader. Any
-    other partition, or one more beside it, answers UNKNOWN_TOPIC_OR_PARTITION for all.
-    v1 times of fetching and catching up (KIP-836) · v2 directories, nodes with their listeners (KIP-853)
-    """
-    return in_slices(call, _describing_quorum(services, call, request))
-
-
-def _describing_quorum(
-    services: Services, call: Call, request: DescribeQuorumRequest
-) -> Work[DescribeQuorumResponse]:
-    pace = Pace()
-    response = DescribeQuorumResponse(error_message="")
-    asked: list[tuple[str, int]] = []
-    for topic in request.topics:
-        asked += [(topic.topic_name, each.partition_index) for each in topic.partitions[:2]]
-        if len(asked) > 1:
-            break
-        if pace.over():
-            yield None
-    if asked != [(CLUSTER_METADATA_TOPIC, 0)]:
-        yield from _fill_not_hosted(response, request, pace)
-        return response
-    response.topics = [
-        DescribeQuorumTopicData(
-            topic_name=CLUSTER_METADATA_TOPIC, partitions=[_quorum(services, call.version)]
-        )
-    ]
-    if call.version >= 2:
-        response.nodes = _nodes(services)
-    return response
-
-
-def _nodes(services: Services) -> list[Node]:
-    return [
-        Node(
-            node_id=broker.id,
-            listeners=[Listener(name=at.listener, host=at.host, port=at.port) for at in broker.endpoints],
-        )
-        for broker in services.cluster.state.brokers.values()
-    ]
-
-
-def _fill_not_hosted(
-    response: DescribeQuorumResponse, request: DescribeQuorumRequest, pace: Pace
-) -> Generator[None, None, None]:
-    messages_left = MESSAGES_MAX
-    for topic in request.topics:
-        partitions: list[DescribeQuorumPartitionData] = []
-        response.topics.append(DescribeQuorumTopicData(topic_name=topic.topic_name, partitions=partitions))
-        for each in topic.partitions:
-            partitions.append(
-                DescribeQuorumPartitionData(
-                    partition_index=each.partition_index,
-                    error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-                    error_message="This server does not host this topic-partition." if messages_left else "",
-                )
-            )
-            messages_left = max(messages_left - 1, 0)
-            if pace.over():
-                yield
-        if pace.over():
-            yield
-
-
-def _quorum(services: Services, version: int) -> DescribeQuorumPartitionData:
-    status, now = services.cluster.status, services.clock.wall_ms()
-    end = status.index + 1  # the offset of the next entry
-    return DescribeQuorumPartitionData(
-        partition_index=0,
-        error_message="",
-        leader_id=services.cluster.leader,
-        leader_epoch=status.term,
-        high_watermark=end,
-        current_voters=[
-            ReplicaState(
-                replica_id=broker.id,
-                replica_directory_id=broker.directory.bytes if version >= 2 else ZERO_UUID,
-                log_end_offset=end,
-                last_fetch_timestamp=now,
-                last_caught_up_timestamp=now,
-            )
-            for broker in services.cluster.state.brokers.values()
-        ],
-        observers=[],
-    )

@@ -5,13 +5,14 @@ Addresses are those of the listener that received the request.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from uuid import UUID
 
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS, check_topic_name
 from kbroker.cluster.state import Topic
 from kbroker.cooperative import Pace, Work, slices
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import NO_BROKER
 from kbroker.protocol.messages.cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,
@@ -43,8 +44,8 @@ def handle_metadata(services: Services, call: Call, request: MetadataRequest) ->
 
     Topics are answered in the order asked for, each once. A topic that is missing is created first where the broker
     and the request allow it, and then answered like any other: it is there within the time of one fsync, so nobody
-    needs the round of UNKNOWN_TOPIC_OR_PARTITION and retries. The broker that answers names itself as the controller:
-    each one takes administrative requests.
+    needs the round of UNKNOWN_TOPIC_OR_PARTITION and retries. The controller is the leader of the cluster's log, but
+    every broker takes administrative requests. Fenced brokers are left out, and their replicas are offline.
     Not done: internal topics of transactions and share groups are not made by asking for them.
     v1 null for all topics, controller, racks · v2 cluster id · v4 auto creation can be refused · v5 offline replicas
     (KIP-112) · v7 leader epochs (KIP-320) · v8 authorized operations (KIP-430) · v9 flexible · v10, v12 topic ids
@@ -141,7 +142,7 @@ def _why_missing(name: str) -> ErrorCode:
 
 async def _create(services: Services, call: Call, missing: list[str]) -> dict[str, KafkaError]:
     if GROUPS_TOPIC in missing:
-        await create_groups_topic(services)  # with configs of its own
+        await create_groups_topic(services, call)  # with configs of its own
     return await auto_create(services, call, [name for name in missing if name != GROUPS_TOPIC])
 
 
@@ -180,7 +181,7 @@ class _ResponseBuilder:
                 for broker_id, endpoint in self._reachable.items()
             ],
             cluster_id=state.cluster_id,
-            controller_id=self._services.node_id,
+            controller_id=_controller(self._services, self._reachable),
             topics=topics,
             cluster_authorized_operations=(
                 CLUSTER_OPERATIONS
@@ -227,6 +228,12 @@ class _ResponseBuilder:
         )
 
 
+def _controller(services: Services, listed: Collection[int]) -> int:
+    """Return the leader of the cluster's log, or another listed broker meanwhile: admin clients fail without one."""
+    choices = (services.cluster.leader, services.node_id, *listed)
+    return next((each for each in choices if each in listed), NO_BROKER)
+
+
 BROKERS, CONTROLLERS = 1, 2  # endpoint types
 
 
@@ -235,7 +242,7 @@ def handle_describe_cluster(
 ) -> DescribeClusterResponse:
     """DescribeCluster: v0-2.
 
-    The brokers as clients of this listener reach them; the one that answers names itself as the controller.
+    The brokers as clients of this listener reach them, and the controller as in Metadata.
     Not done: endpoints of controllers, which do not exist here: MISMATCHED_ENDPOINT_TYPE, as from a broker of Kafka.
     v1 endpoint types (KIP-919) · v2 fenced brokers (KIP-1073)
     """
@@ -245,15 +252,19 @@ def handle_describe_cluster(
     return DescribeClusterResponse(
         endpoint_type=BROKERS,
         cluster_id=state.cluster_id,
-        controller_id=services.node_id,
+        controller_id=_controller(services, reachable(state, call.listener)),
         brokers=[
             DescribeClusterBroker(
                 broker_id=broker_id,
                 host=endpoint.host,
                 port=endpoint.port,
-                rack=state.brokers[broker_id].rack,
+                rack=broker.rack,
+                is_fenced=broker.fenced,
             )
-            for broker_id, endpoint in reachable(state, call.listener).items()
+            for broker_id, broker in (
+                state.brokers if request.include_fenced_brokers else state.unfenced
+            ).items()
+            if (endpoint := broker.endpoint(call.listener)) is not None
         ],
         cluster_authorized_operations=(
             CLUSTER_OPERATIONS if request.include_cluster_authorized_operations else OPERATIONS_NOT_ASKED

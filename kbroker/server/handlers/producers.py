@@ -47,8 +47,8 @@ async def _from_new_block(services: Services, ids: ProducerIds) -> InitProducerI
         return _id_response(await ids.take_from_new_block(services.propose))
     except KafkaError as error:
         # 14 is the code that every producer retries here; the others end an idempotent producer for good
-        code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if error.code.retriable else error.code
-        return _refusal(code)
+        passing = error.code.retriable or error.code is ErrorCode.BROKER_NOT_AVAILABLE
+        return _refusal(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if passing else error.code)
 
 
 def _id_response(producer_id: int) -> InitProducerIdResponse:

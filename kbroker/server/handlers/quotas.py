@@ -23,6 +23,7 @@ from kbroker.protocol.messages.quotas import (
     ValueData,
 )
 from kbroker.server.call import Call
+from kbroker.server.handlers.proposals import outcome_of
 from kbroker.server.handlers.shared import reason
 from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.quotas.limits import CLIENT_ID, CONNECTION, FETCH, IP, MUTATION, PRODUCE, REQUEST, USER
@@ -154,20 +155,11 @@ def _altering(services: Services, request: AlterClientQuotasRequest) -> Work[Alt
         if pace.over(1 + len(entry.ops)):
             yield None
     if changes and not request.validate_only:
-        refused = yield from result_of(_refused(services, AlterQuotas(changes)))
+        refused = yield from result_of(outcome_of(services, AlterQuotas(changes)))
         if refused is not None:
             for change in changes:
                 _refuse(answers[change.entity], refused)
     return AlterClientQuotasResponse(entries=list(answers.values()))
-
-
-async def _refused(services: Services, command: AlterQuotas) -> KafkaError | None:
-    """Propose it; why it could not be decided."""
-    try:
-        await services.propose(command)
-    except KafkaError as error:
-        return error
-    return None
 
 
 def _entity(entry: AlterClientQuotasEntryData) -> QuotaEntity:

@@ -22,7 +22,8 @@ from kbroker.security.credentials import ScramCredential
 from kbroker.security.sasl.scram import BY_CODE, ITERATIONS_MAX, ITERATIONS_MIN
 from kbroker.security.sasl.users import Credentials
 from kbroker.server.call import Call
-from kbroker.server.handlers.shared import proposed, reason
+from kbroker.server.handlers.proposals import proposed
+from kbroker.server.handlers.shared import reason
 from kbroker.server.services import Services
 
 # Results with a message: a response must not be many times larger than its request.

@@ -1,4 +1,4 @@
-"""Helpers of several handlers: authorized operations, topic ids, broker addresses, commands, messages. Knows no API."""
+"""Helpers of several handlers: authorized operations, topic ids, broker addresses, messages. Knows no API."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import Endpoint
 from kbroker.protocol.wire import ZERO_UUID
-from kbroker.server.services import Services
 
 # Codes of Kafka's AclOperation. Authorized operations in a response (KIP-430) have a bit for each; without an authorizer
 # all operations of the resource are allowed.
@@ -56,24 +55,15 @@ def uuid_of(wire: bytes) -> UUID | None:
 
 
 def endpoint_of(state: ClusterState, broker_id: int, listener: str) -> Endpoint | None:
-    """Return the address of a broker for clients of `listener`; None when it is unknown or has no such listener."""
-    broker = state.brokers.get(broker_id)
+    """Return the address of a broker for clients of `listener`; None if it is fenced, unknown or has no such listener."""
+    broker = state.unfenced.get(broker_id)
     return None if broker is None else broker.endpoint(listener)
 
 
 def reachable(state: ClusterState, listener: str) -> dict[int, Endpoint]:
-    """Return the address of each broker that has `listener`, for clients of it."""
-    found = ((broker_id, broker.endpoint(listener)) for broker_id, broker in state.brokers.items())
+    """Return the address of each unfenced broker that has `listener`, for clients of it."""
+    found = ((broker_id, broker.endpoint(listener)) for broker_id, broker in state.unfenced.items())
     return {broker_id: endpoint for broker_id, endpoint in found if endpoint is not None}
-
-
-async def proposed(services: Services, command: object, count: int) -> Sequence[object]:
-    """Propose a command about `count` things, and return its result for each. If it fails, each has the error."""
-    try:
-        results: Sequence[object] = await services.propose(command)
-    except KafkaError as error:
-        return [error] * count
-    return results
 
 
 def reason(error: KafkaError) -> str:

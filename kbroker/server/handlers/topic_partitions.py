@@ -119,8 +119,8 @@ class _Page:
 
 
 def _partition(known: MetadataResponsePartition) -> DescribeTopicPartitionsResponsePartition:
+    """Describe a partition. One without a leader has no error here, unlike in Metadata."""
     return DescribeTopicPartitionsResponsePartition(
-        error_code=known.error_code,
         partition_index=known.partition_index,
         leader_id=known.leader_id,
         leader_epoch=known.leader_epoch,

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from kbroker.cluster.commands import CreatePartitions, CreateTopics, DeleteTopics, MorePartitions, NewTopic
 from kbroker.cluster.names import check_topic_name
-from kbroker.cluster.placement import check_assignment, place
+from kbroker.cluster.placement import check_assignment, check_replication_factor, place_in
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.cooperative import Pace, Work, is_large
 from kbroker.errors import ErrorCode, KafkaError
@@ -35,7 +35,8 @@ from kbroker.protocol.messages.topics import (
 )
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.call import Call
-from kbroker.server.handlers.shared import proposed, reason
+from kbroker.server.handlers.proposals import catch_up, proposed, proposed_briefly
+from kbroker.server.handlers.shared import reason
 from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.quotas.limits import Mutations
 from kbroker.server.services import Services
@@ -75,6 +76,7 @@ async def create_topics(services: Services, call: Call, request: CreateTopicsReq
 def _creating_topics(
     services: Services, call: Call, request: CreateTopicsRequest
 ) -> Work[CreateTopicsResponse]:
+    behind = yield from catch_up(services)
     pace = Pace()
     counted = Counter([topic.name for topic in request.topics])
     wanted = {topic.name: topic for topic in request.topics}
@@ -90,7 +92,7 @@ def _creating_topics(
         elif counted[name] > 1:
             outcome[name] = KafkaError(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
         else:
-            outcome[name] = _checked(services, topic, quota)
+            outcome[name] = behind or _checked(services, topic, quota)
         if pace.over():
             yield None
     refused: dict[str, KafkaError] = {}
@@ -116,15 +118,25 @@ async def auto_create(services: Services, call: Call, names: Sequence[str]) -> d
         for name in names[: max(limit, 1)]
     }
     refused = {name: plan for name, plan in planned.items() if isinstance(plan, KafkaError)}
-    return refused | await _create(services, planned.values())
+    for name, error in (await _create(services, planned.values(), briefly=True)).items():
+        # clients take most codes in Metadata as final
+        later = error.code in (
+            ErrorCode.NOT_CONTROLLER,
+            ErrorCode.REQUEST_TIMED_OUT,
+            ErrorCode.TOPIC_ALREADY_EXISTS,
+        )
+        refused[name] = KafkaError(ErrorCode.LEADER_NOT_AVAILABLE) if later else error
+    return refused
 
 
-async def _create(services: Services, outcome: Iterable[NewTopic | KafkaError]) -> dict[str, KafkaError]:
+async def _create(
+    services: Services, outcome: Iterable[NewTopic | KafkaError], *, briefly: bool = False
+) -> dict[str, KafkaError]:
     """Propose the valid topics. Returns the errors of those that were refused."""
     new = [planned for planned in outcome if isinstance(planned, NewTopic)]
     if not new:
         return {}
-    results = await proposed(services, CreateTopics(new), len(new))
+    results = await (proposed_briefly if briefly else proposed)(services, CreateTopics(new), len(new))
     return {
         topic.name: result
         for topic, result in zip(new, results, strict=True)
@@ -189,9 +201,9 @@ def _place(services: Services, partitions: int, factor: int) -> list[Replicas]:
 
 
 def _spread(services: Services, partitions: int, factor: int, *, first: int = 0) -> list[Replicas]:
-    brokers = services.cluster.state.brokers
-    start = services.random.randrange(0, max(len(brokers), 1))
-    return place(brokers.values(), partitions=partitions, replication_factor=factor, start=start, first=first)
+    state = services.cluster.state
+    start = services.random.randrange(0, max(len(state.unfenced), 1))
+    return place_in(state, partitions=partitions, replication_factor=factor, start=start, first=first)
 
 
 def _client_assignment(state: ClusterState, topic: CreatableTopic) -> list[Replicas]:
@@ -241,6 +253,12 @@ def _checked_replicas(state: ClusterState, brokers: Sequence[int], factor: int |
         raise KafkaError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
             f"All partitions must have the same number of replicas: {len(brokers)} and {factor} were asked for.",
+        )
+    check_replication_factor(state, len(brokers))
+    if not any(broker in state.unfenced for broker in brokers):
+        raise KafkaError(
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+            f"All brokers of the manual partition assignment {list(brokers)} are fenced: name one that runs.",
         )
     return tuple(brokers)
 
@@ -323,11 +341,12 @@ def _deleting_topics(
         return response
     counted = Counter([(each.name, each.topic_id) for each in asked])
     yield None
+    behind = yield from catch_up(services)
     found: dict[Named, Topic | KafkaError] = {}
     for each in asked:
         key = each.name, each.topic_id
         if key not in found:
-            found[key] = _to_delete(services.cluster.state, each, times=counted[key])
+            found[key] = behind or _to_delete(services.cluster.state, each, times=counted[key])
         if pace.over():
             yield None
     _refuse_named_by_id(found)
@@ -429,6 +448,7 @@ def handle_create_partitions(
 def _creating_partitions(
     services: Services, call: Call, request: CreatePartitionsRequest
 ) -> Work[CreatePartitionsResponse]:
+    behind = yield from catch_up(services)
     pace = Pace()
     counted = Counter([topic.name for topic in request.topics])
     outcome: dict[str, MorePartitions | KafkaError] = {}
@@ -437,8 +457,8 @@ def _creating_partitions(
     for topic in request.topics:
         if pace.over():
             yield None
-        if counted[topic.name] > 1:
-            outcome[topic.name] = KafkaError(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
+        if behind or counted[topic.name] > 1:
+            outcome[topic.name] = behind or KafkaError(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
             continue
         try:
             more = _grown(services, topic, room)
@@ -476,7 +496,7 @@ def _grown(services: Services, asked: CreatePartitionsTopic, room: int) -> MoreP
             ErrorCode.POLICY_VIOLATION,
             f"A request may create {PARTITIONS_PER_REQUEST_MAX} partitions at most.",
         )
-    factor = len(topic.partitions[0].replicas)
+    factor = len(topic.partitions[0].replicas) - len(topic.partitions[0].removing)
     if asked.assignments is None:
         return MorePartitions(topic.id, there, _spread(services, added, factor, first=there))
     if len(asked.assignments) != added:

@@ -117,3 +117,17 @@ async def test_other_keys_have_no_coordinator_and_make_no_topic(house, key_type)
         (each.key, each.error_code, each.node_id) for each in answer.coordinators
     ]
     assert GROUPS_TOPIC not in house.state.topics
+
+
+async def test_the_groups_topic_waits_for_the_voters_that_its_replicas_need(tmp_path):
+    house = House(tmp_path, {"kbroker.cluster.voters": "1@127.0.0.1:1,2@127.0.0.1:2,3@127.0.0.1:3"})
+    house.open_disk()
+    house.register(2, PLAIN)
+    request = FindCoordinatorRequest(key="g")
+
+    early = await house.ask(handle_find_coordinator, request, version=3)
+    house.register(3, PLAIN)
+    late = await house.ask(handle_find_coordinator, request, version=3)
+
+    assert (ErrorCode.COORDINATOR_NOT_AVAILABLE, 0) == (early.error_code, late.error_code)
+    assert {3} == {len(each.replicas) for each in house.state.topics["__consumer_offsets"].partitions}

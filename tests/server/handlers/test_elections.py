@@ -18,10 +18,10 @@ from kbroker.protocol.messages.cluster import (
 )
 from kbroker.server.handlers import elections
 from kbroker.server.handlers.elections import (
-    handle_describe_quorum,
     handle_elect_leaders,
     handle_list_partition_reassignments,
 )
+from kbroker.server.handlers.quorum import handle_describe_quorum
 from tests.support.services import NODE, PLAIN, TLS, House
 
 PREFERRED, UNCLEAN = 0, 1

@@ -238,6 +238,10 @@ def describe_cluster(version):
         yield cl.DescribeClusterRequest(endpoint_type=endpoint_type)
 
 
+def unregister_broker(version):
+    yield cl.UnregisterBrokerRequest(broker_id=99)
+
+
 def elect_leaders(version):
     named = [cl.TopicPartitions(topic=name, partitions=[0, 9]) for name in ("t", "no")]
     for election_type in (0, 1, 9) if version else (0,):
@@ -381,6 +385,7 @@ REQUESTS_OF = {
     55: describe_quorum,
     57: update_features,
     60: describe_cluster,
+    64: unregister_broker,
     68: consumer_group_heartbeat,
     69: consumer_group_describe,
     74: list_config_resources,

@@ -364,7 +364,7 @@ async def test_a_creation_that_is_not_decided_tells_the_client_to_retry(house):
 
     house.services = house.services_with(propose=late)
 
-    assert {"t": ErrorCode.REQUEST_TIMED_OUT} == codes_of(await metadata(house, named("t")))
+    assert {"t": ErrorCode.LEADER_NOT_AVAILABLE} == codes_of(await metadata(house, named("t")))
 
 
 async def test_an_unknown_name_is_answered_with_its_operations(fixed):

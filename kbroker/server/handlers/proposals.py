@@ -1,0 +1,68 @@
+"""Propose the commands of administrative requests, and turn failures of the cluster's log into errors for clients.
+
+NOT_CONTROLLER: nothing was proposed, and clients send the request again. REQUEST_TIMED_OUT: the outcome is unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from kbroker.cluster.commands import CreateTopics
+from kbroker.cooperative import Work
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import NO_BROKER
+from kbroker.server.large_requests import Awaited
+from kbroker.server.services import Services
+
+# Seconds that Metadata and FindCoordinator wait for a topic that they create. Later requests of their connections wait
+# behind them, and those need no majority.
+BRIEF_SECONDS = 2.0
+
+_NO_MAJORITY = (
+    "This broker does not reach a majority of the cluster's voters. Nothing was changed: try again."
+)
+
+
+def catch_up(services: Services) -> Work[KafkaError | None]:
+    """Wait until this broker's state has every change that any broker has acknowledged. Return the error if it cannot.
+
+    A request that is checked against older state could be refused for a topic that exists, or delete the wrong one.
+    """
+    if services.settings.cluster is None:
+        return None
+    ended: Awaited[BaseException | None] = Awaited()
+    services.cluster.barrier(lambda _, error: ended(error))
+    yield ended
+    return None if ended.value is None else KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)
+
+
+async def outcome_of(services: Services, command: object) -> Any:
+    """Propose a command. Return its result, or the KafkaError that ended the wait."""
+    try:
+        return await services.propose(command)
+    except KafkaError as error:
+        if error.code is ErrorCode.BROKER_NOT_AVAILABLE:  # this broker stops; no client retries that code
+            return KafkaError(ErrorCode.REQUEST_TIMED_OUT, error.message)
+        return error
+
+
+async def proposed(services: Services, command: object, count: int) -> Sequence[Any]:
+    """Propose a command about `count` things, and return its result for each. If it fails, each has the error."""
+    results: Sequence[Any] | KafkaError = await outcome_of(services, command)
+    return [results] * count if isinstance(results, KafkaError) else results
+
+
+async def proposed_briefly(services: Services, command: CreateTopics, count: int) -> Sequence[Any]:
+    """Propose as `proposed` does, but do not wait for an election or for a majority that is missing."""
+    if services.settings.cluster is None:
+        return await proposed(services, command, count)
+    if services.cluster.leader == NO_BROKER:
+        return [KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)] * count
+    ended: Awaited[Sequence[Any]] = Awaited()
+    unknown = [KafkaError(ErrorCode.REQUEST_TIMED_OUT)] * count
+    timer = services.clock.call_at(services.clock.monotonic() + BRIEF_SECONDS, lambda: ended(unknown))
+    services.cluster.propose(command, lambda results, error: ended(unknown if error else results))
+    await ended
+    timer.cancel()
+    return ended.value

@@ -1,0 +1,153 @@
+"""DescribeQuorum, UnregisterBroker: the members of the cluster and their copies of its log."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+
+from kbroker.cluster.commands import UnregisterBroker
+from kbroker.cluster.log import MemberStatus
+from kbroker.cooperative import Pace, Work
+from kbroker.errors import ErrorCode
+from kbroker.model import NO_BROKER
+from kbroker.protocol.messages.cluster import (
+    DescribeQuorumPartitionData,
+    DescribeQuorumRequest,
+    DescribeQuorumResponse,
+    DescribeQuorumTopicData,
+    Listener,
+    Node,
+    ReplicaState,
+    UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
+)
+from kbroker.protocol.wire import ZERO_UUID
+from kbroker.server.call import Call
+from kbroker.server.handlers.proposals import outcome_of
+from kbroker.server.handlers.shared import reason
+from kbroker.server.handlers.topics import CLUSTER_METADATA_TOPIC
+from kbroker.server.large_requests import Answer, in_slices
+from kbroker.server.services import Services
+
+# Results with a message: a response must not be many times larger than its request.
+MESSAGES_MAX = 1000
+
+
+def handle_describe_quorum(
+    services: Services, call: Call, request: DescribeQuorumRequest
+) -> Answer[DescribeQuorumResponse]:
+    """DescribeQuorum: v0-2.
+
+    The cluster's log under Kafka's name for it, with its real term and offsets as its leader last saw them.
+    NOT_LEADER_OR_FOLLOWER while this broker knows no leader. Any other partition, or one more beside it, answers
+    UNKNOWN_TOPIC_OR_PARTITION for all.
+    v1 times of fetching and catching up (KIP-836) · v2 directories, nodes with their listeners (KIP-853)
+    """
+    return in_slices(call, _describing_quorum(services, call, request))
+
+
+def _describing_quorum(
+    services: Services, call: Call, request: DescribeQuorumRequest
+) -> Work[DescribeQuorumResponse]:
+    pace = Pace()
+    response = DescribeQuorumResponse(error_message="")
+    asked: list[tuple[str, int]] = []
+    for topic in request.topics:
+        asked += [(topic.topic_name, each.partition_index) for each in topic.partitions[:2]]
+        if len(asked) > 1:
+            break
+        if pace.over():
+            yield None
+    if asked != [(CLUSTER_METADATA_TOPIC, 0)]:
+        yield from _fill_not_hosted(response, request, pace)
+        return response
+    response.topics = [
+        DescribeQuorumTopicData(
+            topic_name=CLUSTER_METADATA_TOPIC, partitions=[_quorum(services, call.version)]
+        )
+    ]
+    if call.version >= 2:
+        response.nodes = _nodes(services)
+    return response
+
+
+def _nodes(services: Services) -> list[Node]:
+    return [
+        Node(
+            node_id=broker.id,
+            listeners=[Listener(name=at.listener, host=at.host, port=at.port) for at in broker.endpoints],
+        )
+        for voter in services.cluster.status.voters
+        if (broker := services.cluster.state.brokers.get(voter.id)) is not None
+    ]
+
+
+def _fill_not_hosted(
+    response: DescribeQuorumResponse, request: DescribeQuorumRequest, pace: Pace
+) -> Generator[None, None, None]:
+    messages_left = MESSAGES_MAX
+    for topic in request.topics:
+        partitions: list[DescribeQuorumPartitionData] = []
+        response.topics.append(DescribeQuorumTopicData(topic_name=topic.topic_name, partitions=partitions))
+        for each in topic.partitions:
+            partitions.append(
+                DescribeQuorumPartitionData(
+                    partition_index=each.partition_index,
+                    error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+                    error_message="This server does not host this topic-partition." if messages_left else "",
+                )
+            )
+            messages_left = max(messages_left - 1, 0)
+            if pace.over():
+                yield
+        if pace.over():
+            yield
+
+
+def _quorum(services: Services, version: int) -> DescribeQuorumPartitionData:
+    status, leader = services.cluster.status, services.cluster.leader
+    if leader == NO_BROKER:
+        return DescribeQuorumPartitionData(
+            error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER,
+            error_message="This broker knows no leader of the cluster's log: a majority of the voters must be running.",
+            leader_id=leader,
+            leader_epoch=status.term,
+        )
+    return DescribeQuorumPartitionData(
+        partition_index=0,
+        error_message="",
+        leader_id=leader,
+        leader_epoch=status.term,
+        high_watermark=status.index + 1,
+        current_voters=[_replica(services, member, version) for member in status.voters],
+        observers=[_replica(services, member, version) for member in status.observers],
+    )
+
+
+def _replica(services: Services, member: MemberStatus, version: int) -> ReplicaState:
+    cluster, now = services.cluster, services.clock.wall_ms()
+    broker, index = cluster.state.brokers.get(member.id), member.index
+    if member.id in (
+        cluster.leader,
+        services.node_id,
+    ):  # the leader's report may be older than the last commit
+        index = max(index, cluster.status.index)
+    return ReplicaState(
+        replica_id=member.id,
+        replica_directory_id=broker.directory.bytes if broker and version >= 2 else ZERO_UUID,
+        log_end_offset=-1 if index < 0 else index + 1,
+        last_fetch_timestamp=-1 if member.heard_ms_ago < 0 else now - member.heard_ms_ago,
+        last_caught_up_timestamp=-1 if member.caught_up_ms_ago < 0 else now - member.caught_up_ms_ago,
+    )
+
+
+async def handle_unregister_broker(
+    services: Services, call: Call, request: UnregisterBrokerRequest
+) -> UnregisterBrokerResponse:
+    """UnregisterBroker: v0.
+
+    Forgets a broker that has stopped. Its replicas stay assigned to its id, and a voter stays a voter.
+    """
+    error = await outcome_of(services, UnregisterBroker(request.broker_id))
+    if error is not None:
+        return UnregisterBrokerResponse(error_code=error.code, error_message=reason(error))
+    return UnregisterBrokerResponse(error_message=None)

@@ -1,0 +1,135 @@
+"""Metadata and administrative requests on every broker of a cluster, also one that lags or has no majority."""
+
+import pytest
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages import cluster, groups, metadata, producers
+
+QUORUM = cluster.DescribeQuorumRequest(
+    topics=[cluster.TopicData(topic_name="__cluster_metadata", partitions=[cluster.PartitionData()])]
+)
+
+
+def ask(sim, broker, request):
+    return sim.wait(sim.client.ask(broker, request))
+
+
+def refusal(sim, work):
+    with pytest.raises(KafkaError) as raised:
+        sim.wait(work)
+    return raised.value.code
+
+
+def lose(sim, broker):
+    broker.kill()
+    sim.until(lambda: all(broker.id not in each.state.unfenced for each in sim.others(broker)))
+
+
+def test_a_fenced_broker_is_left_out_and_its_partition_has_no_leader_until_it_is_back(sim):
+    sim.wait(sim.client.create_topic("t", replicas=[[0], [2]]))
+    before = sim.wait(sim.client.metadata("t", at=sim[0])).topics[0].partitions[1]
+
+    lose(sim, sim[2])
+
+    for broker in sim[0], sim[1]:
+        told = sim.wait(sim.client.metadata("t", at=broker))
+        assert ([0, 1], sim.controller().id) == ([each.node_id for each in told.brokers], told.controller_id)
+        assert [(0, 0, []), (ErrorCode.LEADER_NOT_AVAILABLE, -1, [2])] == [
+            (each.error_code, each.leader_id, each.offline_replicas) for each in told.topics[0].partitions
+        ]
+        lost = ask(sim, broker, metadata.DescribeTopicPartitionsRequest()).topics[0].partitions[1]
+        assert (0, -1, [2]) == (lost.error_code, lost.leader_id, lost.offline_replicas)
+    sim.start()
+    after = sim.wait(sim.client.metadata("t", at=sim[2])).topics[0].partitions[1]
+    assert (2, []) == (after.leader_id, after.offline_replicas)
+    assert before.leader_epoch < after.leader_epoch
+
+
+def test_a_fenced_broker_is_described_on_request_until_it_is_unregistered(sim):
+    def listed(**fields):
+        told = ask(sim, sim[0], cluster.DescribeClusterRequest(**fields))
+        return {each.broker_id: each.is_fenced for each in told.brokers}
+
+    unregister = cluster.UnregisterBrokerRequest(broker_id=2)
+    assert ErrorCode.INVALID_REQUEST == ask(sim, sim[0], unregister).error_code
+    lose(sim, sim[2])
+
+    assert {0: False, 1: False} == listed()
+    assert {0: False, 1: False, 2: True} == listed(include_fenced_brokers=True)
+    assert 0 == ask(sim, sim[0], unregister).error_code
+    assert {0: False, 1: False} == listed(include_fenced_brokers=True)
+    assert ErrorCode.BROKER_ID_NOT_REGISTERED == ask(sim, sim[1], unregister).error_code
+
+
+def test_no_new_partition_is_placed_on_a_fenced_broker_alone(sim):
+    lose(sim, sim[2])
+
+    sim.wait(sim.client.create_topic("t", 6, 1, at=sim[0]))
+
+    assert {(0,), (1,)} == {each.replicas for each in sim[0].state.topics["t"].partitions}
+    assert ErrorCode.INVALID_REPLICA_ASSIGNMENT == refusal(sim, sim.client.create_topic("u", replicas=[[2]]))
+
+
+def test_every_broker_names_the_same_coordinator(sim):
+    asking = [sim.spawn(sim.client.ask(each, groups.FindCoordinatorRequest(key="g"))) for each in sim.brokers]
+
+    [(error, node_id)] = {(told.error_code, told.node_id) for told in map(sim.wait, asking)}
+
+    assert 0 == error
+    assert -1 == sim.wait(sim.client.retry(lambda: sim.client.committed("g", "t", 0, at=sim[node_id])))
+
+
+def test_every_broker_describes_the_quorum_and_the_voter_that_lags(sim):
+    leader = sim.controller()
+    follower, lost = sim.others(leader)
+    lose(sim, lost)
+    sim.run(3)
+
+    for broker in leader, follower:
+        [told] = ask(sim, broker, QUORUM).topics[0].partitions
+        behind = {each.replica_id: each.log_end_offset < told.high_watermark for each in told.current_voters}
+        assert (leader.id, {leader.id: False, follower.id: False, lost.id: True}) == (told.leader_id, behind)
+
+
+@pytest.mark.parametrize("change", ["delete", "configure", "create again"])
+def test_a_broker_that_lags_checks_a_request_against_what_others_acknowledged(sim, change):
+    leader = sim.controller()
+    lagging = sim.others(leader)[0]
+    sim.wait(sim.client.create_topic("old", 1, 1))
+    sim.isolate(lagging)
+    sim.wait(sim.client.create_topic("new", 1, 1, at=leader))
+    sim.wait(sim.client.delete_topic("old", at=leader))
+    work = {
+        "delete": lambda: sim.client.delete_topic("new", at=lagging),
+        "configure": lambda: sim.client.set_config("new", "retention.ms", "5", at=lagging),
+        "create again": lambda: sim.client.create_topic("old", 1, 1, at=lagging),
+    }
+
+    asking = sim.spawn(work[change]())
+    sim.run(0.1)
+    assert ["old"] == list(lagging.state.topics)
+    sim.heal()
+
+    sim.wait(asking)  # raises a refusal
+
+
+def test_without_a_majority_requests_get_errors_that_clients_retry(sim):
+    left = sim.controller()
+    for broker in sim.others(left):
+        broker.kill()
+    creating = metadata.MetadataRequest(topics=[metadata.MetadataRequestTopic(name="auto")])
+
+    sim.client.timeout_seconds = 3
+    assert ErrorCode.LEADER_NOT_AVAILABLE == ask(sim, left, creating).topics[0].error_code
+    assert (
+        ErrorCode.COORDINATOR_NOT_AVAILABLE
+        == ask(sim, left, groups.FindCoordinatorRequest(key="g")).error_code
+    )
+    sim.client.timeout_seconds = 30
+    assert ErrorCode.NOT_CONTROLLER == refusal(sim, sim.client.create_topic("t", at=left))
+    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == ask(sim, left, QUORUM).topics[0].partitions[0].error_code
+    new_id = ask(sim, left, producers.InitProducerIdRequest(transactional_id=None))
+    assert ErrorCode.COORDINATOR_LOAD_IN_PROGRESS == new_id.error_code
+
+    sim.start()
+    assert 0 == sim.wait(sim.client.create_topic("t", at=left)).error_code
