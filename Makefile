@@ -55,7 +55,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help run test everything style format types unit compiled faults compat image containers kubernetes bench clean
+.PHONY: help run test everything style format types unit compiled faults failover compat image containers kubernetes bench clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -74,7 +74,7 @@ test: style types unit  ## install everything and run the suite: all of it once,
 
 everything: style types unit  ## all tests on all set-ups, Apache Kafka too: before a release (more than an hour)
 	$(MAKE) --no-print-directory ON=compiled unit faults compat
-	$(MAKE) --no-print-directory faults
+	$(MAKE) --no-print-directory faults failover
 	$(MAKE) --no-print-directory compat PEER=kafka
 	$(MAKE) --no-print-directory image containers
 	$(MAKE) --no-print-directory kubernetes
@@ -98,7 +98,10 @@ unit: $(DEV_STAMP) $(BUILT)  ## the tests that need nothing but Python (ON=compi
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
 
 faults: $(DEV_STAMP) $(BUILT)  ## processes killed, stopped, without space on the disk (KBROKER_FAULT_KILLS=100)
-	$(if $(LIMIT),$(LIMIT) $(FAULTS_LIMIT)) $(PYTEST) tests/faults -rs $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(FAULTS_LIMIT)) $(PYTEST) tests/faults -m 'not long' -rs $(PYTEST_ARGS)
+
+failover: $(DEV_STAMP) $(BUILT)  ## the long faults of a cluster: 50 kills, pauses, partitions, a full disk, an upgrade (some need root)
+	$(PYTEST) tests/faults -m long -rs $(PYTEST_ARGS)
 
 compat: $(DEV_STAMP) $(BUILT)  ## stock clients against the broker; one that is not installed is a visible skip (PEER=kafka)
 	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) tests/compat -rs $(PYTEST_ARGS)
