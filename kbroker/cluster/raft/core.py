@@ -16,6 +16,7 @@ from kbroker.cluster.raft.format import Snapshot
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.timing import QUORUM_SECONDS, RaftTime
 from kbroker.errors import ProtocolError
+from kbroker.model import NO_BROKER
 from kbroker.seams import Random
 
 
@@ -50,6 +51,7 @@ class Core:
             node_id, journal, self.engine, self.connected, time=time, random=random, send=send
         )
         self._followers: Followers | None = None
+        self._handing_over = False
         self._applied_index = journal.commit_index
         self._verified = (0, 0)  # a term, and the index up to which the journal equals that of its leader
 
@@ -57,6 +59,15 @@ class Core:
     def due(self) -> float:
         """The time of the next `tick`, if no message arrives."""
         return self._elections.due if self._followers is None else self._followers.heartbeat_at
+
+    @property
+    def takes_proposals(self) -> bool:
+        """Whether there is a leader for proposals. One that hands over takes none, so that a follower catches up."""
+        return self.engine.leader != NO_BROKER and not (self._handing_over and self.engine.leads)
+
+    def set_handing_over(self, handing_over: bool) -> None:
+        """Begin or end the attempt to let another voter lead."""
+        self._handing_over = handing_over
 
     def tick(self) -> None:
         """Act on time-outs, hand out committed entries, and send the followers what is new."""
@@ -69,6 +80,8 @@ class Core:
             self._followers = Followers(self._node_id, self._journal, self.connected, self._send)
         now = self._time.now()
         self._followers.send(now, self._applied_index)
+        if self._handing_over:
+            self.engine.hand_over()
         self._note_progress(
             self._followers.members(now), self._followers.settled_index, self._journal.commit_index
         )
@@ -122,7 +135,7 @@ class Core:
                 if current and engine.leads:
                     self._answered(sender, message)
             case m.Forward():
-                if current and engine.leads:
+                if current and engine.leads and self.takes_proposals:
                     engine.submit(message.data)
             case _:
                 self._elections.receive(sender, message)

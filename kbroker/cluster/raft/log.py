@@ -341,10 +341,9 @@ class RaftLog:
         self._apply(core)
         if self._refusal is not None:
             return
+        core.set_handing_over(bool(self._handing_over))
         self._submit(core)
         core.tick()
-        if self._handing_over:
-            core.engine.hand_over()
         self._announce_leader(core)
         self._proposals.answer(core.settled_index)
         if self._can_apply() or self._route != (core.engine.term, core.engine.leader):
@@ -359,7 +358,7 @@ class RaftLog:
             self._route = engine.term, engine.leader
             self._proposals.send_again()
             self._proposals.end_decisions(engine.term if engine.leads else None)
-        if engine.leader == NO_BROKER:
+        if not core.takes_proposals:
             return
         if self._journal.ballot.learning and not self._promoting:
             self._promoting = True

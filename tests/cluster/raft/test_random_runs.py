@@ -92,6 +92,7 @@ def run(seed):
 
     kept = group.converge()
 
+    assert counts["wipe"] or not any(group[id].restored for id in ids)
     acknowledged = {name: answer.result[0] for name, answer in topics.items() if answer.ok}
     assert acknowledged.keys() <= set(kept)
     assert all(isinstance(result, Topic) for result in acknowledged.values())
