@@ -21,7 +21,9 @@ TOPICS = [f"scraped-{number}" for number in range(100)]
 PARTITIONS = 100  # of each topic
 LIMIT_S = 60
 # Short runs in turns for each round: the difference is smaller than the machine's drift over seconds.
-PAIRS, PAIR_SECONDS = 100, 0.02
+PAIRS, PAIR_SECONDS = 16, 0.02
+# Starts of both brokers in each round: two processes of one build differ by about as much as metrics cost.
+STARTS = 8
 
 
 def counting(bench: Bench, name: str) -> None:
@@ -36,7 +38,7 @@ def counting(bench: Bench, name: str) -> None:
         return (_loop_cpu_ns(peer) - before) / run.requests / 1000
 
     beside = replace(bench, folder=bench.folder / "counting")
-    for _ in range(bench.rounds):
+    for _ in range(bench.rounds * STARTS):
         with (
             running(bench.new_peer(name)) as without,
             running(beside.new_peer(name, config={"kbroker.admin.port": "0"})) as counted,
