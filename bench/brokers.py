@@ -225,6 +225,17 @@ class Kbroker:
                 env=_clean_environment(),
             )
 
+    def configure(self, more: Mapping[str, str]) -> None:
+        """Add options for the next start."""
+        self._config = {**self._config, **more}
+
+    def kill(self) -> None:
+        """End the process by SIGKILL; its data stays."""
+        if self._process is not None:
+            self._process.kill()
+            self._process.wait(STOP_S_MAX)
+            self._process = None
+
     def end(self) -> None:
         if self._process is not None:
             self._process.terminate()

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from bench import compaction, fresh, groups, loaded, neighbours, scrape
+from bench import cluster_life, compaction, fresh, groups, loaded, neighbours, scrape
 from bench.brokers import Peer
 from bench.common import Bench
 
 # What Kafka has no counterpart to.
-KBROKER_ONLY = frozenset({"scaling", "partitions", "fsync", "group-memory", "scrape", "counting"})
+KBROKER_ONLY = frozenset(
+    {"scaling", "partitions", "fsync", "group-memory", "scrape", "counting", "cluster-kills"}
+)
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
 # do all of theirs at once.
@@ -29,6 +31,8 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "neighbours": neighbours.neighbours,
     "scrape": scrape.scrape,
     "counting": scrape.counting,
+    "cluster": cluster_life.life,
+    "cluster-kills": cluster_life.kills,
 }
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "produce": loaded.produce,

@@ -15,7 +15,7 @@ CLIENT_ID = b"bench"
 ACKS_ALL = -1
 
 PRODUCE, FETCH, LIST_OFFSETS, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS = 0, 1, 2, 18, 19, 20
-INCREMENTAL_ALTER_CONFIGS = 44
+METADATA, INCREMENTAL_ALTER_CONFIGS = 3, 44
 
 # Where the fetch offset stands in a frame that `fetch` built, counted from its end; see there.
 FETCH_OFFSET_FROM_END = 8 + 4 + 8 + 4 + 1 + 1 + 1 + 1 + 1
@@ -34,6 +34,15 @@ class Fetched(NamedTuple):
     error: int
     high_watermark: int
     records_size: int
+
+
+class Metadata(NamedTuple):
+    """The answer for the one topic that was asked for."""
+
+    brokers: int  # how many there are
+    controller: int
+    leaders: list[int]  # of each partition
+    in_sync: list[int]  # the number of in-sync replicas of each partition
 
 
 def batch(records: int, value_size: int) -> Batch:
@@ -158,14 +167,16 @@ def api_versions() -> bytes:
     return frame(API_VERSIONS, 3, compact(b"bench") + compact(b"1") + b"\x00", flexible=True)
 
 
-def create_topics(topics: dict[str, int], *, configs: dict[str, str] | None = None) -> bytes:
-    """CreateTopics v4: name -> number of partitions, one replica."""
+def create_topics(
+    topics: dict[str, int], *, configs: dict[str, str] | None = None, replicas: int = 1
+) -> bytes:
+    """CreateTopics v4: name -> number of partitions."""
     settings = struct.pack(">i", len(configs or {}))
     for name, value in (configs or {}).items():
         settings += string(name.encode()) + string(value.encode())
     body = struct.pack(">i", len(topics))
     for name, partitions in topics.items():
-        body += string(name.encode()) + struct.pack(">ihi", partitions, 1, 0) + settings
+        body += string(name.encode()) + struct.pack(">ihi", partitions, replicas, 0) + settings
     return frame(CREATE_TOPICS, 4, body + struct.pack(">ib", 60_000, 0), flexible=False)
 
 
@@ -220,6 +231,30 @@ def ends(answer: bytes) -> list[int]:
             raise ValueError(f"ListOffsets: error {error} for partition {partition}")
         found[partition] = offset
     return [found[p] for p in sorted(found)]
+
+
+def metadata(topic: str) -> bytes:
+    """Metadata v4 of one topic, which is not created."""
+    return frame(METADATA, 4, struct.pack(">i", 1) + string(topic.encode()) + b"\x00", flexible=False)
+
+
+def read_metadata(answer: bytes) -> Metadata:
+    """Read a Metadata v4 answer."""
+    (brokers,), at = struct.unpack_from(">i", answer, 12), 16
+    for _ in range(brokers):
+        _, at = read_string(answer, at + 4)  # id, host
+        _, at = read_string(answer, at + 4)  # port, rack
+    _, at = read_string(answer, at)  # cluster id
+    (controller,) = struct.unpack_from(">i", answer, at)
+    _, at = read_string(answer, at + 10)  # one topic: error, name
+    (count,), at = struct.unpack_from(">i", answer, at + 1), at + 5
+    leaders, in_sync = [-1] * count, [0] * count
+    for _ in range(count):
+        _, index, leader, replicas = struct.unpack_from(">hiii", answer, at)
+        (members,) = struct.unpack_from(">i", answer, at + 14 + 4 * replicas)
+        leaders[index], in_sync[index] = leader, members
+        at += 18 + 4 * (replicas + members)
+    return Metadata(brokers, controller, leaders, in_sync)
 
 
 def read_string(answer: bytes, at: int) -> tuple[str, int]:

@@ -181,10 +181,13 @@ class Kafka:
         tls_port: int = 0,
         heap: str = HEAP,
         features: Mapping[str, int] | None = None,
+        controller_port: int = 0,
+        cluster_id: str | None = None,
     ) -> None:
         self.port = port or free_port()
         self.tls_port = (tls_port or free_port()) if tls else 0
-        self.controller_port = free_port()
+        self.controller_port = controller_port or free_port()
+        self._cluster_id = cluster_id
         self.pid = 0
         self._keep = folder is not None
         self._folder = folder
@@ -328,7 +331,7 @@ class Kafka:
         # Kafka's form of a UUID. Its first six bits are zero: an id that begins with "-" is read as an option.
         cluster_id = urlsafe_b64encode(bytes((os.urandom(1)[0] & 3,)) + os.urandom(15)).decode().rstrip("=")
         levels = [arg for name, level in self._features.items() for arg in ("--feature", f"{name}={level}")]
-        what = ("-t", cluster_id, "-c", str(self._server_properties), *levels)
+        what = ("-t", self._cluster_id or cluster_id, "-c", str(self._server_properties), *levels)
         done = run("kafka.tools.StorageTool", "format", *what)
         if done.returncode != 0:
             raise KafkaUnavailable(f"Kafka could not format its folder:\n{done.stdout}{done.stderr}")

@@ -1,0 +1,137 @@
+"""Three brokers on one machine, kbroker or Apache Kafka with combined KRaft nodes. Nothing of what is measured."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import time
+from collections.abc import Callable, Iterator
+
+from bench import client, frames
+from bench.brokers import KAFKA_HEAP, SHARED_CONFIG, Kbroker
+from bench.client import Address
+from bench.common import Bench
+from tools.kafka import Kafka, free_port
+
+NODES = (0, 1, 2)
+CONFIG = {"min.insync.replicas": "2"}
+WAIT_S_MAX = 120
+
+
+class Cluster:
+    """Three brokers with empty folders, not started yet."""
+
+    def __init__(self, bench: Bench, name: str, *, fsync: bool) -> None:
+        self.name = name
+        self._folder = bench.folder / "cluster"
+        self.brokers = self._kafkas() if name == "kafka" else self._kbrokers(bench, fsync)
+        self.addresses = [broker.plain for broker in self.brokers]
+
+    def _kbrokers(self, bench: Bench, fsync: bool) -> list[Kbroker]:
+        code = bench.builds[self.name]
+        brokers = [
+            Kbroker(self._folder / str(node), None, python=bench.kbroker_python, code=code, fsync=fsync)
+            for node in NODES
+        ]
+        for broker in brokers:
+            broker.prepare()
+        voters = ",".join(f"{node}@127.0.0.1:{brokers[node].plain.port}" for node in NODES)
+        for node in NODES:
+            brokers[node].configure({**CONFIG, "node.id": str(node), "kbroker.cluster.voters": voters})
+        return brokers
+
+    def _kafkas(self) -> list[_KafkaNode]:
+        ports = [free_port() for _ in NODES]
+        voters = ",".join(f"{node}@127.0.0.1:{ports[node]}" for node in NODES)
+        config = {**SHARED_CONFIG, **CONFIG, "controller.quorum.voters": voters}
+        brokers = [
+            _KafkaNode(
+                folder=self._folder / str(node),
+                heap=KAFKA_HEAP,
+                config={**config, "node.id": str(node)},
+                controller_port=ports[node],
+                cluster_id="AbenchAbenchAbenchAbeA",
+            )
+            for node in NODES
+        ]
+        for broker in brokers:
+            broker.prepare()
+        return brokers
+
+    def launch(self) -> None:
+        """Start all brokers without waiting."""
+        for broker in self.brokers:
+            broker.launch()
+
+    def kill(self) -> None:
+        """Kill all brokers; their data stays."""
+        for broker in self.brokers:
+            broker.kill()
+
+    def end(self) -> None:
+        """Kill all brokers and remove their data."""
+        self.kill()
+        shutil.rmtree(self._folder, ignore_errors=True)
+
+    def metadata(self, topic: str, *, at: int = 0) -> frames.Metadata:
+        """Ask broker `at` about a topic."""
+        return frames.read_metadata(client.ask(self.addresses[at], frames.metadata(topic)))
+
+    def leaders(self, topic: str, *, at: int = 0) -> list[Address]:
+        """Return the leader of each partition."""
+        return [self.addresses[leader] for leader in self.metadata(topic, at=at).leaders]
+
+    def until_complete(self) -> None:
+        """Wait until each broker names all three."""
+        until(lambda: all(self.metadata("none", at=node).brokers == len(NODES) for node in NODES))
+
+    def until_in_sync(self, topic: str) -> None:
+        """Wait until each broker shows three in-sync replicas for all partitions of a topic."""
+        until(lambda: all(set(self.metadata(topic, at=node).in_sync) == {3} for node in NODES), pause_s=0.05)
+
+    def takes_record(self, topic: str, partition: int = 0, *, at: int = 0) -> bool:
+        """Send a record with acks=all to the leader that broker `at` names."""
+        leaders = self.leaders(topic, at=at)
+        frame = frames.produce(topic, partition, frames.batch(1, 100).data)
+        return bool(leaders) and not frames.produce_error(topic, client.ask(leaders[partition], frame))
+
+    def creates(self, topic: str, partitions: int = 1, *, replicas: int = 1, at: int = 0) -> bool:
+        """Ask broker `at` to create a topic; return whether the topic exists now."""
+        configs = {"min.insync.replicas": str(min(replicas, 2))}
+        frame = frames.create_topics({topic: partitions}, replicas=replicas, configs=configs)
+        refused = frames.create_topics_errors(client.ask(self.addresses[at], frame))
+        return not refused or refused[topic][0] == client.TOPIC_EXISTS
+
+
+class _KafkaNode(Kafka):
+    """A node of Apache Kafka with the names that `Cluster` uses."""
+
+    @property
+    def plain(self) -> Address:
+        return Address(self.port)
+
+    def launch(self) -> None:
+        self.start(wait=False)
+
+
+@contextlib.contextmanager
+def running_cluster(bench: Bench, name: str, *, fsync: bool) -> Iterator[Cluster]:
+    """Run a new cluster, and end it whatever happens."""
+    cluster = Cluster(bench, name, fsync=fsync)
+    try:
+        cluster.launch()
+        cluster.until_complete()
+        yield cluster
+    finally:
+        cluster.end()
+
+
+def until(reached: Callable[[], bool], *, pause_s: float = 0.01) -> float:
+    """Try until `reached` returns true, also while brokers are away. Return the seconds that it took."""
+    began = time.perf_counter()
+    while time.perf_counter() - began < WAIT_S_MAX:
+        with contextlib.suppress(OSError):
+            if reached():
+                return time.perf_counter() - began
+        time.sleep(pause_s)
+    raise RuntimeError(f"the cluster did not get there within {WAIT_S_MAX} s")
