@@ -24,9 +24,12 @@ class GroupMetrics:
     def __init__(self, services: Services) -> None:
         self._coordinator = services.groups
         self._partitions = services.partitions
+        self._topics = services.cluster.state.topics
+        self._node_id = services.node_id
         rows_max = services.settings.kbroker_metrics_series_max
         self._groups = SeriesTable((m.GROUP_MEMBERS, m.GROUP_REBALANCING), rows_max)
-        self._offsets = SeriesTable((m.GROUP_OFFSET, m.GROUP_LAG), rows_max)
+        self._offsets = SeriesTable((m.GROUP_OFFSET,), rows_max)
+        self._lags = SeriesTable((m.GROUP_LAG,), rows_max)
         self._by_state = Counter(dict.fromkeys(STATES, 0))
         self._pace = Pace()
 
@@ -44,6 +47,7 @@ class GroupMetrics:
         yield render_labelled(m.GROUPS, self._by_state)
         yield from self._groups.render()
         yield from self._offsets.render()
+        yield from self._lags.render()
 
     def _read_groups(self) -> Work[None]:
         _, groups = self._coordinator.list()
@@ -62,8 +66,18 @@ class GroupMetrics:
     def _read_offsets(self, group_id: str, label: str) -> Work[None]:
         for topic, index, offset in self._coordinator.committed_offsets(group_id):
             if offset >= 0:  # clients commit -1 for "none"
-                partition = self._partitions.if_open(topic, index)
-                lag = 0 if partition is None else max(0, partition.high_watermark - offset)
-                self._offsets.add((label, label_value(topic), index), offset, lag)
+                labels = (label, label_value(topic), index)
+                self._offsets.add(labels, offset)
+                if (end := self._high_watermark(topic, index)) is not None:
+                    self._lags.add(labels, max(0, end - offset))
             if self._pace.over(OFFSET_WEIGHT):
                 yield
+
+    def _high_watermark(self, name: str, index: int) -> int | None:
+        """Return None for a partition of other brokers."""
+        partition = self._partitions.if_open(name, index)
+        if partition is not None:
+            return partition.high_watermark
+        topic = self._topics.get(name)
+        views = () if topic is None else topic.partitions[index : index + 1]
+        return 0 if views and self._node_id in views[0].replicas else None

@@ -28,7 +28,7 @@ class PartitionMetrics:
             (m.PARTITION_SIZE, m.PARTITION_START, m.PARTITION_END, m.PARTITION_WATERMARK), rows_max
         )
         self._failed_to_open = services.partitions.failed_to_open
-        self._replicas = self._leaders = self._under_replicated = self._offline = 0
+        self._replicas = self._leaders = self._under_replicated = self._offline = self._leaderless = 0
 
     @property
     def truncated(self) -> dict[str, bool]:
@@ -48,7 +48,7 @@ class PartitionMetrics:
                 read += 1
                 if read % PARTITIONS_PER_STEP == 0:
                     yield b""
-        yield render(m.BROKERS, len(state.brokers)) + render(m.TOPICS, len(state.topics))
+        yield render(m.LEADERLESS, self._leaderless)
         yield render(m.REPLICAS, self._replicas) + render(m.LEADERS, self._leaders)
         yield render(m.UNDER_REPLICATED, self._under_replicated) + render(m.OFFLINE, self._offline)
         yield from self._topics.render()
@@ -56,6 +56,7 @@ class PartitionMetrics:
 
     def _read(self, topic: Topic, label: str, index: int) -> None:
         view, node_id = topic.partitions[index], self._services.node_id
+        self._leaderless += view.leader == NO_BROKER
         if node_id not in view.replicas:
             return
         self._replicas += 1

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from prometheus_client import PROCESS_COLLECTOR, generate_latest
 
 from kbroker import __version__, is_compiled
+from kbroker.admin.cluster_metrics import cluster_metrics
 from kbroker.admin.group_metrics import GroupMetrics
 from kbroker.admin.partition_metrics import PartitionMetrics
 from kbroker.admin.sources import Sources
@@ -51,6 +52,7 @@ def broker_metrics(sources: Sources) -> Iterator[bytes]:
     yield from _clients(sources)
     yield from _logins(sources)
     yield from _storage(sources)
+    yield from cluster_metrics(sources.services)
     partitions, groups = PartitionMetrics(sources.services), GroupMetrics(sources.services)
     yield from partitions.render()
     yield from groups.render()

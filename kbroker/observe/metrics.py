@@ -89,6 +89,26 @@ BROKERS = _cluster.add(
     Gauge, "kbroker_brokers",
     help="Brokers that are registered in the cluster.",
 )
+FENCED = _cluster.add(
+    Gauge, "kbroker_fenced_brokers",
+    help="Registered brokers that serve no clients: stopped, silent, or still starting.",
+)
+CONTROLLER = _cluster.add(
+    Gauge, "kbroker_controller_id",
+    help="Node id of the controller; -1 while this broker knows none.",
+)
+CLUSTER_TERM = _cluster.add(
+    Gauge, "kbroker_cluster_log_term",
+    help="Raft term of the cluster's log. It rises with each election of a controller.",
+)
+CLUSTER_INDEX = _cluster.add(
+    Gauge, "kbroker_cluster_log_index",
+    help="Last entry of the cluster's log that this broker has applied.",
+)
+LEADERLESS = _cluster.add(
+    Gauge, "kbroker_leaderless_partitions",
+    help="Partitions of the whole cluster that have no leader.",
+)
 TOPICS = _cluster.add(
     Gauge, "kbroker_topics",
     help="Topics of the cluster, internal ones included.",
@@ -155,7 +175,7 @@ GROUP_OFFSET = _groups.add(
 )
 GROUP_LAG = _groups.add(
     Gauge, "kbroker_group_lag", "group", "topic", "partition",
-    help="High watermark minus committed offset, at least 0.",
+    help="High watermark minus committed offset, at least 0. Only for partitions with a replica on the coordinator.",
 )
 
 _clients = Section("Connections, quotas and TLS")

@@ -18,12 +18,15 @@ import pytest
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol
 from kbroker.protocol.records import build_batch, record
+from kbroker.testing import Cluster
 from tests.admin.conftest import LIMIT_S, OPTIONS, connect, exchange, fetch, port_of, produce, tls_options
 from tests.support import raw_groups
 from tests.support.broker_process import BrokerProcess
 from tests.support.inside import Broker
-from tests.support.peers import ROOT
+from tests.support.peers import ROOT, Endpoint
 from tests.support.prometheus import RULES, eventually, scraping
+from tests.support.raw_client import RawClient
+from tests.support.routing import coordinator_of
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, fdatasync and namespaces")
 
@@ -38,7 +41,7 @@ def stack():
 
 @pytest.fixture(scope="module")
 def unused_targets(tmp_path_factory):
-    with scraping(len(RULES) + 1, tmp_path_factory.mktemp("prometheus")) as targets:
+    with scraping(len(RULES) + 6, tmp_path_factory.mktemp("prometheus")) as targets:
         yield targets
 
 
@@ -73,6 +76,16 @@ def watched_process(stack, unused_targets, tmp_path):
         return broker, prometheus
 
     return start
+
+
+@pytest.fixture
+def watched_cluster(stack, unused_targets):
+    """Start three brokers, and return the cluster with a client and the Prometheus of each broker."""
+    targets = [unused_targets.pop() for _ in range(3)]
+    ports = {node: {"kbroker.admin.port": each.admin_port} for node, each in enumerate(targets)}
+    cluster = stack.enter_context(Cluster(3, OPTIONS, per_broker=ports))
+    clients = [stack.enter_context(RawClient(("127.0.0.1", each.port()))) for each in cluster.brokers]
+    return cluster, clients, targets
 
 
 def test_each_alert_has_a_test_here_and_its_runbook_line_in_the_docs():
@@ -234,6 +247,31 @@ def test_a_group_with_lag_is_stalled_until_it_commits_and_its_name_stays_text(wa
     raw_groups.commit(client, group, {("orders", 0): 1}, joined)
     assert group == prometheus.wait_for("kbroker_group_lag == 1")[0]["metric"]["group"]
     assert prometheus.is_quiet("KbrokerConsumerStalled")
+
+
+def test_a_group_is_stalled_in_a_partition_of_another_broker_than_its_coordinator(watched_cluster):
+    cluster, clients, targets = watched_cluster
+    servers = cluster.bootstrap_servers.split(",")
+    node = servers.index(coordinator_of(Endpoint(servers[0]), "billing").servers)
+    clients[node - 1].create_led_here("elsewhere", 1, 1)
+    produce(clients[node - 1], "elsewhere")
+    joined = raw_groups.join(clients[node], "billing")
+    raw_groups.commit(clients[node], "billing", {("elsewhere", 0): 0}, joined)
+
+    assert "1 partitions of elsewhere" in targets[node].fired("KbrokerConsumerStalled")
+    assert [] == targets[node].query("kbroker_group_lag")
+
+
+def test_a_broker_that_stays_reports_the_loss_of_another_and_then_of_the_majority(watched_cluster):
+    cluster, clients, [prometheus, *_] = watched_cluster
+    clients[2].create_led_here("alone", 1, 1)
+
+    cluster.kill(2)
+    assert "1 of the brokers" in prometheus.fired("KbrokerBrokersFenced")
+    assert "1 of the cluster's partitions" in prometheus.fired("KbrokerPartitionsLeaderless")
+    eventually(lambda: prometheus.is_quiet("KbrokerNoController"), "two brokers have a controller")
+    cluster.kill(1)
+    assert "majority" in prometheus.fired("KbrokerNoController")
 
 
 def test_a_group_whose_leader_sends_no_assignment_keeps_rebalancing(watched):

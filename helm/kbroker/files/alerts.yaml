@@ -77,6 +77,42 @@ groups:
             Look for `partition cannot be opened` or `partition stopped` in the log, remove the cause, and restart the
             broker.
 
+      - alert: KbrokerNoController
+        expr: kbroker_controller_id < 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: A broker knows no controller
+          description: >-
+            {{ $labels.instance }} does not reach a majority of the voters.
+          runbook: >-
+            Start the voters that are missing, or repair the network between them. Until then no topic can be changed and
+            no leader moves.
+
+      - alert: KbrokerBrokersFenced
+        expr: kbroker_fenced_brokers > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A broker of the cluster serves no clients
+          description: >-
+            {{ $labels.instance }} counts {{ $value }} of the brokers as fenced.
+          runbook: The controller's log names the broker and the reason. Start it, or unregister one that is gone for good.
+
+      - alert: KbrokerPartitionsLeaderless
+        expr: kbroker_leaderless_partitions > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Partitions have no leader
+          description: >-
+            {{ $labels.instance }} knows no leader for {{ $value }} of the cluster's partitions.
+          runbook: >-
+            `kbroker topic describe` names their replicas. Start these brokers with their data.
+
       - alert: KbrokerLogDamaged
         expr: kbroker_damaged_partitions > 0
         for: 1m
@@ -167,7 +203,11 @@ groups:
       - alert: KbrokerConsumerStalled
         expr: |-
           count by (job, namespace, instance, group, topic) (
-            min_over_time(kbroker_group_lag[5m]) > 0 and changes(kbroker_group_committed_offset[5m]) == 0
+            (
+              min_over_time(kbroker_group_lag[5m]) > 0 or
+              (kbroker_group_committed_offset unless kbroker_group_lag) < on (namespace, service, topic, partition) group_left ()
+              max by (namespace, service, topic, partition) (kbroker_partition_high_watermark)
+            ) and changes(kbroker_group_committed_offset[5m]) == 0
           ) and on (instance, group) kbroker_group_members > 0
         for: 10m
         labels:
