@@ -37,6 +37,9 @@ VERBS = {
         "List and describe groups with their lag, move their offsets, delete them.",
     ),
     "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics and brokers."),
+    "user": Verb(
+        "kbroker.cli.user", "user", "Create, list and delete SCRAM users, and change their passwords."
+    ),
     "doctor": Verb(
         "kbroker.cli.doctor",
         "doctor",

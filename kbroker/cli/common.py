@@ -53,7 +53,9 @@ class Session:
         """The cluster; use it with `async with`."""
         from kbroker.cli.client.cluster import Cluster
 
-        return Cluster(self.reach.bootstrap, self.reach.context(), client_id=self.reach.client_id)
+        return Cluster(
+            self.reach.bootstrap, self.reach.context(), sasl=self.reach.sasl, client_id=self.reach.client_id
+        )
 
     def document(self, value: Any) -> None:
         """One JSON document on stdout."""
@@ -99,12 +101,25 @@ _CONNECTION = (
     ),
     _file_option(
         "--command-config",
-        "A client.properties of Kafka's: bootstrap.servers, security.protocol, ssl.* with PEM files.",
+        "A client.properties of Kafka's: bootstrap.servers, security.protocol, sasl.*, ssl.* with PEM files.",
     ),
     click.option("--tls", is_flag=True, is_eager=True, help="Speak TLS."),
     _file_option("--ca", "Trust the certificates in this PEM file [default: the system's]. Implies --tls."),
     _file_option("--cert", "Our own certificate chain, PEM. Implies --tls."),
     _file_option("--key", "Its private key, PEM [default: it is in --cert's file]."),
+    click.option(
+        "-u",
+        "--sasl-user",
+        metavar="NAME",
+        is_eager=True,
+        help="Log in as this user. The password is $KBROKER_PASSWORD, or is asked for on a terminal.",
+    ),
+    click.option(
+        "--sasl-mechanism",
+        metavar="NAME",
+        is_eager=True,
+        help="PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER [default: SCRAM-SHA-512].",
+    ),
     click.option(
         "-o",
         "--output",
@@ -115,7 +130,16 @@ _CONNECTION = (
 )
 TEXT_BYTES_MAX = 32_767  # of a string in a request
 MAY_BE_BYTES = ("key_separator", "form")
-CONNECTION_OPTIONS = ("bootstrap", "command_config", "tls", "ca", "cert", "key")
+CONNECTION_OPTIONS = (
+    "bootstrap",
+    "command_config",
+    "tls",
+    "ca",
+    "cert",
+    "key",
+    "sasl_user",
+    "sasl_mechanism",
+)
 
 # Dashes that word processors and web pages make of those that were typed.
 _DASHES = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
@@ -236,7 +260,7 @@ def _run(
     from kbroker.errors import KafkaError
 
     try:
-        reach = reach_of(connection)
+        reach = reach_of(connection | {"password": _ask_password(connection.get("sasl_user"))})
         if reach.notice:
             click.echo(printable(reach.notice), err=True)
         asyncio.run(_run_until_sigterm(verb(Session(reach, output))))
@@ -246,6 +270,13 @@ def _run(
         raise Failure(printable(say(error))) from None
     except ClientError as error:
         raise Failure(printable(str(error))) from None
+
+
+def _ask_password(user: str | None) -> str | None:
+    """Ask on a terminal for the password of --sasl-user, unless the variable has it."""
+    if not user or os.environ.get("KBROKER_PASSWORD") or not sys.stderr.isatty():
+        return None
+    return str(click.prompt(f"Password of {printable(user)}", hide_input=True, err=True))
 
 
 async def _run_until_sigterm(verb: Coroutine[Any, Any, None]) -> None:
@@ -263,7 +294,7 @@ async def _run_until_sigterm(verb: Coroutine[Any, Any, None]) -> None:
 
 
 def reach_of(connection: dict[str, Any]) -> ClientSettings:
-    """Build the ClientSettings (addresses, client id, TLS) that a verb's connection options describe."""
+    """Build the ClientSettings (addresses, client id, TLS, SASL) that a verb's connection options describe."""
     from kbroker.cli.client.properties import load_properties, reach
 
     given = dict(connection)

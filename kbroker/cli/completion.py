@@ -67,7 +67,7 @@ async def _ask_cluster(reach: ClientSettings, ask: Any) -> list[str]:
 
     async with (
         asyncio.timeout(ANSWER_SECONDS_MAX),
-        Cluster(reach.bootstrap, reach.context(), retry_seconds=0) as cluster,
+        Cluster(reach.bootstrap, reach.context(), sasl=reach.sasl, retry_seconds=0) as cluster,
     ):
         names: list[str] = await ask(cluster)
         return names

@@ -8,7 +8,7 @@ import asyncio
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from kbroker.cli.client.connection import CLIENT_ID, Address, Connection, connect
 from kbroker.cli.client.errors import ClientError, Disconnected, Unreachable, error_of, raise_error
@@ -20,6 +20,9 @@ from kbroker.protocol.messages.metadata import (
     MetadataResponse,
     MetadataResponseTopic,
 )
+
+if TYPE_CHECKING:
+    from kbroker.cli.client.sasl import Credentials
 
 T = TypeVar("T")
 
@@ -50,11 +53,13 @@ class Cluster:
         bootstrap: Sequence[Address],
         tls: ssl.SSLContext | None = None,
         *,
+        sasl: Credentials | None = None,
         client_id: str = CLIENT_ID,
         retry_seconds: float = RETRY_SECONDS_MAX,
     ) -> None:
         self.bootstrap = list(bootstrap)
         self.tls = tls
+        self.sasl = sasl
         self.brokers: dict[int, Address] = {}
         self.controller_id = -1
         self.cluster_id: str | None = None
@@ -89,7 +94,9 @@ class Cluster:
         async with self._opening.setdefault(which, asyncio.Lock()):
             found = self._connections.get(which)
             if found is None or not found.open:
-                found = self._connections[which] = await connect(address, self.tls, self._client_id)
+                found = self._connections[which] = await connect(
+                    address, self.tls, self._client_id, self.sasl
+                )
             return found
 
     async def any(self) -> Connection:

@@ -5,18 +5,25 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+import time
 from collections import deque
-from typing import Any, NamedTuple, TypeVar
+from contextlib import suppress
+from math import inf
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from kbroker import __version__
 from kbroker.cli.client import alerts
-from kbroker.cli.client.errors import Disconnected, Silent, TlsRefused, TooOld, Unreachable
+from kbroker.cli.client.errors import Disconnected, LoginRefused, Silent, TlsRefused, TooOld, Unreachable
 from kbroker.cli.client.trust import why_not_accepted
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import APIS, RESPONSES
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from kbroker.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from kbroker.protocol.wire import Message
+
+if TYPE_CHECKING:
+    from kbroker.cli.client.sasl import Credentials
 
 M = TypeVar("M", bound=Message)
 
@@ -28,6 +35,8 @@ ANSWER_SECONDS_MAX = 40.0
 STREAM_BYTES = 1 << 20
 # The largest answer that is read: Kafka's own limit of a request, 100 MiB, and some.
 ANSWER_BYTES_MAX = 128 << 20
+# The share of a SASL session after which the next request renews it first (KIP-368).
+RENEW_AFTER = 0.8
 
 
 class Address(NamedTuple):
@@ -59,9 +68,14 @@ class Connection:
         self.versions: dict[int, tuple[int, int]] = {}
         self._client_id = client_id
         self._reader, self._writer = reader, writer
+        self._tls = writer.get_extra_info("sslcontext")
+        self._asked = self._closed = False
         self._number = 0
         self._waiting: deque[_Waiting] = deque()
         self._failed: Exception | None = None
+        self._sasl: Credentials | None = None
+        self._renew_at = inf
+        self._renewing = asyncio.Lock()  # keeps requests out of a login, and in their order
         self._reading = asyncio.create_task(self._read(), name=f"answers of {address}")
 
     @property
@@ -87,10 +101,18 @@ class Connection:
     ) -> Any:
         """The answer to a request. Disconnected when the connection ends first."""
         version = self.version(type(request), newest=newest, oldest=oldest)
-        return await self._ask(request, version, within)
+        await self._renew_session()
+        is_first, self._asked = not self._asked, True
+        try:
+            return await self._ask(request, version, within)
+        except Disconnected as error:
+            if is_first and self._sasl is None and not isinstance(error, Silent) and not self._closed:
+                await _check_needs_no_login(self.address, self._tls)
+            raise
 
     async def tell(self, request: Message, *, newest: int = 99) -> None:
         """Send a request that is not answered: Produce with acks=0."""
+        await self._renew_session()
         self._check()
         self._number += 1
         version = self.version(type(request), newest=newest)
@@ -183,8 +205,54 @@ class Connection:
             answer = await self._ask(ApiVersionsRequest(), 0, CONNECT_SECONDS_MAX)
         self.versions = {api.api_key: (api.min_version, api.max_version) for api in answer.api_keys}
 
+    async def log_in(self, sasl: Credentials) -> None:
+        """Authenticate by SASL. LoginRefused says why not."""
+
+        async def send(message: bytes) -> bytes:
+            sent_at, request = time.monotonic(), SaslAuthenticateRequest(auth_bytes=message)
+            answer = await self._ask(request, self.version(SaslAuthenticateRequest), ANSWER_SECONDS_MAX)
+            if answer.error_code:
+                what = "token" if sasl.tokens else "user and the password"
+                why = f"{self.address} refuses the login: {answer.error_message}"
+                raise LoginRefused(why, f"check the {what}, or see the reason in the broker's log")
+            self._renew_at = sent_at + (RENEW_AFTER * answer.session_lifetime_ms / 1000 or inf)
+            return bytes(answer.auth_bytes)
+
+        self._sasl = sasl
+        offered = await self.sasl_handshake(sasl.mechanism)
+        if not offered and self._renew_at < inf:  # a broker renews a session once a second at most
+            self._fail(Disconnected(f"the broker at {self.address} does not renew the session"))
+            self._check()
+        if not offered:
+            cure = "use the port of a SASL listener, or leave out --sasl-user and security.protocol=SASL_*"
+            raise LoginRefused(f"the listener at {self.address} has no SASL", cure)
+        if sasl.mechanism not in offered:
+            cure = f"set --sasl-mechanism (sasl.mechanism) to {' or '.join(offered)}"
+            raise LoginRefused(f"{self.address} does not offer {sasl.mechanism}", cure)
+        try:
+            await sasl.exchange(send)
+        except ValueError as error:
+            raise LoginRefused(
+                f"no login at {self.address}: {error}", "check that this is the right broker"
+            ) from None
+
+    async def sasl_handshake(self, mechanism: str) -> list[str]:
+        """Ask for a mechanism. Return those that the listener offers: none if it has no SASL."""
+        if SaslHandshakeRequest.API_KEY not in self.versions:
+            return []
+        return list(
+            (await self._ask(SaslHandshakeRequest(mechanism=mechanism), 1, ANSWER_SECONDS_MAX)).mechanisms
+        )
+
+    async def _renew_session(self) -> None:
+        if self._sasl is not None:
+            async with self._renewing:
+                if time.monotonic() >= self._renew_at:
+                    await self.log_in(self._sasl)
+
     async def close(self) -> None:
         """End it."""
+        self._closed = True
         self._fail(Disconnected(f"the connection to {self.address} is closed"))
         self._reading.cancel()
         await asyncio.gather(self._reading, return_exceptions=True)
@@ -202,8 +270,34 @@ def _disconnected(address: Address, error: Exception) -> Disconnected | Unreacha
     return Disconnected(f"the broker at {address} closed the connection")
 
 
-async def connect(address: Address, tls: ssl.SSLContext | None, client_id: str = CLIENT_ID) -> Connection:
-    """An open connection that knows the broker's versions. Unreachable where that is not to be had."""
+async def connect(
+    address: Address, tls: ssl.SSLContext | None, client_id: str = CLIENT_ID, sasl: Credentials | None = None
+) -> Connection:
+    """Return a connection that knows the broker's versions and has logged in. Raises Unreachable or LoginRefused."""
+    connection = await _open(address, tls, client_id)
+    if sasl is not None:
+        try:
+            await connection.log_in(sasl)
+        except BaseException:
+            await connection.close()
+            raise
+    return connection
+
+
+async def _check_needs_no_login(address: Address, tls: ssl.SSLContext | None) -> None:
+    """Raise LoginRefused if a listener has SASL: such a one closes on other requests without saying why."""
+    with suppress(Unreachable, Disconnected):
+        connection = await _open(address, tls, CLIENT_ID)
+        try:
+            offered = await connection.sasl_handshake("SCRAM-SHA-512")
+        finally:
+            await connection.close()
+        if offered:
+            cure = "give --sasl-user NAME, or a file with security.protocol and sasl.* for --command-config"
+            raise LoginRefused(f"{address} wants a SASL login ({', '.join(offered)})", cure)
+
+
+async def _open(address: Address, tls: ssl.SSLContext | None, client_id: str) -> Connection:
     try:
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
             reader, writer = await asyncio.open_connection(

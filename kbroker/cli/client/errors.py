@@ -19,6 +19,14 @@ class TlsRefused(Unreachable):
     """One side refused the TLS handshake. Another attempt ends the same way."""
 
 
+class LoginRefused(ClientError):
+    """The SASL login failed, or the listener wants one. Another attempt ends the same way."""
+
+    def __init__(self, why: str, cure: str) -> None:
+        super().__init__(f"{why}; {cure}")
+        self.why, self.cure = why, cure
+
+
 class Disconnected(ClientError):
     """The connection ended before the answer came."""
 

@@ -6,7 +6,8 @@ _EFFECTIVE = """
 bootstrap.servers client.id security.protocol ssl.cipher.suites ssl.enabled.protocols
 ssl.endpoint.identification.algorithm ssl.key.password ssl.keystore.certificate.chain ssl.keystore.key
 ssl.keystore.location ssl.keystore.password ssl.keystore.type ssl.truststore.certificates ssl.truststore.location
-ssl.truststore.password ssl.truststore.type
+ssl.truststore.password ssl.truststore.type sasl.jaas.config sasl.mechanism sasl.mechanisms sasl.password
+sasl.username
 """
 _OTHERS = """
 acks allow.auto.create.topics auto.commit.interval.ms auto.offset.reset batch.size buffer.memory

@@ -1,4 +1,4 @@
-"""Addresses and TLS options for reaching a cluster, from flags and from a client.properties file as Kafka's tools have.
+"""Addresses, TLS options and credentials for a cluster, from flags and from a client.properties file of Kafka's tools.
 
 Reads the files that the user names. No message contains a value that may be secret.
 """
@@ -12,18 +12,19 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kbroker.bootstrap import Servers, parse_servers
+from kbroker.bootstrap import PROTOCOLS, Servers, parse_servers
 from kbroker.cli.client.connection import CLIENT_ID, Address
 from kbroker.cli.client.errors import ClientError
 
 if TYPE_CHECKING:
+    from kbroker.cli.client.sasl import Credentials
     from kbroker.config.tls import TlsOptions
     from kbroker.security.certificates import Validity
 
 DEFAULT_SERVERS = "localhost"
 BOOTSTRAP = "bootstrap.servers"
 VARIABLE = "KBROKER_BOOTSTRAP"
-PROTOCOLS = ("PLAINTEXT", "SSL")
+PASSWORD_VARIABLE = "KBROKER_PASSWORD"
 PEM = "PEM"
 # A file that is larger is another one by mistake: all authorities of a system are 250 KB.
 FILE_BYTES_MAX = 4 << 20
@@ -48,6 +49,7 @@ class ClientSettings:
     # Names in sentences about the options -> what the user typed in their place: a flag and its file.
     typed: Mapping[str, str] = field(default_factory=dict)
     notice: str = ""  # what the user may not expect of the addresses
+    sasl: Credentials | None = None
 
     def context(self) -> ssl.SSLContext | None:
         """The TLS context, or None for plain text. ClientError where the files do not make one."""
@@ -101,6 +103,9 @@ def reach(
     ca: Path | None,
     cert: Path | None,
     key: Path | None,
+    sasl_user: str | None = None,
+    sasl_mechanism: str | None = None,
+    password: str | None = None,
     file: Path | None = None,
     by_variable: bool = False,
 ) -> ClientSettings:
@@ -108,11 +113,11 @@ def reach(
     if file is not None:
         _check_names(properties, file, addressed=bootstrap is not None)
     servers = _servers(bootstrap, properties, file, VARIABLE if by_variable else "--bootstrap-server")
-    protocol = properties.get("security.protocol", "PLAINTEXT").upper()
+    protocol = properties.get("security.protocol", "PLAINTEXT").strip().upper()
     if protocol not in PROTOCOLS:
-        raise ClientError(f"security.protocol={protocol}: {_not_spoken(protocol)}")
-    if servers.protocol not in (None, *PROTOCOLS):
-        raise ClientError(f"{servers.protocol}:// before an address: {_not_spoken(servers.protocol)}")
+        raise ClientError(f"security.protocol={protocol}: choose among {', '.join(PROTOCOLS)}")
+    protocols = (protocol, servers.protocol or "")
+    has_sasl = sasl_user is not None or sasl_mechanism or any(each.startswith("SASL") for each in protocols)
     options = {name: value for name, value in properties.items() if name.startswith("ssl.")}
     typed: dict[str, str] = {}
     if ca is not None:
@@ -131,18 +136,28 @@ def reach(
     return ClientSettings(
         bootstrap=tuple(Address(*each) for each in servers.addresses),
         client_id=properties.get("client.id", CLIENT_ID),
-        tls=tls or "SSL" in (protocol, servers.protocol) or any(path is not None for path in (ca, cert, key)),
+        tls=tls
+        or any(each.endswith("SSL") for each in protocols)
+        or any(path is not None for path in (ca, cert, key)),
         check_host=bool(identification.strip()),
         ssl_options=options,
         typed=typed,
+        sasl=_credentials(properties, sasl_user, sasl_mechanism, password) if has_sasl else None,
         notice=_notice(servers, properties, file) if by_variable else "",
     )
 
 
-def _not_spoken(protocol: str) -> str:
-    if protocol.startswith("SASL"):
-        return "this command line does not speak SASL yet; use PLAINTEXT or SSL"
-    return "choose PLAINTEXT or SSL"
+def _credentials(
+    properties: Mapping[str, str], user: str | None, mechanism: str | None, password: str | None
+) -> Credentials:
+    from kbroker.cli.client.sasl import credentials_of
+
+    if user == "":  # what a shell makes of "$UNSET": it must not mean the file's user
+        raise ClientError("--sasl-user is empty: give a name, or leave it out")
+    if user or not properties.keys() & {"sasl.password", "sasl.jaas.config"}:
+        password = password or os.environ.get(PASSWORD_VARIABLE)
+    flags = {"sasl.username": user, "sasl.mechanism": mechanism, "sasl.password": password}
+    return credentials_of({**properties, **{name: value for name, value in flags.items() if value}})
 
 
 def _check_names(properties: Mapping[str, str], file: Path, *, addressed: bool) -> None:
@@ -160,7 +175,7 @@ def _check_names(properties: Mapping[str, str], file: Path, *, addressed: bool) 
             )
         quoted = len(value) > 1 and value[0] in "\"'" and value[0] == value[-1]
         if quoted and name in EFFECTIVE and name != BOOTSTRAP and "password" not in name:
-            shown = "[hidden]" if name in PEM_TEXTS else value
+            shown = "[hidden]" if name in (*PEM_TEXTS, "sasl.jaas.config") else value
             raise ClientError(
                 f"{file}: the quotes around {name}={shown} belong to the value here: leave them out"
             )

@@ -12,7 +12,7 @@ from kbroker.cli.client import admin
 from kbroker.cli.client.cluster import Cluster
 from kbroker.cli.client.connection import Address
 from kbroker.cli.client.consumer import Chunk, Consumer
-from kbroker.cli.client.errors import ClientError, code_of, error_of, say
+from kbroker.cli.client.errors import ClientError, LoginRefused, code_of, error_of, say
 from kbroker.cli.client.properties import ClientSettings
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 from kbroker.cli.diagnosis.probe import AddressSource, Probe, probe
@@ -67,14 +67,30 @@ async def examine(reach: ClientSettings, topic: str | None, token: str) -> Async
                 yield finding
     if not usable:
         return
-    cluster = Cluster(usable, tls, client_id=reach.client_id, retry_seconds=TIMEOUT_MS / 1000)
+    cluster = Cluster(
+        usable, tls, sasl=reach.sasl, client_id=reach.client_id, retry_seconds=TIMEOUT_MS / 1000
+    )
     try:
         async with cluster:
+            if reach.sasl is not None:
+                yield _logged_in(reach.sasl.mechanism, encrypted=reach.tls)
             async for finding in _examine_cluster(cluster, usable, tls, any_tls, topic, token):
                 yield finding
+    except LoginRefused as error:
+        yield failed("login", error.why, error.cure)
     except (ClientError, KafkaError) as error:
         words = say(error) if isinstance(error, KafkaError) else str(error)
         yield failed("cluster", words, "see the broker's log at this moment")
+
+
+def _logged_in(mechanism: str, *, encrypted: bool) -> Finding:
+    if encrypted:
+        return ok("login", f"accepted by {mechanism}")
+    return warning(
+        "login",
+        f"accepted by {mechanism}, without TLS",
+        "use a SASL_SSL listener where others share the network",
+    )
 
 
 async def _check_for_stricter_clients(address: Address, reach: ClientSettings) -> list[Finding]:
@@ -195,7 +211,7 @@ def _check_metadata(cluster: Cluster, answer: MetadataResponse) -> list[Finding]
 
 async def _same_cluster(cluster: Cluster, node: int, address: Address, tls: ssl.SSLContext | None) -> Finding:
     check = f"broker {node}: cluster"
-    async with Cluster([address], tls, retry_seconds=0) as there:
+    async with Cluster([address], tls, sasl=cluster.sasl, retry_seconds=0) as there:
         answer = await there.metadata([])
     if answer.cluster_id == cluster.cluster_id:
         return ok(check, f"{address} is of the same cluster")

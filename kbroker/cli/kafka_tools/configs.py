@@ -1,4 +1,4 @@
-"""kafka-configs: configs of topics and brokers, quotas of users, client ids and addresses."""
+"""kafka-configs: configs of topics and brokers, quotas of users, client ids and addresses, SCRAM credentials."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from decimal import Decimal
 from itertools import zip_longest
 from pathlib import Path
 
-from kbroker.cli.client import admin, quotas
+from kbroker.cli.client import admin, quotas, users
 from kbroker.cli.client.cluster import Cluster
 from kbroker.cli.client.properties import load_properties
 from kbroker.cli.common import Failure, check_text
@@ -19,6 +19,7 @@ from kbroker.cli.kafka_tools.flags import Parser, given, one_of, pair
 from kbroker.cli.output import printable
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
+from kbroker.security.sasl import scram
 
 # kind of entity -> its name in requests. --entity-type takes the plural of a kind.
 RESOURCES = {"topic": admin.TOPIC, "broker": admin.BROKER}
@@ -126,11 +127,41 @@ async def _alter(cluster: Cluster, flags: Namespace) -> None:
             await admin.alter_configs(cluster, RESOURCES[kind], name, setting=setting, deleting=deleting)
         except KafkaError as error:
             raise with_cure(error, setting, clearing="--delete-config {} restores the default") from None
+    elif any(key.upper().startswith("SCRAM-") for key in (*setting, *deleting)):
+        await _alter_credentials(cluster, flags, setting, deleting)
     else:
         limits = {key: _quota(key, value) for key, value in setting.items()}
         await quotas.alter_quotas(cluster, _quota_entity(flags), setting=limits, deleting=deleting)
     changed = f"config for {kind} {name}" if name else f"default config for {kind}s in the cluster"
     print(printable(f"Completed updating {changed}."))
+
+
+async def _alter_credentials(
+    cluster: Cluster, flags: Namespace, setting: dict[str, str], deleting: list[str]
+) -> None:
+    user = flags.entity.get("user")
+    if not user or len(flags.entity) > 1:
+        raise Failure("a SCRAM credential belongs to one user: give --entity-type users --entity-name NAME")
+    if not {*setting, *deleting} <= scram.BY_NAME.keys():
+        raise Failure(
+            f"credentials are {' and '.join(scram.BY_NAME)}; alter quotas by a command of their own"
+        )
+    credentials = {mechanism: _credential(mechanism, text) for mechanism, text in setting.items()}
+    for mechanism in deleting:
+        await users.delete_credential(cluster, user, mechanism)
+    for mechanism, (password, iterations) in credentials.items():
+        await users.set_password(cluster, user, mechanism, password, iterations)
+
+
+def _credential(mechanism: str, text: str) -> tuple[str, int]:
+    """Return the password and the iterations in a credential's value."""
+    found = re.fullmatch(r"(?:iterations=(?:-1|([0-9]{1,9})),)?password=(.+)", text)
+    if found is None or ",iterations=" in found[2]:
+        raise Failure(f"write {mechanism}=[password=SECRET] or {mechanism}=[iterations=8192,password=SECRET]")
+    iterations = int(found[1] or scram.ITERATIONS_MIN)
+    if not scram.ITERATIONS_MIN <= iterations <= scram.ITERATIONS_MAX:
+        raise Failure(f"{mechanism} takes {scram.ITERATIONS_MIN} to {scram.ITERATIONS_MAX} iterations")
+    return found[2], iterations
 
 
 async def _describe_configs(cluster: Cluster, flags: Namespace) -> None:
@@ -178,6 +209,10 @@ async def _describe_quotas(cluster: Cluster, flags: Namespace) -> None:
         )
         values = ", ".join(sorted(f"{each.key}={_java_double(each.value)}" for each in entry.values))
         print(printable(f"Quota configs for {entity} are {values}"))
+    if list(flags.entity) == ["user"] and flags.entity["user"] != DEFAULT_ENTITY:
+        for user, credentials in (await users.describe_users(cluster, flags.entity["user"])).items():
+            values = ", ".join(f"{name}=iterations={iterations}" for name, iterations in credentials.items())
+            print(printable(f"SCRAM credential configs for user-principal '{user}' are {values}"))
 
 
 def _quota_entity(flags: Namespace) -> quotas.Entity:
@@ -185,8 +220,6 @@ def _quota_entity(flags: Namespace) -> quotas.Entity:
 
 
 def _quota(name: str, value: str) -> float:
-    if name.startswith("SCRAM-"):
-        raise Failure(f"{name} is not supported: kbroker has no SASL; use TLS with client certificates")
     try:
         return float(value)
     except ValueError:

@@ -32,6 +32,8 @@ def client_parser(tool: str, description: str, *, config_flags: Sequence[str] = 
     parser.flag("--ca", type=Path, metavar="FILE", help="the certificates to trust, PEM")
     parser.flag("--cert", type=Path, metavar="FILE", help="the client's certificate chain, PEM")
     parser.flag("--key", type=Path, metavar="FILE", help="the client's private key, PEM")
+    parser.flag("--sasl-user", metavar="NAME", help="log in as this user, with $KBROKER_PASSWORD")
+    parser.flag("--sasl-mechanism", metavar="NAME", help="default: SCRAM-SHA-512")
     parser.unsupported(
         "--zookeeper",
         "--bootstrap-controller",
@@ -58,7 +60,7 @@ def run(
             await _wait_for(cluster, brokers, seconds)
             await action(cluster, flags)
 
-    connection = {name: getattr(flags, name) for name in ("command_config", "tls", "ca", "cert", "key")}
+    connection = {name: getattr(flags, name) for name in common.CONNECTION_OPTIONS if name != "bootstrap"}
     common.run(verb, {**connection, "bootstrap": flags.bootstrap_server, "properties": properties}, "text")
 
 

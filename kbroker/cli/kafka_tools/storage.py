@@ -16,7 +16,11 @@ def main(args: Sequence[str]) -> None:
     parser.ignored("--config", "-c", "--cluster-id", "-t", "--ignore-formatted", "-g")
     parser.ignored("--release-version", "-r", "--feature", "-f", "--standalone", "-s")
     parser.ignored("--no-initial-controllers", "-N", "--initial-controllers", "-I")
-    parser.unsupported("--add-scram", "-S", cure="kbroker has no SASL; use TLS with client certificates")
+    parser.unsupported(
+        "--add-scram",
+        "-S",
+        cure="name the first users in kbroker.sasl.users (KAFKA_KBROKER_SASL_USERS=name=password)",
+    )
     if parser.read(args).command == "random-uuid":
         print(uuid_text(new_uuid(random.SystemRandom())))
     else:

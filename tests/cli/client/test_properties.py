@@ -52,7 +52,7 @@ def test_servers_that_were_given_empty_are_not_the_default(empty):
         made({"bootstrap.servers": "there:1"}, bootstrap=empty)
 
 
-@pytest.mark.parametrize("protocol", ["SASL_SSL", "SASL_PLAINTEXT", "TLS"])
+@pytest.mark.parametrize("protocol", ["SASL", "TLS"])
 def test_protocols_that_are_not_spoken_are_named(protocol):
     with pytest.raises(ClientError, match=f"security.protocol={protocol}"):
         made({"security.protocol": protocol})
@@ -171,9 +171,7 @@ def test_a_protocol_before_the_address_means_tls():
     assert made(bootstrap="SSL://there:1").tls
     assert not made(bootstrap="PLAINTEXT://there:1").tls
     assert made(bootstrap="PLAINTEXT://there:1", tls=True).tls
-    with pytest.raises(
-        ClientError, match=r"^SASL_SSL:// before an address: this command line does not speak SASL"
-    ):
+    with pytest.raises(ClientError, match=r"^SCRAM-SHA-512 needs a user: give --sasl-user"):
         made(bootstrap="SASL_SSL://there:1")
 
 

@@ -1,0 +1,154 @@
+"""`kbroker user ...`: create, list and delete SCRAM users, and change their passwords."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+import click
+
+from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
+from kbroker.cli.output import printable, table
+
+if TYPE_CHECKING:
+    from kbroker.cli.client.cluster import Cluster
+
+MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
+ITERATIONS = click.IntRange(4096, 16384)
+PASSWORD_BYTES_MAX = 4096
+
+name_argument = click.argument("name", callback=refuse_dashes)
+
+
+def with_password(command: Callable[..., None]) -> Callable[..., None]:
+    """Give a command the argument `password`. No flag takes it: other users of the machine can read command lines."""
+
+    @click.option(
+        "--password-file",
+        type=click.File("rb"),
+        metavar="FILE",
+        help="Read the user's new password from this file [default: ask on a terminal, else read stdin].",
+    )
+    @functools.wraps(command)
+    def reading(password_file: BinaryIO | None, **given: Any) -> None:
+        if password_file is None and sys.stdin.isatty():
+            question = f"New password of {printable(given['name'])}"
+            typed = click.prompt(question, hide_input=True, confirmation_prompt=True, err=True)
+            data = typed.encode("utf-8", "surrogateescape")
+        else:
+            data = (password_file or sys.stdin.buffer).read(PASSWORD_BYTES_MAX + 1)
+        command(password=_password_in(data), **given)
+
+    return reading
+
+
+def _password_in(data: bytes) -> str:
+    from kbroker.config.text import decode_text
+
+    if len(data) > PASSWORD_BYTES_MAX:
+        raise Failure(f"the password is longer than {PASSWORD_BYTES_MAX} bytes: is it the right file?")
+    try:
+        password = decode_text(data).rstrip("\r\n")
+    except ValueError as error:
+        raise Failure(f"the password is {error}") from None
+    if not password:
+        raise Failure("the password is empty: give it on stdin, or by --password-file FILE")
+    if not password.isprintable() or password != password.strip():
+        raise Failure(
+            "the password has several lines, an invisible character or a space at one end: remove that"
+        )
+    return password
+
+
+@click.group()
+def user() -> None:
+    """Create, list and delete SCRAM users, and change their passwords."""
+
+
+@user.command()
+@name_argument
+@click.option(
+    "--mechanism", type=click.Choice(MECHANISMS, case_sensitive=False), help="Only this one [default: both]."
+)
+@click.option(
+    "--iterations", type=ITERATIONS, default=ITERATIONS.min, show_default=True, help="Rounds of the hash."
+)
+@click.option("--if-not-exists", is_flag=True, help="Leave an existing user as it is, without failing.")
+@with_password
+@remote
+async def create(
+    session: Session, name: str, password: str, mechanism: str | None, iterations: int, if_not_exists: bool
+) -> None:
+    """Create a user."""
+    from kbroker.cli.client import users
+
+    shown = printable(name)
+    async with session.cluster() as cluster:
+        if await users.describe_users(cluster, name):
+            if not if_not_exists:
+                raise Failure(
+                    f"the user {shown} exists already: `kbroker user password` changes its password"
+                )
+            return session.done(f"user {shown} exists already", {"user": name, "created": False})
+        for each in [mechanism] if mechanism else MECHANISMS:
+            await users.set_password(cluster, name, each, password, iterations)
+    session.done(f"created user {shown}", {"user": name, "created": True})
+
+
+@user.command("password")
+@name_argument
+@click.option("--iterations", type=ITERATIONS, help="Rounds of the hash [default: as before].")
+@with_password
+@remote
+async def change_password(session: Session, name: str, password: str, iterations: int | None) -> None:
+    """Change a user's password, for all its mechanisms."""
+    from kbroker.cli.client import users
+
+    async with session.cluster() as cluster:
+        for mechanism, before in (await _credentials(cluster, name)).items():
+            await users.set_password(cluster, name, mechanism, password, iterations or before)
+    session.done(f"changed the password of {printable(name)}", {"user": name, "changed": True})
+
+
+@user.command("list")
+@remote
+async def list_(session: Session) -> None:
+    """List users, one row for each mechanism."""
+    from kbroker.cli.client import users
+
+    async with session.cluster() as cluster:
+        found = await users.describe_users(cluster)
+    rows = [(name, *credential) for name, credentials in found.items() for credential in credentials.items()]
+    if session.json:
+        session.document([dict(zip(("user", "mechanism", "iterations"), row, strict=True)) for row in rows])
+    else:
+        table(["user", "mechanism", ">iterations"], rows)
+
+
+@user.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=refuse_dashes)
+@asks_first("Delete the user {}?", "names")
+@remote
+async def delete(session: Session, names: tuple[str, ...]) -> None:
+    """Delete users. Their ACLs stay, and their open connections until the sessions end."""
+    from kbroker.cli.client import users
+
+    async with session.cluster() as cluster:
+        found = {name: await _credentials(cluster, name) for name in names}
+        for name, credentials in found.items():
+            for mechanism in credentials:
+                await users.delete_credential(cluster, name, mechanism)
+    session.done(
+        f"deleted {printable(', '.join(found))}", [{"user": name, "deleted": True} for name in found]
+    )
+
+
+async def _credentials(cluster: Cluster, name: str) -> dict[str, int]:
+    from kbroker.cli.client import users
+
+    found = await users.describe_users(cluster, name)
+    if name not in found:
+        raise Failure(f"there is no user {name!r}: `kbroker user list` shows all")
+    return found[name]

@@ -1,0 +1,194 @@
+"""`kbroker user`, and the logins of the verbs, the doctor and Kafka's tools."""
+
+import asyncio
+
+import pytest
+
+from kbroker.cli import kafka_tools
+from kbroker.cli.client import connection
+from kbroker.cli.client.errors import LoginRefused
+from kbroker.cli.client.sasl import Credentials
+from kbroker.protocol.messages.metadata import MetadataRequest
+from kbroker.testing import Broker
+from tests.support.identity_provider import CLIENT_SECRET, IdentityProvider, token_of
+from tests.support.raw_client import address_of
+
+ADMIN = ("--sasl-user", "admin")
+
+
+@pytest.fixture(scope="module")
+def provider():
+    with IdentityProvider() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def broker(provider):
+    options = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512,OAUTHBEARER",
+        "kbroker.sasl.users": "admin=admin-secret",
+        "connection.failed.authentication.delay.ms": "0",
+        "connections.max.reauth.ms": "3600000",
+        "offsets.topic.num.partitions": "1",
+    }
+    with Broker(config=options | provider.options) as running:
+        yield running
+
+
+@pytest.fixture(autouse=True)
+def _password(monkeypatch):
+    monkeypatch.setenv("KBROKER_PASSWORD", "admin-secret")
+
+
+@pytest.fixture
+def user(cli, tmp_path):
+    """Run a verb of `kbroker user` that reads a password."""
+
+    def run(*args, password, code=0):
+        (tmp_path / "password").write_bytes(password)
+        return cli("user", *args, *ADMIN, "--password-file", tmp_path / "password", code=code)
+
+    return run
+
+
+@pytest.fixture
+def log_in(cli, tmp_path):
+    """List the topics with these lines of client properties."""
+
+    def run(*lines, code=0):
+        (tmp_path / "client").write_text("\n".join(["security.protocol=sasl_plaintext", *lines]))
+        return cli("topic", "list", "--command-config", tmp_path / "client", code=code)
+
+    return run
+
+
+def test_a_user_is_created_listed_given_a_new_password_and_deleted(cli, user, log_in):
+    assert "created user ann\n" == user("create", "ann", "--iterations", 8192, password=b"first").out
+    log_in("sasl.username=ann", "sasl.password=first")
+
+    user("password", "ann", password=b"second")
+    log_in("sasl.username=ann", "sasl.password=second")
+    log_in("sasl.username=ann", "sasl.password=first", "sasl.mechanisms=PLAIN", code=1)
+    listed = [row[1:] for row in cli("user", "list", *ADMIN).rows if row[0] == "ann"]
+    assert [["SCRAM-SHA-256", "8192"], ["SCRAM-SHA-512", "8192"]] == listed
+
+    cli("user", "delete", "ann", *ADMIN)
+    assert "refuses the login" in log_in("sasl.username=ann", "sasl.password=second", code=1).err
+    assert "there is no user 'ann'" in cli("user", "delete", "ann", *ADMIN, code=1).err
+
+
+def test_creating_a_user_again_keeps_its_password(user, log_in):
+    user("create", "bob", password=b"first")
+
+    assert "exists already" in user("create", "bob", password=b"second", code=1).err
+    user("create", "bob", "--if-not-exists", password=b"second")
+    log_in("sasl.username=bob", "sasl.password=first")
+
+
+def test_a_configured_user_is_changed_in_the_configuration(user):
+    assert "kbroker.sasl.users" in user("password", "admin", password=b"new", code=1).err
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_password_file_is_read_as_editors_save_it(user, log_in, encoding):
+    user("create", encoding, password="grüß\r\n".encode(encoding))
+
+    log_in(f"sasl.username={encoding}", "sasl.password=grüß")
+
+
+@pytest.mark.parametrize(
+    "password, why",
+    [
+        (b"\n", "empty"),
+        (b"a\nb", "several lines"),
+        (b"a \n", "space"),
+        (b"\xfc", "UTF-8"),
+        (b"a" * 5000, "longer"),
+    ],
+)
+def test_a_doubtful_password_is_refused(user, password, why):
+    assert why in user("create", "eve", password=password, code=1).err
+
+
+@pytest.mark.parametrize("module", ["plain.PlainLoginModule", "scram.ScramLoginModule"])
+def test_the_jaas_line_of_a_java_client_logs_in(log_in, module):
+    line = f"sasl.jaas.config=org.apache.kafka.common.security.{module} required \\\n  username='admin' "
+
+    log_in(line + 'password="admin-secret";')
+    log_in(line + 'password="wrong";', code=1)
+
+
+def test_a_token_comes_from_a_file(log_in, provider, tmp_path):
+    lines = "sasl.mechanism=OAUTHBEARER", f"sasl.oauthbearer.token.endpoint.url=file://{tmp_path}/token"
+    assert "No such file" in log_in(*lines, code=1).err
+
+    (tmp_path / "token").write_text(token_of(provider.key) + "\r\n")
+    log_in(*lines)
+
+    (tmp_path / "token").write_text(token_of(provider.key, aud="other"))
+    assert "invalid_token" in log_in(*lines, code=1).err
+
+
+def test_a_token_comes_from_the_identity_provider(log_in, provider):
+    url = f"sasl.oauthbearer.token.endpoint.url={provider.url}/token"
+    jaas = 'sasl.jaas.config=OAuthBearerLoginModule required clientId="app" clientSecret="{}";'
+
+    log_in(url, jaas.format(CLIENT_SECRET))
+    assert "HTTP status 401" in log_in(url, jaas.format("wrong"), code=1).err
+
+
+def test_a_verb_without_credentials_is_told_the_mechanisms(cli):
+    assert "wants a SASL login (PLAIN, SCRAM-SHA-512, OAUTHBEARER)" in cli("topic", "list", code=1).err
+
+
+def test_a_mechanism_that_is_not_enabled_is_told_the_others(cli):
+    done = cli("topic", "list", *ADMIN, "--sasl-mechanism", "scram-sha-256", code=1)
+
+    assert "PLAIN or SCRAM-SHA-512" in done.err
+
+
+def test_a_login_on_a_listener_without_sasl_says_so(cli):
+    with Broker() as plain:
+        assert "has no SASL" in cli("topic", "list", *ADMIN, "-b", plain.bootstrap_servers, code=1).err
+
+
+def test_the_doctor_checks_the_login(cli):
+    assert "accepted by SCRAM-SHA-512, without TLS" in cli("doctor", *ADMIN).out
+    assert "check the user and the password" in cli("doctor", "-u", "nobody", code=1).out
+    assert "give --sasl-user" in cli("doctor", code=1).out
+
+
+def test_kafka_configs_sets_describes_and_deletes_a_credential(broker, capsys, log_in):
+    tool = ["kafka-configs", "-b", broker.bootstrap_servers, *ADMIN, "--user", "cy"]
+
+    assert 0 == kafka_tools.main(
+        [*tool, "--alter", "--add-config", "SCRAM-SHA-512=[iterations=5000,password=a,b]"]
+    )
+    assert 0 == kafka_tools.main([*tool, "--describe"])
+    assert "user-principal 'cy' are SCRAM-SHA-512=iterations=5000\n" in capsys.readouterr().out
+    log_in("sasl.username=cy", "sasl.password=a,b")
+
+    assert 0 == kafka_tools.main([*tool, "--alter", "--delete-config", "SCRAM-SHA-512"])
+    log_in("sasl.username=cy", "sasl.password=a,b", code=1)
+
+
+def test_a_session_is_renewed_before_the_requests_that_are_due(broker, cli, user, monkeypatch):
+    async def ask_after(act):
+        with monkeypatch.context() as patch:
+            patch.setattr(connection, "RENEW_AFTER", 1e-12)
+            address = connection.Address(*address_of(broker.bootstrap_servers))
+            opened = await connection.connect(
+                address, None, sasl=Credentials("SCRAM-SHA-512", "di", "secret")
+            )
+        try:
+            await asyncio.to_thread(act)
+            asked = (opened.ask(MetadataRequest(topics=[])) for _ in range(3))
+            return await asyncio.gather(*asked, return_exceptions=True)
+        finally:
+            await opened.close()
+
+    user("create", "di", password=b"secret")
+
+    assert [1, 1, 1] == [len(answer.brokers) for answer in asyncio.run(ask_after(lambda: None))]
+    assert isinstance(asyncio.run(ask_after(lambda: cli("user", "delete", "di", *ADMIN)))[0], LoginRefused)
