@@ -1,0 +1,103 @@
+"""The controller fences brokers that are dead or silent, and no others."""
+
+import pytest
+
+from kbroker.cluster import commands as c
+
+SESSION_SECONDS = 9
+
+
+def victim(sim, role):
+    """Return a broker of this role, which leads the topic t, and another broker."""
+    broker = sim.controller() if role == "controller" else sim.others(sim.controller())[0]
+    sim.wait(sim.client.create_topic("t", replicas=[[broker.id]]))
+    return broker, sim.others(broker)[0]
+
+
+def fencings(sim):
+    return [line for each in sim.brokers for line in each.lines("broker fenced")]
+
+
+@pytest.mark.parametrize("role", ["controller", "follower"])
+def test_a_killed_broker_is_fenced_long_before_its_session_ends(sim, role):
+    broker, other = victim(sim, role)
+
+    broker.kill()
+    sim.until(lambda: broker.id not in other.state.unfenced, 1.5)
+
+    sim.wait(sim.client.create_topic("new", 6, 1))
+    assert sim.leader_of("t") is None
+    assert set(sim.others(broker)) == {sim.leader_of("new", index) for index in range(6)}
+
+
+@pytest.mark.parametrize("role", ["controller", "follower"])
+def test_a_paused_broker_is_fenced_after_its_session_and_returns_by_itself(sim, role):
+    broker, other = victim(sim, role)
+
+    broker.pause()
+    sim.run(SESSION_SECONDS / 2)
+    assert broker.id in other.state.unfenced
+    sim.until(lambda: broker.id not in other.state.unfenced, SESSION_SECONDS)
+    broker.resume()
+
+    sim.until(lambda: sim.leader_of("t") is broker, 5)
+    sim.run(SESSION_SECONDS)
+    assert 1 == len(fencings(sim))
+
+
+def test_a_pause_of_the_whole_machine_fences_nobody(sim):
+    controller = sim.controller()
+    for broker in sim.brokers:
+        broker.pause()
+    sim.run(10 * SESSION_SECONDS)
+
+    for broker in (controller, *sim.others(controller)):
+        broker.resume()
+        sim.run(0.2)
+    sim.run(2 * SESSION_SECONDS)
+
+    assert [] == fencings(sim)
+
+
+def test_a_reset_connection_fences_nobody(sim):
+    sim.break_connections(sim.controller())
+    sim.run(2 * SESSION_SECONDS)
+
+    assert [] == fencings(sim)
+
+
+@pytest.mark.parametrize("role", ["controller", "follower"])
+def test_a_broker_that_is_cut_off_loses_its_lease_before_it_is_fenced(sim, role):
+    broker, other = victim(sim, role)
+    assert broker.node.health.why_not_ready is None
+
+    sim.isolate(broker)
+    sim.until(lambda: broker.id not in other.state.unfenced)
+
+    assert "lost touch with the controller" in broker.node.health.why_not_ready
+    sim.heal()
+    sim.until(lambda: broker.node.health.why_not_ready is None)
+    assert 1 == len(fencings(sim))
+
+
+def test_a_stopping_controller_is_fenced_and_replaced_before_it_ends(sim):
+    broker, other = victim(sim, "controller")
+
+    sim.stop(broker)
+
+    assert other.state.brokers[broker.id].stopping
+    sim.until(sim.controller_now, 0.1)
+
+
+def test_a_broker_that_was_unregistered_while_it_was_paused_ends_and_can_start_again(sim):
+    broker, other = victim(sim, "follower")
+    broker.pause()
+    sim.until(lambda: broker.id not in other.state.unfenced)
+    sim.propose(other, c.UnregisterBroker(broker.id))
+
+    broker.resume()
+    sim.until(lambda: not broker.running)
+
+    assert "was unregistered" in str(broker.error)
+    sim.start()
+    assert broker is sim.leader_of("t")
