@@ -104,6 +104,18 @@ def test_a_power_cut_at_any_step_of_forming_leaves_a_cluster_that_forms(victim, 
     assert step > 10
 
 
+def test_the_first_election_waits_until_every_voter_has_its_journal():
+    """A voter that came later would be a learner, and the young cluster would not survive the loss of another."""
+    group = Group()
+    group.drop = lambda sender, to, message: to == 2 and isinstance(message, m.SnapshotPiece)
+
+    group.start().run(5)
+
+    assert group.leader is None
+    group.heal()
+    assert [] == group.converge()
+
+
 def test_two_brokers_that_ran_alone_are_both_refused_and_keep_their_data():
     group = Group()
     group.run_alone(0, "a", cluster_id="first")

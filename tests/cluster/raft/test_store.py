@@ -9,7 +9,7 @@ import pytest
 
 from kbroker.cluster import journal
 from kbroker.cluster.commands import DeleteTopics
-from kbroker.cluster.raft import format
+from kbroker.cluster.raft import format, machine
 from kbroker.cluster.raft import messages as m
 from kbroker.errors import ErrorCode, StartError
 from tests.support.raft import PATH, Group, create
@@ -176,3 +176,13 @@ def test_the_old_journal_goes_on_where_a_snapshot_has_no_room(small_journal):
     group.crash(0, keep="none")
 
     assert 20 == len(group.start().converge())
+
+
+def test_a_snapshot_keeps_the_acknowledged_entries_that_follow_it(small_journal, group):
+    term, index = group[0].status.term, group[0].status.index
+    group.silence(1)
+
+    group.inject(0, 1, m.Append(term, index, term, [(term, machine.NO_OP)] * 100, commit_index=index + 60))
+    group.run(0.1)
+
+    assert (index + 60, 40) == (group.stored(1).snapshot.index, len(group.stored(1).entries))
