@@ -50,6 +50,11 @@ VERBS = {
         "completion",
         "Print what makes a shell complete verbs, options and topics.",
     ),
+    "recover": Verb(
+        "kbroker.cli.recover",
+        "recover",
+        "Make a new cluster of one data directory when most voters' disks are gone.",
+    ),
     "dump-log": Verb("kbroker.cli.dump_log", "dump_log", "Show what is in a segment file."),
 }
 

@@ -119,5 +119,5 @@ def damaged(path: str, why: str) -> StartError:
     """Return the StartError for a damaged Raft journal."""
     return StartError(
         f"{path} is damaged ({why}): move it away and start again while the other voters run, "
-        "and this broker copies the cluster's log from them"
+        "and this broker copies the cluster's log from them; without a majority, recover from another broker's directory"
     )

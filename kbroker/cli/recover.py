@@ -1,0 +1,114 @@
+"""`kbroker recover`: make a new cluster of what one data directory holds, after saying what may be lost."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from pathlib import Path
+
+import click
+
+from kbroker.cli import GivenPath
+from kbroker.cli.common import ask
+from kbroker.cli.output import printable
+from kbroker.cluster.journal import RAFT_JOURNAL
+from kbroker.cluster.raft import recovery
+from kbroker.cluster.raft.forming import brokers
+from kbroker.errors import StartError
+from kbroker.model import TopicPartition
+from kbroker.seams import Disk
+from kbroker.startup import CLUSTER_FOLDER
+from kbroker.storage.checkpoints import read_properties
+from kbroker.storage.directory import LOCK_FILE
+from kbroker.storage.disk import RealDisk
+from kbroker.storage.failures import cure_of
+from kbroker.storage.identity import META_FILE
+
+# Topics that are listed by name; the rest is counted.
+TOPICS_LISTED_MAX = 20
+
+
+@click.command()
+@click.option(
+    "--data-dir",
+    type=GivenPath(path_type=Path, file_okay=False, exists=True),
+    required=True,
+    metavar="DIR",
+    help="The data directory of a stopped broker.",
+)
+@click.option(
+    "--dry-run", is_flag=True, help="Say what the directory holds and what may be lost; change nothing."
+)
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+def recover(data_dir: Path, dry_run: bool, yes: bool) -> None:
+    """Make a new cluster of one data directory when most voters' disks are gone.
+
+    Stop all brokers first. Of several directories take the one whose log ends in the highest term, and then at the
+    highest entry: --dry-run shows both. While a majority of the voters has its disks this is not needed: start the
+    others on empty directories.
+    """
+    disk, path = RealDisk(), str(data_dir.absolute())
+    try:
+        if not disk.exists(f"{path}/{CLUSTER_FOLDER}/{RAFT_JOURNAL}"):
+            raise StartError(
+                f"{path} has no {CLUSTER_FOLDER}/{RAFT_JOURNAL}: name the data directory of a broker of a cluster "
+                "(one that ran alone, or was recovered already, starts as it is)"
+            )
+        lock = disk.lock(f"{path}/{LOCK_FILE}")
+        try:
+            _recover(disk, path, dry_run=dry_run, yes=yes)
+        finally:
+            lock.release()
+    except BlockingIOError as error:
+        raise click.ClickException(f"{path} is in use by {error.strerror}: stop all brokers first") from None
+    except OSError as error:
+        raise click.ClickException(f"{path} was not recovered ({error}): {cure_of(error)}") from None
+    except StartError as error:
+        raise click.ClickException(str(error)) from None
+
+
+def _recover(disk: Disk, path: str, *, dry_run: bool, yes: bool) -> None:
+    folder, node_id = f"{path}/{CLUSTER_FOLDER}", _node_id(disk, path)
+    found = recovery.plan(disk, folder, node_id)
+    _describe(found, node_id)
+    if dry_run:
+        return
+    if not yes:
+        if not sys.stdin.isatty():
+            raise click.ClickException("nothing was changed: add --yes to recover")
+        ask("Make a new cluster of this directory?")
+    recovery.carry_out(disk, folder, found)
+    click.echo(
+        f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.\n"
+        f"Remove the folder `{CLUSTER_FOLDER}` from every other data directory that is left. Then start all voters,\n"
+        f"broker {node_id} among them, or start broker {node_id} alone."
+    )
+
+
+def _node_id(disk: Disk, path: str) -> int:
+    try:
+        values = read_properties(disk, f"{path}/{META_FILE}")
+        return int(values.get("node.id") or values["broker.id"])
+    except (FileNotFoundError, KeyError, ValueError) as error:
+        raise StartError(f"{path}/{META_FILE} is missing or names no node.id: restore it") from error
+
+
+def _describe(found: recovery.Recovery, node_id: int) -> None:
+    click.echo(
+        f"Broker {node_id} of cluster {printable(found.state.cluster_id)}; the voters were {brokers(found.voters)}.\n"
+        f"Its log ends in term {found.term} at entry {found.index}. Topics: {len(found.state.topics)}.\n\n"
+        "May be lost:\n"
+        "- Changes after that entry: topics, configs, quotas, users and ACLs. Deleted ones come back."
+    )
+    _list("All records and committed offsets in partitions without a replica here", found.elsewhere)
+    _list("The latest records of partitions whose replica here was not in sync", found.behind)
+
+
+def _list(what: str, partitions: list[TopicPartition]) -> None:
+    counts = sorted(Counter(tp.topic for tp in partitions).items())
+    if counts:
+        click.echo(f"- {what}, unless another disk has them:")
+    for topic, count in counts[:TOPICS_LISTED_MAX]:
+        click.echo(f"    {printable(topic)}: {count} partition{'s' if count > 1 else ''}")
+    if len(counts) > TOPICS_LISTED_MAX:
+        click.echo(f"    and {len(counts) - TOPICS_LISTED_MAX} more")

@@ -1,0 +1,89 @@
+"""`kbroker recover` on the directories of real brokers."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+from click.testing import CliRunner
+from confluent_kafka import Producer
+
+from kbroker.cli import main
+from kbroker.testing import Cluster
+
+
+def recover(directory, *options):
+    return CliRunner().invoke(main, ["recover", "--data-dir", str(directory), *options])
+
+
+def produce(cluster, value):
+    producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
+    for partition in range(3):
+        producer.produce("orders", value, partition=partition)
+    assert 0 == producer.flush(60)
+
+
+def files(directory):
+    return {path.name: path.read_bytes() for path in (directory / "cluster").iterdir()}
+
+
+@pytest.fixture(scope="module")
+def killed(tmp_path_factory):
+    """The directories of three killed brokers. Each holds one partition of `orders`, with one record."""
+    data = tmp_path_factory.mktemp("killed")
+    with Cluster(3, data_dir=data) as cluster:
+        cluster.create_topic("orders", 3, replication_factor=1)
+        produce(cluster, b"old")
+        cluster.kill()
+    return data
+
+
+@pytest.fixture
+def survivor(killed, tmp_path):
+    return shutil.copytree(killed / "broker-2", tmp_path / "broker-2")
+
+
+def test_a_new_cluster_has_the_topics_and_the_records_of_the_disks_that_are_left(killed, survivor, tmp_path):
+    shutil.copytree(killed / "broker-1", tmp_path / "broker-1", ignore=shutil.ignore_patterns("cluster"))
+
+    assert 0 == recover(survivor, "--yes").exit_code
+
+    with Cluster(3, data_dir=tmp_path) as cluster:
+        produce(cluster, b"new")
+        assert [b"new"] * 3 + [b"old"] * 2 == sorted(record.value for record in cluster.records("orders"))
+        assert "stop all brokers first" in recover(survivor, "--yes").output
+
+
+@pytest.mark.parametrize("options, status", [(["--dry-run"], 0), (["--dry-run", "--yes"], 0), ([], 1)])
+def test_recover_says_what_may_be_lost_and_changes_nothing_without_consent(survivor, options, status):
+    before = files(survivor)
+
+    result = recover(survivor, *options)
+
+    assert (status, before) == (result.exit_code, files(survivor))
+    assert (
+        "without a replica here, unless another disk has them:\n    orders: 2 partitions\n" in result.output
+    )
+
+
+@pytest.mark.parametrize(
+    "name, words",
+    [
+        ("cluster/raft.journal", "recover from another broker's directory"),
+        ("meta.properties", "names no node.id"),
+    ],
+)
+def test_a_damaged_directory_is_not_recovered(survivor, name, words):
+    (survivor / name).write_bytes(b"")
+
+    result = recover(survivor, "--yes")
+
+    assert (1, True) == (result.exit_code, words in result.output)
+
+
+def test_a_second_recovery_is_refused(survivor):
+    recover(survivor, "--yes")
+
+    result = recover(survivor, "--yes")
+
+    assert (1, True) == (result.exit_code, "was recovered already" in result.output)
