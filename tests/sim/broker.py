@@ -53,6 +53,7 @@ class SimBroker:
         self.wall_skew_ms = 0
         self.clock_rate = 1.0  # of the monotonic clock; read at each start
         self.observers: list[Callable[[SimBroker], None]] = []  # called after each event of the process
+        self.lost_disks: list[MemoryDisk] = []  # as they were before each `wipe`, `restore` and `remove`
         self._network = network
         self._scheduler = network.scheduler
         self._random = network.scheduler.random
@@ -67,6 +68,11 @@ class SimBroker:
     def state(self) -> ClusterState:
         """The cluster's state as this broker has applied it."""
         return self.node.cluster.state
+
+    @property
+    def opened(self) -> bool:
+        """Whether the broker runs and has built its parts, so that `state` and `node.partitions` exist."""
+        return self.running and self.node._opened is not None
 
     @property
     def paused(self) -> bool:
@@ -144,6 +150,7 @@ class SimBroker:
         """Replace the disk by an empty one."""
         assert not self.running
         self._note("disk wiped")
+        self.lost_disks.append(self.disk)
         self.disk = self._empty_disk()
 
     def copy_disk(self) -> MemoryDisk:
@@ -155,11 +162,13 @@ class SimBroker:
     def restore(self, backup: MemoryDisk) -> None:
         assert not self.running
         self._note("disk restored from a copy")
+        self.lost_disks.append(self.disk)
         self.disk = self._copy_of(backup)
 
     def remove(self, name: str) -> None:
         """Remove a file or a whole folder of the data directory, durably."""
         self._note(f"{name} removed")
+        self.lost_disks.append(self._copy_of(self.disk))
         folder, _, last = f"{DATA_DIR}/{name}".rpartition("/")
         del self.disk.find(folder).names[last]
         self.disk.find(folder).stable.pop(last, None)
@@ -221,6 +230,7 @@ class SimBroker:
     def _end(self, *, silently: bool) -> None:
         if not self.running:
             return
+        self._tell_observers()
         self.running = self.serving = self.process.alive = False
         self.net.close(silently=silently)
         # Code of the process may still be on the stack. It keeps a disk that is no longer the machine's.

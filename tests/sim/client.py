@@ -125,6 +125,10 @@ class SimClient:
             await asyncio.sleep(backoff)
             backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
 
+    def disconnect(self) -> None:
+        for connection in self._connections.values():
+            connection.close("closed by the client")
+
     # -- routes
 
     def any_broker(self) -> SimBroker:
@@ -229,6 +233,13 @@ class SimClient:
         )
         await self.call(request, lambda response: checked(response).responses[0].partitions[0], at)
 
+    async def elect_preferred(self, topic: str, partition: int, *, at: At = None) -> None:
+        wanted = cluster.TopicPartitions(topic=topic, partitions=[partition])
+        request = cluster.ElectLeadersRequest(topic_partitions=[wanted], timeout_ms=self._timeout_ms)
+        await self.call(
+            request, lambda response: checked(response).replica_election_results[0].partition_result[0], at
+        )
+
     # -- records
 
     async def produce(
@@ -274,8 +285,12 @@ class SimClient:
             request, lambda response: checked(response).responses[0].partitions[0], at, leader
         )
 
-    async def list_offset(self, topic: str, partition: int, timestamp: int = LATEST, *, at: At = None) -> int:
-        wanted = list_offsets.ListOffsetsPartition(partition_index=partition, timestamp=timestamp)
+    async def list_offset(
+        self, topic: str, partition: int, timestamp: int = LATEST, *, epoch: int = -1, at: At = None
+    ) -> int:
+        wanted = list_offsets.ListOffsetsPartition(
+            partition_index=partition, current_leader_epoch=epoch, timestamp=timestamp
+        )
         request = list_offsets.ListOffsetsRequest(
             replica_id=-1, topics=[list_offsets.ListOffsetsTopic(name=topic, partitions=[wanted])]
         )

@@ -162,6 +162,10 @@ class SimCluster:
         self.log.note("network", f"cut {source.id} -> {target.id}")
         self.network.cut(source.ip, target.ip)
 
+    def mend(self, source: SimBroker, target: SimBroker) -> None:
+        self.log.note("network", f"mended {source.id} -> {target.id}")
+        self.network.mend(source.ip, target.ip)
+
     def partition(self, some: Iterable[SimBroker], others: Iterable[SimBroker]) -> None:
         """Cut both directions between two groups."""
         others = list(others)

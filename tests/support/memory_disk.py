@@ -262,6 +262,15 @@ class MemoryDisk:
         """Bytes in files."""
         return _used(self.root)
 
+    def synced_files(self, folder: str) -> dict[str, bytes]:
+        """Return the files of a folder, by name, as a power cut that keeps nothing unsynced would leave them."""
+        node: _Inode | _Folder | None = self.root
+        for name in folder.strip("/").split("/"):
+            node = node.stable.get(name)
+            if not isinstance(node, _Folder):
+                return {}
+        return {name: each.stable for name, each in node.stable.items() if isinstance(each, _Inode)}
+
     def crash(self, keep: str = "none") -> None:
         """The power goes and comes back: `keep` "none", "torn" or "all" of what was not synced ("all": only a kill)."""
         _survive(self.root, keep, self.rng)

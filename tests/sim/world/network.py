@@ -11,7 +11,7 @@ import hashlib
 import ipaddress
 import itertools
 import socket
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
@@ -40,6 +40,7 @@ class Network:
         self.taps: list[Callable[[Socket, bytes], None]] = []  # see all that is sent
         self.digest = hashlib.sha256()  # of all that was sent
         self.listening: dict[Address, Listening] = {}
+        self.held_up: Counter[tuple[str, str]] = Counter()  # how often each cut has stopped something
         self.ports = itertools.count(32768)
         self._cuts: set[tuple[str, str]] = set()
         self._without_power: set[str] = set()
@@ -78,7 +79,10 @@ class Network:
         self._retransmit()
 
     def reaches(self, source: str, target: str) -> bool:
-        return (source, target) not in self._cuts and target not in self._without_power
+        if (source, target) in self._cuts:
+            self.held_up[source, target] += 1
+            return False
+        return target not in self._without_power
 
     def carries(self, sender: Socket) -> bool:
         if self._holds and any(chosen(sender) for chosen in self._holds):

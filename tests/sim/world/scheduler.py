@@ -24,6 +24,11 @@ class Violation(AssertionError):
     """The simulated brokers did what they must not do."""
 
 
+def require(holds: object, otherwise: str) -> None:
+    if not holds:
+        raise Violation(otherwise)
+
+
 class Event:
     """A call that is due later, in a process or (None) outside of all."""
 

@@ -1,0 +1,99 @@
+"""Checks of the cluster's Raft log and of the state that it carries, made after every event of every broker."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import lru_cache
+from unittest.mock import patch
+from uuid import UUID
+
+from kbroker.cluster.raft import format, messages
+from kbroker.cluster.raft.outbox import Outbox
+from kbroker.cluster.state import ClusterState
+from kbroker.model import NO_BROKER
+from tests.sim.broker import DATA_DIR, SimBroker
+from tests.sim.cluster import SimCluster
+from tests.sim.world.scheduler import Violation, require
+
+JOURNAL_FOLDER, JOURNAL = "cluster", "raft.journal"
+
+
+class StateCheck:
+    """Equal states at an equal index, one Raft leader per term, one leader per leader epoch, no epoch that goes back."""
+
+    def __init__(self, sim: SimCluster) -> None:
+        self.index = 0  # the highest that any broker has applied
+        self.state = ClusterState()  # at that index
+        self.controllers: dict[int, int] = {}  # by term
+        self._snapshots: dict[int, bytes] = {}
+        self._leaders: dict[tuple[UUID, int, int], int] = {}
+        self._epochs: dict[tuple[UUID, int], int] = {}
+        self._seen: dict[SimBroker, object] = {}
+        for broker in sim.brokers:
+            broker.observers.append(self._observe)
+
+    def _observe(self, broker: SimBroker) -> None:
+        if not broker.opened:
+            return
+        log = broker.node.cluster
+        index = log._machine.index  # `status` costs too much for every event
+        if self._seen.get(broker) == (log, index, log.leader) or not index:
+            return
+        self._seen[broker] = (log, index, log.leader)
+        if log.leader == broker.id:
+            term = log._leader_term
+            first = self.controllers.setdefault(term, broker.id)
+            require(first == broker.id, f"two controllers: {first} and {broker.id} lead term {term}")
+        snapshot = log.state.snapshot()
+        require(
+            self._snapshots.setdefault(index, snapshot) == snapshot,
+            f"states differ: {broker} at index {index}",
+        )
+        if index > self.index:
+            self.index, self.state = index, ClusterState.restore(snapshot)
+            self._check_leaders()
+
+    def _check_leaders(self) -> None:
+        for topic, index, partition in self.state.partitions():
+            epoch, name = partition.leader_epoch, f"{topic.name}-{index}"
+            require(
+                epoch >= self._epochs.get((topic.id, index), 0), f"leader epoch went back: {name} to {epoch}"
+            )
+            self._epochs[topic.id, index] = epoch
+            if partition.leader != NO_BROKER:
+                first = self._leaders.setdefault((topic.id, index, epoch), partition.leader)
+                require(first == partition.leader, f"two leaders: {name} in epoch {epoch}")
+
+
+@contextmanager
+def checking_raft_messages(sim: SimCluster) -> Iterator[None]:
+    """Check that a vote, or the acknowledgement of entries, is on the sender's disk at the moment when it is sent."""
+    transmit = Outbox.transmit
+
+    def checked_transmit(outbox: Outbox, to: int, message: messages.Message) -> None:
+        if isinstance(message, messages.Vote | messages.Appended) and sim.scheduler.current.alive:
+            sender = next(each for each in sim.brokers if each.name == sim.scheduler.current.name)
+            if not _is_on_disk(sender, to, message):
+                sim.scheduler.fail(Violation(f"sent before its fsync: {message} of {sender}"))
+        transmit(outbox, to, message)
+
+    with patch.object(Outbox, "transmit", checked_transmit):
+        yield
+
+
+def _is_on_disk(sender: SimBroker, to: int, message: messages.Vote | messages.Appended) -> bool:
+    data = sender.disk.synced_files(f"{DATA_DIR}/{JOURNAL_FOLDER}").get(JOURNAL)
+    if data is None:
+        return False
+    stored = _read_journal(data)
+    if stored.ballot.term != message.term:
+        return stored.ballot.term > message.term
+    if isinstance(message, messages.Vote):
+        return stored.ballot.voted_for == to
+    return stored.snapshot.index + len(stored.entries) >= message.index
+
+
+@lru_cache(maxsize=16)
+def _read_journal(data: bytes) -> format.Stored:
+    return format.read(data, JOURNAL)

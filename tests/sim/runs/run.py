@@ -1,0 +1,195 @@
+"""One random run: a cluster and its clients under faults, then healed and verified. The seed decides everything."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections import Counter
+from dataclasses import dataclass
+from random import Random
+from unittest.mock import patch
+
+from kbroker.cluster.raft import log as raft_log
+from kbroker.errors import ErrorCode, KafkaError
+from tests.sim.checks.cluster_log import checking_raft_messages
+from tests.sim.cluster import SimCluster
+from tests.sim.runs.admin import Quotas, Topics
+from tests.sim.runs.faults import Faults, is_complete
+from tests.sim.runs.groups import Commits, Member
+from tests.sim.runs.records import CarelessProducer, IdempotentProducer, Reader
+from tests.sim.runs.stage import Stage, Workload
+from tests.sim.world.scheduler import require
+
+FAULT_SECONDS = 12.0
+HEAL_SECONDS_MAX = 90.0
+# Brokers, and how many of them vote.
+SHAPES = [(3, 3), (3, 3), (3, 3), (3, 3), (4, 3), (5, 5)]
+# Checkpoints, compaction and deletion happen within a run.
+OPTIONS = {
+    "offsets.topic.num.partitions": "2",
+    "log.initial.task.delay.ms": "500",
+    "log.flush.offset.checkpoint.interval.ms": "2000",
+    "log.retention.check.interval.ms": "3000",
+    "log.cleaner.backoff.ms": "1000",
+    "log.segment.delete.delay.ms": "500",
+}
+COMPACTED = {
+    "cleanup.policy": "compact",
+    "min.cleanable.dirty.ratio": "0.01",
+    "internal.segment.bytes": "400",
+}
+# Partitions, replicas and config, by topic.
+TOPICS = {
+    "events": (2, 1, {"internal.segment.bytes": "1000"}),
+    "table": (1, 1, COMPACTED),
+    "single": (1, 1, {}),
+}
+# Things that are counted by the beginning of their log lines.
+LOGGED = {
+    "snapshots installed": "snapshot of the cluster log received",
+    "brokers fenced": "broker fenced",
+    "logs compacted": "log compacted",
+}
+WORK = [
+    "records acknowledged",
+    "records consumed",
+    "offsets committed",
+    "groups joined",
+    "topics created and configured",
+    "topics deleted",
+    "quotas set",
+    "controllers replaced",
+    *LOGGED,
+]
+
+
+@dataclass(frozen=True)
+class Outcome:
+    seed: int
+    seconds: float  # simulated
+    steps: int
+    counts: Counter[str]
+    digest: str  # of all bytes on the network: equal runs have equal ones
+    failure: str | None
+
+
+def run_seed(seed: int, *, fault_seconds: float = FAULT_SECONDS, show_log: bool = False) -> Outcome:
+    random = Random(f"shape {seed}")
+    size, voters = random.choice(SHAPES)
+    failure = details = None
+    with (
+        SimCluster(size, seed=seed, voters=voters, options=OPTIONS) as sim,
+        checking_raft_messages(sim),
+        patch.object(raft_log, "JOURNAL_BYTES_MAX", random.choice((0, 0, 4096))),
+    ):
+        sim.network.latency = (0.0001, random.choice((0.0005, 0.002, 0.02)))
+        sim.network.window_bytes = random.choice((300, 1 << 20, 1 << 20))
+        stage = Stage(sim)
+        try:
+            _play(stage, fault_seconds)
+        except Exception as error:
+            failure, details = f"{type(error).__name__}: {error}", traceback.format_exc()
+        if show_log:
+            print(sim.log, *_described(stage), details or "", sep="\n")
+        stage.counts["controllers replaced"] = max(0, len(stage.states.controllers) - 1)
+        for name, event in LOGGED.items():
+            stage.counts[name] = sum(line.text.startswith(event) for line in sim.log.lines)
+        return Outcome(
+            seed, sim.now, sim.scheduler.steps, stage.counts, sim.network.digest.hexdigest(), failure
+        )
+
+
+def _play(stage: Stage, fault_seconds: float) -> None:
+    sim, workloads = stage.sim, _workloads(stage)
+    for broker in sim.brokers:
+        broker.start()
+    working = stage.spawn(_work(stage, workloads))
+    sim.run(
+        sim.random.uniform(0, sim.random.choice((0.05, 2, 2, 2)))
+    )  # some faults meet a cluster that is forming
+    sim.wait(Faults(stage).run(fault_seconds), fault_seconds + 2 * HEAL_SECONDS_MAX)
+    sim.log.note("-", "all faults are over")
+    stage.over = True
+    stage.stir(0)
+    sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
+    sim.wait(working, HEAL_SECONDS_MAX)
+    sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
+    for verifying in [stage.spawn(each.verify()) for each in workloads]:
+        sim.wait(verifying, HEAL_SECONDS_MAX)
+    sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
+    stage.replicas.check_whole_logs()
+
+
+def _workloads(stage: Stage) -> list[Workload]:
+    replicated = [("events", 0), ("events", 1), ("table", 0)]
+    owners: dict[tuple[int, int], str] = {}
+    choose = stage.sim.random.choice
+    return [
+        IdempotentProducer(stage, "events", 0),
+        IdempotentProducer(stage, "events", 1, deletes=True),
+        IdempotentProducer(stage, "table", 0),
+        IdempotentProducer(stage, "single", 0),
+        CarelessProducer(stage, *choose(replicated)),
+        Reader(stage, *choose(replicated)),
+        Commits(stage, "events"),
+        Member(stage, "first", "events", 2, owners),
+        Member(stage, "second", "events", 2, owners),
+        Topics(stage),
+        Quotas(stage),
+    ]
+
+
+async def _work(stage: Stage, workloads: list[Workload]) -> None:
+    client = stage.sim.client
+    for name, (partitions, replicas, config) in TOPICS.items():
+        while name not in stage.states.state.topics:
+            try:
+                await client.create_topic(name, partitions, replicas, config=config, at=client.any_broker())
+            except KafkaError as error:
+                expected = (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.INVALID_REPLICATION_FACTOR)
+                require(error.code.retriable or error.code in expected, f"topic refused: {error}")
+                await asyncio.sleep(0.1)
+    await asyncio.gather(*(each.run() for each in workloads))
+
+
+async def _until_settled(stage: Stage) -> None:
+    while not _is_settled(stage):
+        await asyncio.sleep(0.1)
+
+
+def _is_settled(stage: Stage) -> bool:
+    """Return whether all brokers serve with the newest state, and each replica is in sync and shows all records."""
+    state, histories = stage.states.state, stage.replicas.histories
+    for broker in stage.sim.brokers:
+        require(broker.running, f"ended by itself: {broker}: {broker.error}")
+    for broker in stage.sim.brokers:
+        if (
+            not is_complete(broker)
+            or broker.id not in state.unfenced
+            or broker.node.cluster.status.index < stage.states.index
+        ):
+            return False
+    for topic, index, view in state.partitions():
+        if view.leader < 0 or view.reassignment:
+            return False
+        history = histories.get((topic.name, index))
+        for id in view.replicas if history and history.end and not history.forfeited else ():
+            replica = stage.sim[id].node.partitions.if_open(topic.name, index)
+            if replica is None or not history.end == replica.high_watermark == replica.log.end:
+                return False
+    return True
+
+
+def _described(stage: Stage) -> list[str]:
+    """Return the state of each partition and of its replicas, for the end of a log."""
+    lines = []
+    for topic, index, view in stage.states.state.partitions():
+        lines.append(f"{topic.name}-{index}: {view}")
+        for broker in stage.sim.brokers:
+            if replica := broker.opened and broker.node.partitions.if_open(topic.name, index):
+                log = replica.log
+                lines.append(
+                    f"  {broker}: epoch={replica.leader_epoch} start={log.start} watermark={replica.high_watermark} "
+                    f"flushed={log.flushed} end={log.end}"
+                )
+    return lines

@@ -1,0 +1,52 @@
+"""The random runs repeat exactly, find planted defects, and notice a kind of fault that never happens."""
+
+import os
+import re
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.sim import defects
+from tests.sim.__main__ import COVERING_SEEDS_MIN, report
+from tests.sim.runs.faults import KINDS
+from tests.sim.runs.run import WORK, Outcome, run_seed
+
+
+@pytest.mark.parametrize(
+    "defect, harm",
+    [
+        (defects.vote_before_its_fsync, "sent before its fsync: Vote"),
+    ],
+)
+def test_a_planted_defect_is_found_within_50_seeds(defect, harm):
+    with defect():
+        assert any(re.search(harm, run_seed(seed).failure or "") for seed in range(50))
+
+
+def test_a_seed_gives_the_same_traffic_in_another_process_with_other_hashes():
+    other = subprocess.run(
+        [sys.executable, "-m", "tests.sim", "--seed", "1"],
+        cwd=Path(__file__).parents[2],
+        env=os.environ | {"PYTHONHASHSEED": "12345"},
+        capture_output=True,
+        text=True,
+        timeout=100,
+        check=False,
+    )
+
+    assert run_seed(2).digest not in other.stdout
+    assert run_seed(1).digest in other.stdout, other.stderr
+
+
+def test_runs_fail_if_one_kind_of_fault_never_took_effect(capsys):
+    counts = Counter([*KINDS, *WORK])
+    outcomes = [Outcome(seed, 1.0, 1, counts, "", None) for seed in range(COVERING_SEEDS_MIN)]
+    assert report(outcomes, 1.0)
+
+    del counts["pause"]
+
+    assert not report(outcomes, 1.0)
+    assert "never happened: pause" in capsys.readouterr().out
