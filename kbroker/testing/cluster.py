@@ -259,7 +259,7 @@ class Cluster:
         return awake
 
     def _ask(self, broker: ClusterBroker, request: Message, version: int) -> Any:
-        with closing(Wire(("127.0.0.1", broker.port()))) as wire:
+        with closing(Wire((broker.host, broker.port()))) as wire:
             return wire.ask(request, version)
 
     def _views(self, topics: list[str]) -> list[MetadataResponse]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import select
 import signal
@@ -26,6 +27,7 @@ class ClusterBroker:
 
     def __init__(self, node_id: int, config: dict[str, Any]) -> None:
         self.id = node_id
+        self.host = "127.0.0.1"
         self.config = config
         self.paused = False
         self._folder: Path | None = None
@@ -43,7 +45,7 @@ class ClusterBroker:
     @property
     def bootstrap_servers(self) -> str:
         """host:port of this broker alone."""
-        return f"127.0.0.1:{self.port()}"
+        return f"{self.host}:{self.port()}"
 
     @property
     def data_dir(self) -> Path:
@@ -112,11 +114,14 @@ class ClusterBroker:
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal to the process, if there is one. Any signal but SIGSTOP ends a pause."""
-        if self._process is not None:
-            self._process.send_signal(number)
-            if self.paused and number == signal.SIGTERM:
-                self._process.send_signal(signal.SIGCONT)
-            self.paused = number == signal.SIGSTOP
+        if self._process is None or not self.running:
+            return
+        self._process.send_signal(number)
+        if self.paused and number == signal.SIGTERM:
+            self._process.send_signal(signal.SIGCONT)
+        elif not self.paused and number == signal.SIGSTOP:
+            os.waitpid(self._process.pid, os.WUNTRACED)
+        self.paused = number == signal.SIGSTOP
 
     def reap(self) -> int | None:
         """Wait for the end of the process, and kill it if that takes too long. Return its exit status."""

@@ -1,7 +1,11 @@
 from __future__ import annotations
 
+from contextlib import ExitStack
+
 import pytest
 
+from kbroker.testing import Cluster
+from tests.faults.stock_load import StockLoad
 from tests.support.broker_process import BrokerProcess
 
 
@@ -12,3 +16,42 @@ def broker(tmp_path):
     one.start()
     yield one
     one.close()
+
+
+@pytest.fixture
+def new_cluster():
+    """Make clusters with fsync, not started. Their logs go into the report, and none may hold a traceback."""
+    made = []
+
+    def make(*arguments, kind=Cluster, **options):
+        made.append(
+            kind(*arguments, kbroker_fsync_before_ack=True, offsets_topic_num_partitions=3, **options)
+        )
+        return made[-1]
+
+    yield make
+    logs = [(broker.id, broker.log()) for cluster in made for broker in cluster.brokers]
+    for cluster in made:
+        cluster.kill()
+        cluster.stop()
+    for node_id, log in logs:
+        print(f"--- broker {node_id}\n{log[-6000:]}")
+    assert [] == [log[log.index("Traceback") :][:3000] for _, log in logs if "Traceback" in log]
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    """Three brokers that serve."""
+    return new_cluster(3).start()
+
+
+@pytest.fixture
+def load_on(new_cluster, tmp_path):
+    """Start stock clients on a cluster. They end before it does."""
+    with ExitStack() as stack:
+
+        def start(cluster, options=None, **arguments):
+            options = {"bootstrap.servers": cluster.bootstrap_servers, **(options or {})}
+            return StockLoad(stack, tmp_path, options, **arguments)
+
+        yield start
