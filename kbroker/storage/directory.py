@@ -38,6 +38,7 @@ from kbroker.storage.log import PartitionLog
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.recovery_progress import RecoveryProgress
 from kbroker.storage.saver import Saver
+from kbroker.storage.segment import OFFSET_MAX
 from kbroker.storage.write_back import WriteBack
 from kbroker.storage.write_threads import WriteThreads
 from kbroker.turn import Turn
@@ -319,8 +320,18 @@ class LogDirectory:
             fsync=self.fsync,
             rewrite=self._rewrite,
             gaps=opened.config.compacted or opened.tp in self.checkpoints.compacted.offsets,
+            compacted_to=self._compacted_to(opened),
         )
         yield from self._found(opened, found, start, point)
+
+    def _compacted_to(self, log: PartitionLog) -> int:
+        """Return an offset beyond which a log was never compacted. Only what a checkpoint has saved is compacted."""
+        point = self.checkpoints.recovery.get(log.tp)
+        if point is None and self.disk.exists(
+            f"{log.folder}/{EPOCHS_FILE}"
+        ):  # it was saved, and the point is lost
+            return OFFSET_MAX
+        return max(point or 0, self.checkpoints.compacted.offsets.get(log.tp, 0))
 
     def _found(
         self, opened: PartitionLog, found: recovery.RecoveredLog, start: int, trusted: int

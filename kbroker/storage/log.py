@@ -381,7 +381,8 @@ class PartitionLog:
                 segment, self.config, self.context.clock, size=size, last=last, timestamp=timestamp
             ):
                 return segment
-            return self._roll_at(base)
+            # a copy of a compacted log may have a gap before the batch
+            return self._roll_at(self.end if last - self.end <= INT32_MAX else base)
         except (OSError, scan.Damaged) as error:
             raise self._take_back(error) from error
 

@@ -15,7 +15,7 @@ from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.storage import retention, scan
 from kbroker.storage.index import OffsetIndex, TimeIndex
 from kbroker.storage.scan import SLICE_BYTES
-from kbroker.storage.segment import ABORTED, CLEANED, DELETED, OFFSET_MAX, SNAPSHOT, Segment
+from kbroker.storage.segment import ABORTED, CLEANED, DELETED, INT32_MAX, OFFSET_MAX, SNAPSHOT, Segment
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -86,12 +86,14 @@ def recover(
     fsync: bool,
     rewrite: bool = False,
     gaps: bool | None = None,
+    compacted_to: int = OFFSET_MAX,
 ) -> Work[RecoveredLog]:
     """Check the log from its recovery point `point` on, cut a torn tail, and rebuild the indexes of what was checked.
 
     Segments below the log's `start` are left out. `rewrite`: an fsync failed before the stop, so that what the page
     cache shows may not be on the disk and a new fsync would not write it: the checked segments are written again.
-    `gaps`: offsets may be missing between batches, as the log is or was compacted.
+    `gaps`: offsets may be missing between batches, as the log is or was compacted. `compacted_to`: no compaction
+    went beyond this offset. A gap before a later segment means that a power cut took the end of the one before.
     """
     found = find_segments(disk, folder, config, known=max(point, start))
     found.gaps = config.compacted if gaps is None else gaps
@@ -105,7 +107,9 @@ def recover(
     at, taken_out = first, False
     while at < len(segments):
         segment = segments[at]
-        if at > first and segment.base != found.end and not (found.gaps and segment.base > found.end):
+        # a follower begins a segment at its log's end, unless the index cannot span the gap
+        may_skip = found.end < segment.base <= compacted_to or segment.base - found.end > INT32_MAX // 2
+        if at > first and segment.base != found.end and not (found.gaps and may_skip):
             why = f"its first offset is {segment.base}, {found.end} is next"
             _drop(disk, folder, segments, at, found.end, why)
             taken_out = True
