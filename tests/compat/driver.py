@@ -4,7 +4,7 @@ A driver program embeds one stock client. It reads one request a line on stdin, 
 answers each with one line on stdout, `{"id": 1, "ok": {...}}` or `{"id": 1, "error": {"code": 10, "message": "..."}}`,
 and works on several at once. Every request makes its own client object and closes it. Bytes travel as base64.
 
-The operations (every one also has servers, ca, client_id):
+The operations (every one also has servers, ca, client_id and the fields of `Identity`):
     metadata        topics (null: all)                                   -> brokers [[id, host, port]], topics {name: [n]}
     create          topic, partitions, replicas, configs                 -> {}
     delete          topic                                                -> {}
@@ -41,7 +41,7 @@ import json
 import subprocess
 import threading
 from concurrent.futures import Future
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -204,6 +204,7 @@ class DriverClient(Client):
                 "op": op,
                 "servers": at.servers,
                 "ca": at.ca,
+                **asdict(at.identity),
                 "replicas": at.replicas,
             }
             assert self._process.stdin is not None

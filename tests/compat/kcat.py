@@ -146,6 +146,12 @@ class Kcat(Client):
         settings = {"client.id": ask["client_id"], **settings}
         if at.ca is not None:
             settings |= {"security.protocol": "ssl", "ssl.ca.location": at.ca}
+        who = at.identity
+        if who.keystore:
+            settings |= {"ssl.certificate.location": who.keystore, "ssl.key.location": who.keystore}
+        if who.mechanism:
+            settings |= {"security.protocol": "sasl_ssl", "sasl.mechanism": who.mechanism}
+            settings |= {"sasl.username": who.user, "sasl.password": who.password}
         argv = [self._path, "-q", "-b", at.servers, *args]
         for name, value in settings.items():
             argv += ["-X", f"{name}={value}"]

@@ -76,6 +76,7 @@ class _Handler(BaseHTTPRequestHandler):
     def _answer(self, status, body):
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
+        self.send_header("Content-Type", "application/json")
         if status == 302:
             self.send_header("Location", f"{self.server.url}/moved")
         self.end_headers()

@@ -14,6 +14,7 @@ import socket
 import subprocess
 import sys
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 import trustme
@@ -34,12 +35,25 @@ KAFKA_HINT = (
 
 
 @dataclass(frozen=True, slots=True)
+class Identity:
+    """A client's credentials: a PEM file with key and certificate, or a SASL mechanism with a password or a token."""
+
+    keystore: str | None = None
+    mechanism: str | None = None
+    user: str | None = None
+    password: str | None = None
+    token_file: str | None = None
+    token_url: str | None = None  # where `user` and `password` get a token
+
+
+@dataclass(frozen=True, slots=True)
 class Endpoint:
     """Where a client connects: `servers` is host:port; `ca` the PEM file to trust, None for plain text."""
 
     servers: str
     ca: str | None = None
     replicas: int = 1  # of the topics that tests create there
+    identity: Identity = Identity()
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +111,14 @@ class Peer:
             **settings,
         }
         self._process: subprocess.Popen[bytes] | None = None
+
+    def add_listener(self, name: str, protocol: str) -> str:
+        """Give it a further listener at its next start. Return the address."""
+        servers = f"127.0.0.1:{free_ports(1)[0]}"
+        self.settings["listeners"] += f",{name}://{servers}"
+        self.settings["advertised.listeners"] += f",{name}://{servers}"
+        self.settings["listener.security.protocol.map"] += f",{name}:{protocol}"
+        return servers
 
     def start(self) -> None:
         """Start it and wait until it serves."""
@@ -185,8 +207,11 @@ class KafkaPeer(Peer):
     def __init__(self, folder: Path, certificates: Certificates, settings: dict[str, str]) -> None:
         super().__init__(folder, certificates, settings)
         self.log = folder / "kafka.log"
-        self._kafka = Kafka(
-            port=self.port, folder=folder, config=self._with_controller(), features={"group.version": 0}
+
+    @cached_property
+    def _kafka(self) -> Kafka:
+        return Kafka(
+            port=self.port, folder=self.folder, config=self._with_controller(), features={"group.version": 0}
         )
 
     def _with_controller(self) -> dict[str, str]:
@@ -248,14 +273,19 @@ def _line_within(process: subprocess.Popen[bytes], limit_s: float) -> bytes:
     return process.stdout.readline()
 
 
-def start_peer(kind: str, folder: Path, certificates: Certificates, settings: dict[str, str]) -> Peer:
-    """A running peer of `kind` (kbroker, cluster or kafka); a failed start leaves its log in the message."""
+def make_peer(kind: str, folder: Path, certificates: Certificates, settings: dict[str, str]) -> Peer:
+    """A peer of `kind` (kbroker, cluster or kafka) that is not started yet."""
     from tests.support.cluster_peer import ClusterPeer
 
     if kind == "kafka":
         require("java", "apt-get install default-jdk-headless maven")
     kinds = {"kbroker": KbrokerPeer, "cluster": ClusterPeer, "kafka": KafkaPeer}
-    peer: Peer = kinds[kind](folder, certificates, settings)
+    return kinds[kind](folder, certificates, settings)
+
+
+def start_peer(kind: str, folder: Path, certificates: Certificates, settings: dict[str, str]) -> Peer:
+    """A running peer; a failed start leaves its log in the message."""
+    peer = make_peer(kind, folder, certificates, settings)
     try:
         peer.start()
     except BaseException:

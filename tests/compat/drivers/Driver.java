@@ -281,7 +281,26 @@ public class Driver {
             settings.put("ssl.truststore.type", "PEM");
             settings.put("ssl.truststore.location", ask.get("ca").asText());
         }
+        if (ask.hasNonNull("keystore")) {
+            settings.put("ssl.keystore.type", "PEM");
+            settings.put("ssl.keystore.location", ask.get("keystore").asText());
+        }
+        if (ask.hasNonNull("mechanism")) addSasl(settings, ask);
         return settings;
+    }
+
+    static void addSasl(Properties settings, JsonNode ask) {
+        String security = "org.apache.kafka.common.security.", mechanism = ask.get("mechanism").asText();
+        String jaas = (mechanism.equals("PLAIN") ? "plain.Plain" : "scram.Scram") + "LoginModule required username=%s password=%s;";
+        if (ask.hasNonNull("token_url")) {
+            jaas = "oauthbearer.OAuthBearerLoginModule required clientId=%s clientSecret=%s;";
+            System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", ask.get("token_url").asText());
+            settings.put("sasl.oauthbearer.token.endpoint.url", ask.get("token_url").asText());
+            settings.put("sasl.login.callback.handler.class", security + "oauthbearer.OAuthBearerLoginCallbackHandler");
+        }
+        settings.put("security.protocol", "SASL_SSL");
+        settings.put("sasl.mechanism", mechanism);
+        settings.put("sasl.jaas.config", security + String.format(jaas, ask.get("user"), ask.get("password")));
     }
 
     static Map<String, String> configs(JsonNode ask) {

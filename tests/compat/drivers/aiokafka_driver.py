@@ -6,9 +6,11 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
+from aiokafka.abc import AbstractTokenProvider
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import for_code
@@ -18,10 +20,29 @@ from aiokafka_groups import group_ops
 from lines import Ask, Failed, headers_in, raw, record_out, serve
 
 
+class TokenFile(AbstractTokenProvider):
+    def __init__(self, path: str) -> None:
+        self._token = Path(path).read_text()
+
+    async def token(self) -> str:
+        return self._token
+
+
 def common(ask: Ask) -> dict[str, Any]:
     settings = {"bootstrap_servers": ask["servers"], "client_id": ask["client_id"]}
     if ask["ca"]:
-        settings |= {"security_protocol": "SSL", "ssl_context": create_ssl_context(cafile=ask["ca"])}
+        settings |= {
+            "security_protocol": "SSL",
+            "ssl_context": create_ssl_context(cafile=ask["ca"], certfile=ask["keystore"]),
+        }
+    if ask["mechanism"]:
+        settings |= {
+            "security_protocol": "SASL_SSL",
+            "sasl_mechanism": ask["mechanism"],
+            "sasl_plain_username": ask["user"],
+            "sasl_plain_password": ask["password"],
+            "sasl_oauth_token_provider": ask["token_file"] and TokenFile(ask["token_file"]),
+        }
     return settings
 
 

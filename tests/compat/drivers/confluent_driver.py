@@ -25,6 +25,20 @@ def common(ask: Ask) -> dict[str, Any]:
     settings = {"bootstrap.servers": ask["servers"], "client.id": ask["client_id"], "log_level": 3}
     if ask["ca"]:
         settings |= {"security.protocol": "SSL", "ssl.ca.location": ask["ca"]}
+    if ask["keystore"]:
+        settings |= {"ssl.certificate.location": ask["keystore"], "ssl.key.location": ask["keystore"]}
+    if ask["mechanism"]:
+        settings |= {"security.protocol": "SASL_SSL", "sasl.mechanism": ask["mechanism"]}
+    if ask["token_url"]:
+        oauth = {
+            "method": "oidc",
+            "token.endpoint.url": ask["token_url"],
+            "client.id": ask["user"],
+            "client.secret": ask["password"],
+        }
+        settings |= {f"sasl.oauthbearer.{name}": value for name, value in oauth.items()}
+    elif ask["user"]:
+        settings |= {"sasl.username": ask["user"], "sasl.password": ask["password"]}
     return settings
 
 

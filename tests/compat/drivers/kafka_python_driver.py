@@ -3,19 +3,42 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 from typing import Any
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, NewTopic
+from kafka.net.sasl.oauth import AbstractTokenProvider
 from kafka_python_groups import group_ops
 
 from lines import Ask, headers_in, raw, record_out, serve
 
 
+class TokenFile(AbstractTokenProvider):
+    def __init__(self, path: str) -> None:
+        self._token = Path(path).read_text()
+
+    def token(self) -> str:
+        return self._token
+
+
 def common(ask: Ask) -> dict[str, Any]:
     settings = {"bootstrap_servers": ask["servers"], "client_id": ask["client_id"]}
     if ask["ca"]:
-        settings |= {"security_protocol": "SSL", "ssl_cafile": ask["ca"]}
+        settings |= {
+            "security_protocol": "SSL",
+            "ssl_cafile": ask["ca"],
+            "ssl_certfile": ask["keystore"],
+            "ssl_keyfile": ask["keystore"],
+        }
+    if ask["mechanism"]:
+        settings |= {
+            "security_protocol": "SASL_SSL",
+            "sasl_mechanism": ask["mechanism"],
+            "sasl_plain_username": ask["user"],
+            "sasl_plain_password": ask["password"],
+            "sasl_oauth_token_provider": ask["token_file"] and TokenFile(ask["token_file"]),
+        }
     return settings
 
 

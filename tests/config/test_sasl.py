@@ -1,0 +1,107 @@
+"""SASL options, JAAS and files of users, as people bring them."""
+
+import pytest
+
+from kbroker.config import Settings
+from kbroker.config.jaas import parse_line
+from kbroker.config.sasl import configured_passwords, sasl_options
+from kbroker.errors import StartError
+
+MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
+JAAS = "listener.name.sasl_ssl.plain.sasl.jaas.config"
+
+
+def settings_of(options):
+    return Settings({"listeners": "SASL_SSL://:9093", "sasl.enabled.mechanisms": "plain"} | options)
+
+
+@pytest.mark.parametrize(
+    "rest, password",
+    [
+        ('required user_a="b";', "b"),
+        ("REQUIRED\r\n\tuser_a = 'b'", "b"),
+        ("required /* why */ user_a=b-1 ; // end", "b-1"),
+        (r'required "user_a"="; //\"\\\101";', '; //"\\A'),
+    ],
+)
+def test_a_jaas_line_is_read(rest, password):
+    assert {"user_a": password} == parse_line(f"{MODULE} {rest}").options
+
+
+@pytest.mark.parametrize(
+    "options, why",
+    [
+        ({JAAS: f'{MODULE} user_a="hunter2";'}, "the word required is expected"),
+        ({JAAS: f"{MODULE} required user_a=“hunter2”;"}, "straight quotes"),
+        ({JAAS: f'{MODULE} required user_a="hunter2;'}, "straight quotes"),
+        ({JAAS: f'{MODULE} required user_a="b"; user_c="hunter2";'}, "the end"),
+        ({JAAS: "com.example.LdapLoginModule required;"}, "login module that kbroker does not have"),
+        (
+            {"listener.name.sasl_ssl.plain.sasl.server.callback.handler.class": "com.example.Ldap"},
+            "Java plug-in",
+        ),
+        ({"sasl.enabled.mechanisms": "GSSAPI"}, "name one or more of PLAIN"),
+        ({"sasl.enabled.mechanisms": "OAUTHBEARER"}, "jwks.endpoint.url"),
+    ],
+)
+def test_wrong_options_name_the_cure_and_no_password(options, why):
+    with pytest.raises(StartError, match=why) as raised:
+        sasl_options(settings_of(options), "SASL_SSL")
+
+    assert "hunter2" not in str(raised.value)
+
+
+def test_a_jaas_line_wins_over_the_listeners_section_and_that_over_the_general_one(tmp_path):
+    sections = [
+        f'{name}KafkaServer {{\r\n {MODULE} required\r\n user_a="{name}x";\r\n}};' for name in ("", "inner.")
+    ]
+    (tmp_path / "jaas").write_text("\r\n".join([*sections, "Client {};"]), "utf-8-sig")
+    settings = settings_of(
+        {"kbroker.sasl.jaas.file": str(tmp_path / "jaas"), JAAS: f"{MODULE} required user_a=line;"}
+    )
+
+    found = [sasl_options(settings, name).plain_passwords["a"] for name in ("SASL_SSL", "INNER", "OTHER")]
+
+    assert ["line", "inner.x", "x"] == found
+
+
+def test_passwords_are_not_described():
+    settings = settings_of({JAAS: f"{MODULE} required user_a=hunter2;", "kbroker.sasl.users": "a=hunter2"})
+
+    assert "hunter2" not in repr((settings.describe_broker(), sasl_options(settings, "SASL_SSL")))
+
+
+def test_only_sasl_with_tls_may_listen_beyond_loopback():
+    settings_of({}).check_exposure(insecure=False)
+    with pytest.raises(StartError, match="give it protocol SASL_SSL"):
+        settings_of({"listeners": "SASL_PLAINTEXT://:9092"}).check_exposure(insecure=False)
+
+
+@pytest.mark.parametrize("prefix, wanted", [("", "none"), ("listener.name.sasl_ssl.", "required")])
+def test_a_sasl_listener_wants_certificates_only_by_its_own_option(prefix, wanted):
+    assert wanted == settings_of({f"{prefix}ssl.client.auth": "required"}).tls("SASL_SSL").client_auth
+
+
+@pytest.mark.parametrize("encoding, end", [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r")])
+def test_a_users_file_is_read_as_editors_save_it(tmp_path, encoding, end):
+    (tmp_path / "users").write_bytes(end.join(["ann = ü,\\#= ", "", "# comment", "bob=b"]).encode(encoding))
+
+    assert {"cy": "c", "ann": "ü,\\#=", "bob": "b"} == configured_passwords("cy=c,", str(tmp_path / "users"))
+
+
+def test_a_kubernetes_secret_is_a_folder_of_users(tmp_path):
+    (tmp_path / "..data").mkdir()
+    (tmp_path / "..data" / "ann").write_text("secret\n")
+    (tmp_path / "ann").symlink_to("..data/ann")
+
+    assert {"ann": "secret"} == configured_passwords(None, str(tmp_path))
+
+
+@pytest.mark.parametrize("line", ["bob:hunter2", "bob=", "ann=hunter2", 'bob="hunter2"', "bob=hunter2\u200b"])
+def test_a_doubtful_line_of_users_is_named_by_its_number(tmp_path, line):
+    (tmp_path / "users").write_text(f"ann=a\n{line}\n")
+
+    with pytest.raises(StartError, match="users line 2") as raised:
+        configured_passwords(None, str(tmp_path / "users"))
+
+    assert "hunter2" not in str(raised.value)

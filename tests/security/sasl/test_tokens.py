@@ -1,0 +1,205 @@
+"""OAUTHBEARER: the checks of a token, and the reading of the provider's keys."""
+
+import json
+import ssl
+from base64 import urlsafe_b64encode
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+import trustme
+from joserfc.jwk import ECKey, OctKey, OKPKey, RSAKey
+
+from kbroker.config.sasl import KeySource, OAuthOptions
+from kbroker.errors import StartError
+from kbroker.security.sasl.exchange import Accepted, Deferred
+from kbroker.security.sasl.jwks import KeySet, parse_keys, read_keys
+from kbroker.security.sasl.oauth import OAuthServer
+from tests.support.identity_provider import AUDIENCE, ISSUER, IdentityProvider, jwks_of, new_key, token_of
+from tests.support.logins import bearer
+from tests.support.storage import ManualClock, ManualThreads
+
+NOW = 1_700_000_000
+KEY = new_key("k")
+OPTIONS = OAuthOptions(None, (AUDIENCE,), ISSUER, "sub", 30)
+
+
+def outcome(message, key=KEY, **options):
+    keys = SimpleNamespace(find=lambda key_id: parse_keys(jwks_of(key)))
+    return OAuthServer(replace(OPTIONS, **options), keys, lambda: NOW * 1000).step(message)
+
+
+def signed(key=KEY, **claims):
+    return bearer(token_of(key, now=NOW, **claims))
+
+
+def part(value):
+    return urlsafe_b64encode(json.dumps(value).encode()).rstrip(b"=").decode()
+
+
+@pytest.mark.parametrize(
+    "kind, size, algorithm",
+    [
+        (RSAKey, 2048, "RS256"),
+        (RSAKey, 2048, "PS384"),
+        (ECKey, "P-384", "ES384"),
+        (OKPKey, "Ed25519", "Ed25519"),
+    ],
+)
+def test_a_token_is_accepted_by_its_own_key_alone(kind, size, algorithm):
+    key = kind.generate_key(size, {"kid": "k", "alg": algorithm})
+
+    assert Accepted("ann", expires_ms=(NOW + 3600) * 1000) == outcome(signed(key), key)
+    assert "signature" in outcome(signed(key)).why
+    assert "signature" in outcome(signed(), key).why
+
+
+def test_the_message_may_have_the_form_of_rfc_7628():
+    token = token_of(KEY, "user@example.com", now=NOW)
+    message = f"n,a=user@example.com,\x01host=server.example.com\x01port=143\x01auth=Bearer {token}\x01\x01"
+
+    assert Accepted("user@example.com", expires_ms=(NOW + 3600) * 1000) == outcome(message.encode())
+    assert "another user" in outcome(bearer(token, "a=admin")).why
+
+
+@pytest.mark.parametrize(
+    "claims", [{"aud": ["other", AUDIENCE]}, {"exp": NOW - 29}, {"nbf": NOW + 30}, {"exp": NOW + 0.5}]
+)
+def test_usual_forms_of_claims_and_a_small_clock_skew_are_accepted(claims):
+    assert outcome(signed(**claims)).expires_ms > NOW * 1000
+
+
+@pytest.mark.parametrize(
+    "claims, why",
+    [
+        ({"aud": "kafka2"}, "audience is 'kafka2'"),
+        ({"aud": None}, "audience"),
+        ({"iss": "other"}, "issuer is 'other'"),
+        ({"iss": None}, "issuer"),
+        ({"exp": NOW - 30}, "expired 30 s ago"),
+        ({"exp": None}, "no valid exp"),
+        ({"exp": NOW * 1000}, "no valid exp"),
+        ({"nbf": NOW + 31}, "valid only in 31 s"),
+        ({"sub": " "}, "no claim 'sub'"),
+    ],
+)
+def test_a_token_with_a_wrong_claim_is_refused(claims, why):
+    assert why in outcome(signed(**claims)).why
+
+
+def test_a_broker_without_an_audience_accepts_no_token_that_has_one():
+    assert "audience" in outcome(signed(), audiences=()).why
+    assert isinstance(outcome(signed(aud=None), audiences=()), Accepted)
+
+
+def test_the_user_may_be_in_another_claim():
+    assert "app" == outcome(signed(azp="app"), subject_claim="azp").user
+
+
+def test_unsigned_hmac_and_altered_tokens_are_refused():
+    header, claims, signature = token_of(KEY, now=NOW).split(".")
+    admin = token_of(KEY, "admin", now=NOW).split(".")[1]
+
+    assert "algorithm is 'none'" in outcome(bearer(f"{part({'alg': 'none'})}.{claims}.")).why
+    assert (
+        "algorithm is 'HS256'"
+        in outcome(signed(OctKey.import_key(jwks_of(KEY), {"alg": "HS256", "kid": "k"}))).why
+    )
+    assert "signature" in outcome(bearer(f"{header}.{claims}.")).why
+    assert "signature" in outcome(bearer(f"{header}.{admin}.{signature}")).why
+
+
+def test_a_deeply_nested_header_is_refused():
+    header = urlsafe_b64encode(b'{"x":' + b"[" * 12_001).decode()
+
+    assert "not a signed JWT" in outcome(bearer(f"{header}.e30.")).why
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_keys_that_cannot_sign_are_left_out(encoding):
+    good = KEY.as_dict(private=False)
+    others = [
+        good | {"use": "enc"},
+        {"kty": "oct", "k": "AA"},
+        {"kty": "RSA", "n": "AQAB", "e": "Aw"},
+        {"kty": "EC"},
+        1,
+    ]
+
+    assert ["k"] == [key.kid for key in parse_keys(json.dumps({"keys": [*others, good]}).encode(encoding))]
+
+
+@pytest.mark.parametrize(
+    "data", [b"<html>", b'{"jwks_uri": "x"}', b'{"keys": [{}]}', b" " * (2 << 20)], ids=len
+)
+def test_a_file_that_is_no_key_set_stops_the_start(tmp_path, data):
+    (tmp_path / "a b").write_bytes(data)
+
+    with pytest.raises(StartError, match="name the provider's jwks_uri"):
+        KeySet(KeySource((tmp_path / "a b").as_uri(), 1, 1, 1), clock=None, threads=None)
+
+
+class Following:
+    """A key set that follows a provider."""
+
+    def __init__(self, provider):
+        self.provider, self.clock, self.threads = provider, ManualClock(), ManualThreads()
+        self.keys = KeySet(KeySource(provider.url, 60_000, 100, 1000), clock=self.clock, threads=self.threads)
+
+    def wait(self, ms):
+        self.clock.advance(ms)
+        self.threads.step()
+
+    def accepts(self, key):
+        outcomes = [OAuthServer(OPTIONS, self.keys, self.clock.wall_ms).step(signed(key))]
+        if isinstance(outcomes[0], Deferred):
+            outcomes.pop().start(outcomes.append)
+            self.threads.step()
+        return isinstance(outcomes[0], Accepted)
+
+
+@pytest.fixture
+def following():
+    with IdentityProvider() as provider:
+        yield Following(provider)
+
+
+def test_a_new_key_is_fetched_for_its_first_token_but_unknown_keys_flood_nobody(following):
+    following.wait(0)
+    old, following.provider.key = following.provider.key, KEY
+
+    assert following.accepts(KEY)
+    assert not any(following.accepts(old) for _ in range(5))
+    assert 2 == following.provider.key_requests
+
+
+def test_a_withdrawn_key_ends_with_the_next_refresh(following):
+    following.wait(0)
+    old, following.provider.key = following.provider.key, KEY
+
+    following.wait(60_001)
+
+    assert not following.accepts(old)
+
+
+@pytest.mark.parametrize("status", [302, 503])
+def test_keys_stay_while_the_provider_fails_and_are_asked_for_again(following, status, caplog):
+    following.wait(0)
+    following.provider.status = status
+
+    for ms in (60_001, 101, 101, 101):
+        following.wait(ms)
+
+    assert following.accepts(following.provider.key)
+    assert (4, 1) == (following.provider.key_requests, caplog.text.count(f"HTTP status {status}"))
+
+
+def test_the_certificate_of_the_provider_is_checked(tmp_path):
+    authority, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+
+    with IdentityProvider(context) as provider:
+        assert 1 == len(read_keys(KeySource(provider.url, 1, 1, 1, str(tmp_path / "ca.pem"))))
+        with pytest.raises(StartError, match="certificate verify failed"):
+            read_keys(KeySource(provider.url, 1, 1, 1))
