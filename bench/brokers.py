@@ -77,6 +77,9 @@ class Peer(Protocol):
     @property
     def tls(self) -> Address: ...
 
+    def add_listener(self, name: str, protocol: str, port: int) -> None:
+        """Give a broker with a certificate a further listener, before `prepare`."""
+
     def prepare(self) -> None:
         """What is done once and not part of a start: folders, config, Kafka's formatting."""
 
@@ -121,6 +124,7 @@ class ApacheKafka:
         self._certificate = certificate
         self._config = config or {}
         self._broker: Kafka | None = None
+        self._listeners: list[tuple[str, str, int]] = []
 
     @property
     def pid(self) -> int:
@@ -140,6 +144,9 @@ class ApacheKafka:
         assert self._broker is not None, "not prepared"
         return self._broker
 
+    def add_listener(self, name: str, protocol: str, port: int) -> None:
+        self._listeners.append((name, protocol, port))
+
     def prepare(self) -> None:
         shutil.rmtree(self._folder, ignore_errors=True)
         pem = (self._certificate.chain, self._certificate.key) if self._certificate else None
@@ -150,6 +157,8 @@ class ApacheKafka:
         self._broker = Kafka(
             folder=self._folder, tls=pem, heap=KAFKA_HEAP, config={**SHARED_CONFIG, **self._config, **suite}
         )
+        for listener in self._listeners:
+            self._broker.add_listener(*listener)
         self._broker.prepare()
 
     def launch(self) -> None:
@@ -188,6 +197,7 @@ class Kbroker:
         self._fsync = fsync
         self._config = config or {}
         self._port = self._tls_port = 0
+        self._listeners: list[tuple[str, str, int]] = []
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -203,6 +213,9 @@ class Kbroker:
     def tls(self) -> Address:
         assert self._certificate is not None, "started without a certificate"
         return Address(self._tls_port, trusting(str(self._certificate.chain)))
+
+    def add_listener(self, name: str, protocol: str, port: int) -> None:
+        self._listeners.append((name, protocol, port))
 
     def prepare(self) -> None:
         shutil.rmtree(self._folder, ignore_errors=True)
@@ -261,6 +274,11 @@ class Kbroker:
             both.write_text(self._certificate.key.read_text() + self._certificate.chain.read_text())
             both.chmod(0o600)
             listeners = f"PLAINTEXT://127.0.0.1:{self._port},SSL://127.0.0.1:{self._tls_port}"
+            protocols = "PLAINTEXT:PLAINTEXT,SSL:SSL"
+            for name, protocol, port in self._listeners:
+                listeners += f",{name}://127.0.0.1:{port}"
+                protocols += f",{name}:{protocol}"
+            settings |= {"listener.security.protocol.map": protocols}
             settings |= {"listeners": listeners, "advertised.listeners": listeners}
             settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": str(both)}
             settings |= {"ssl.enabled.protocols": "TLSv1.3"}

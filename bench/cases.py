@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from bench import cluster_life, compaction, fresh, groups, loaded, neighbours, scrape
+from bench import cluster_life, compaction, fresh, groups, loaded, logins, neighbours, scrape
 from bench.brokers import Peer
 from bench.common import Bench
 
@@ -28,6 +28,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "fsync": fresh.fsync,
     "group-memory": groups.memory,
     "compaction": compaction.compaction,
+    "logins": logins.logins,
     "neighbours": neighbours.neighbours,
     "scrape": scrape.scrape,
     "counting": scrape.counting,

@@ -97,6 +97,12 @@ METRICS = (
     _less("tls_produce_cpu", "the same: server CPU", "s/GB", digits=2),
     _more("tls_fetch", "fetch over TLS 1.3, as above", "MB/s", 1.0),
     _less("tls_fetch_cpu", "the same: server CPU", "s/GB", digits=2),
+    _more("mtls", "mutual TLS 1.3 handshakes, 16 at a time", "connections/s", 1.0),
+    _less("mtls_cpu", "the same: server CPU", "us/connection"),
+    _more("scram_tls", "SCRAM-SHA-512 logins over TLS 1.3, 16 at a time", "connections/s", 1.0),
+    _less("scram_tls_cpu", "the same: server CPU", "us/connection"),
+    _more("scram", "SCRAM-SHA-512 logins without TLS, 16 at a time", "connections/s", 1.0),
+    _less("scram_cpu", "the same: server CPU", "us/connection"),
     _more(
         "fsync_produce",
         "produce with fsync before ack, against Kafka without",

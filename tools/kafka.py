@@ -193,6 +193,7 @@ class Kafka:
         self._folder = folder
         self._config = dict(config or {})
         self._tls = tls
+        self._listeners: dict[str, tuple[str, int]] = {}  # protocol and port of further ones, by name
         self._heap = heap
         self._features = dict(features or {})
         self._process: subprocess.Popen[bytes] | None = None
@@ -225,6 +226,10 @@ class Kafka:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def add_listener(self, name: str, protocol: str, port: int) -> None:
+        """Listen there too, from the next start on."""
+        self._listeners[name] = (protocol, port)
 
     def prepare(self) -> None:
         """Everything that comes before the broker's own start: jars, folder, config, a formatted data folder."""
@@ -308,13 +313,17 @@ class Kafka:
         if self._tls is not None:
             listeners += f",SSL://127.0.0.1:{self.tls_port}"
             tls = self._tls_properties(*self._tls)
+        protocols = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL"
+        for name, (protocol, port) in self._listeners.items():
+            listeners += f",{name}://127.0.0.1:{port}"
+            protocols += f",{name}:{protocol}"
         return {
             **SINGLE_BROKER,
             "controller.quorum.voters": f"1@127.0.0.1:{self.controller_port}",
             "controller.listener.names": "CONTROLLER",
             "listeners": f"{listeners},CONTROLLER://127.0.0.1:{self.controller_port}",
             "advertised.listeners": listeners,
-            "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL",
+            "listener.security.protocol.map": protocols,
             "log.dirs": str(self.data_dir),
             **tls,
             **self._config,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from kbroker.seams import Buffer
 
@@ -56,9 +56,11 @@ class TlsStream:
             self._handshake()
         got = 0
         size = len(view)
+        # called for each record of 16 KiB; `recv_into` is one more Python function around it
+        read: Any = self._sock.read
         try:
             while got < size:
-                count = self._sock.recv_into(view[got:])
+                count = read(size - got, view[got:])
                 if not count:
                     break
                 got += count
