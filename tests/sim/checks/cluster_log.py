@@ -83,15 +83,19 @@ def checking_raft_messages(sim: SimCluster) -> Iterator[None]:
 
 
 def _is_on_disk(sender: SimBroker, to: int, message: messages.Vote | messages.Appended) -> bool:
-    data = sender.disk.synced_files(f"{DATA_DIR}/{JOURNAL_FOLDER}").get(JOURNAL)
-    if data is None:
+    stored = synced_journal(sender)
+    if stored is None:
         return False
-    stored = _read_journal(data)
     if stored.ballot.term != message.term:
         return stored.ballot.term > message.term
     if isinstance(message, messages.Vote):
         return stored.ballot.voted_for == to
     return stored.snapshot.index + len(stored.entries) >= message.index
+
+
+def synced_journal(broker: SimBroker) -> format.Stored | None:
+    data = broker.disk.synced_files(f"{DATA_DIR}/{JOURNAL_FOLDER}").get(JOURNAL)
+    return None if data is None else _read_journal(data)
 
 
 @lru_cache(maxsize=16)

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from tests.sim.broker import DATA_DIR, DISK_SECONDS, SimBroker
-from tests.sim.checks.cluster_log import JOURNAL, JOURNAL_FOLDER
+from tests.sim.checks.cluster_log import JOURNAL, JOURNAL_FOLDER, synced_journal
 from tests.sim.runs.stage import Stage
 from tests.sim.world.scheduler import require
 from tests.support.memory_disk import MemoryDisk
@@ -194,10 +194,18 @@ class Faults:
             victim.start()
         await self._until(lambda: victim.serving, 3.0)
         await self._last()
-        clean = backup.exists(f"{DATA_DIR}/.kafka_cleanshutdown")
-        return victim.serving and await self._lose_data(
-            victim, partial(_restore, victim, backup, clean=clean)
-        )
+        return victim.serving and await self._lose_data(victim, partial(self._restore, victim, backup))
+
+    def _restore(self, victim: SimBroker, backup: MemoryDisk) -> None:
+        """Restore a copy without its Raft journal, as the manual says, unless the cluster must notice it by itself.
+
+        It must if the copy is of a stopped broker, and each voter remembers a later start of that broker.
+        """
+        voters = self._sim.brokers[: self._sim.voters]
+        remembered = {synced_journal(each).ballot.starts.get(victim.id) for each in voters}
+        victim.restore(backup)
+        if len(remembered) > 1 or not backup.exists(f"{DATA_DIR}/.kafka_cleanshutdown"):
+            victim.remove(f"{JOURNAL_FOLDER}/{JOURNAL}")
 
     async def _lose_data(self, victim: SimBroker, lose: Callable[[], None]) -> bool:
         self._incomplete = [each for each in self._incomplete if not is_complete(each)]
@@ -220,13 +228,6 @@ def is_complete(broker: SimBroker) -> bool:
     return all(
         broker.id in each.isr for _, _, each in broker.state.partitions() if broker.id in each.replicas
     )
-
-
-def _restore(broker: SimBroker, backup: MemoryDisk, *, clean: bool) -> None:
-    """Restore a copy as the manual says: one that was not made after a clean stop goes without its Raft journal."""
-    broker.restore(backup)
-    if not clean:
-        broker.remove(f"{JOURNAL_FOLDER}/{JOURNAL}")
 
 
 KINDS: dict[str, Callable[[Faults, SimBroker], Awaitable[bool]]] = {

@@ -1,0 +1,46 @@
+"""Failures that random runs have found, each as a schedule that needs no luck: a seed's run changes with the code."""
+
+from tests.sim.checks.cluster_log import StateCheck
+from tests.sim.cluster import SimCluster
+
+
+def test_a_power_cut_at_a_roll_leaves_no_hole_in_a_compacted_log():
+    with SimCluster(1, voters=0) as sim:
+        broker, client = sim[0], sim.client
+        sim.start()
+        sim.wait(
+            client.create_topic("t", config={"cleanup.policy": "compact", "internal.segment.bytes": "200"})
+        )
+        sim.wait(client.produce("t", 0, b"synced", key=b"a"))
+        broker.threads.pools["sync"].work.hold()
+        sim.wait(client.produce("t", 0, b"cached", key=b"b", acks=1))
+        sim.wait(client.produce("t", 0, b"in the next segment", key=b"c", acks=1))
+
+        broker.disk.open(f"/data/t-0/{2:020}.log").sync()  # the kernel writes files back in any order
+        broker.disk.sync_dir("/data/t-0")
+        broker.power_cut("none")
+        sim.start()
+
+        assert [b"synced"] == sim.wait(client.values("t"))
+
+
+def test_a_voter_restored_without_its_journal_forms_no_majority_with_one_that_is_behind(sim):
+    StateCheck(sim)
+    witness, behind, restored = sim.brokers
+    sim.stop(behind)
+    sim.stop(restored)
+    backup = restored.copy_disk()
+    sim.start(restored)
+    sim.wait(sim.client.create_topic("later", replicas=[[witness.id]]))
+    witness.kill()
+    restored.kill()
+
+    restored.restore(backup)
+    restored.remove("cluster/raft.journal")
+    restored.start()
+    behind.start()
+    sim.run(10)
+    assert (False, False) == (behind.serving, restored.serving)
+
+    sim.start()
+    assert all("later" in broker.state.topics for broker in sim.brokers)
