@@ -19,8 +19,11 @@ ARGS ?=
 PYTEST_ARGS ?=
 # PEER=kafka runs the compat scenarios against Apache Kafka instead.
 PEER ?= kbroker
+# Random runs of `make sim`.
+SEEDS ?= 200
 # Seconds after which a stage of `make test` is given up.
 UNIT_LIMIT ?= 600
+SIM_LIMIT ?= 900
 FAULTS_LIMIT ?= 600
 COMPAT_LIMIT ?= 2700
 
@@ -46,7 +49,7 @@ endif
 # What `make test` runs of the unit tests on the build too: the tenth of them that drives compiled modules hardest. Stock
 # clients and kills run on the build alone. `make everything` leaves nothing out.
 TENTH := tests/test_slow_logs.py tests/net tests/replication tests/server/test_large_requests.py
-UNIT_TESTS ?= tests --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes
+UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
 SPREAD := -n auto --dist worksteal
 # macOS has no timeout(1); there each test's own limit must do.
@@ -55,7 +58,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help run test everything style format types unit compiled faults failover compat image containers kubernetes bench clean
+.PHONY: help run test everything style format types unit sim compiled faults failover compat image containers kubernetes bench clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -65,7 +68,7 @@ help:  ## this list
 run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127.0.0.1:9092 (ARGS="--data-dir DIR ...")
 	@exec env KBROKER_PORT_OPTION='make run ARGS="--port 9093"' $(KBROKER) start $(ARGS)
 
-test: style types unit  ## install everything and run the suite: all of it once, a tenth of the unit tests on the build too
+test: style types unit sim  ## install everything and run the suite: all of it once, a tenth of the unit tests on the build too
 	@if [ -n "$(CAN_COMPILE)" ]; then \
 		$(MAKE) --no-print-directory ON=compiled UNIT_TESTS="$(TENTH)" unit && \
 		$(MAKE) --no-print-directory ON=compiled faults compat; else \
@@ -73,6 +76,8 @@ test: style types unit  ## install everything and run the suite: all of it once,
 		$(MAKE) --no-print-directory faults compat; fi
 
 everything: style types unit  ## all tests on all set-ups, Apache Kafka too: before a release (more than an hour)
+	$(MAKE) --no-print-directory sim SEEDS=2000 SIM_LIMIT=7200
+	$(BIN)/python -m tests.sim.spec
 	$(MAKE) --no-print-directory ON=compiled unit faults compat
 	$(MAKE) --no-print-directory faults failover
 	$(MAKE) --no-print-directory compat PEER=kafka
@@ -94,6 +99,12 @@ types: $(DEV_STAMP)  ## mypy --strict, for Linux and for macOS
 
 unit: $(DEV_STAMP) $(BUILT)  ## the tests that need nothing but Python (ON=compiled: of that build)
 	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) $(UNIT_TESTS) $(SPREAD) $(PYTEST_ARGS)
+
+# Always on the sources: tests plant defects by patching, which compiled modules do not allow.
+sim: export PYTHONHASHSEED = 0
+sim: $(DEV_STAMP)  ## simulated clusters under aimed and random faults (SEEDS=200; tests/sim/README.md)
+	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) $(BIN)/python -m pytest tests/sim $(SPREAD) $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) $(BIN)/python -m tests.sim --seeds $(SEEDS)
 
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
 
