@@ -17,6 +17,8 @@ from kbroker.errors import StartError
 HEADER = b"kbroraf\x01"
 # The term of a cluster that has held no election yet.
 FIRST_TERM = 1
+# The errors of msgspec on bytes that it did not write: ValueError for bad UTF-8, RecursionError for deep nesting.
+UNDECODABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 62)]
 
@@ -101,7 +103,7 @@ def read(data: bytes, path: str) -> Stored:
     try:
         head = msgspec.msgpack.decode(bodies[0][1:], type=Head)
         writes = [head.write, *(msgspec.msgpack.decode(body[1:], type=Write) for body in bodies[1:])]
-    except (ValueError, msgspec.MsgspecError) as error:
+    except UNDECODABLE as error:
         raise damaged(path, str(error)) from error
     entries: list[tuple[int, bytes]] = []
     for write in writes:

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from kbroker.cluster import commands, journal
-from kbroker.cluster.raft.format import Count, Snapshot
+from kbroker.cluster.raft.format import UNDECODABLE, Count, Snapshot
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
@@ -67,7 +67,7 @@ def decode(entry: bytes) -> tuple[Proposal, commands.Command | None]:
     try:
         proposal = msgspec.msgpack.decode(memoryview(entry)[1:], type=Proposal)
         return proposal, commands.decode(proposal.command) if proposal.command else None
-    except (ValueError, msgspec.MsgspecError, RecursionError) as error:
+    except UNDECODABLE as error:
         raise Unreadable(str(error)) from error
 
 
@@ -134,7 +134,7 @@ class StateMachine:
         try:
             saved = msgspec.msgpack.decode(snapshot.data, type=_Saved)
             change = self.state.install(saved.state)
-        except (ValueError, msgspec.MsgspecError) as error:
+        except UNDECODABLE as error:
             raise Unreadable(str(error)) from error
         self.index, self.term, self._applied = snapshot.index, snapshot.term, saved.applied
         return change

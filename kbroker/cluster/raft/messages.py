@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from kbroker.cluster.raft.format import Count, Origin, Start
+from kbroker.cluster.raft.format import UNDECODABLE, Count, Origin, Start
 from kbroker.errors import ProtocolError
 
 
@@ -147,5 +147,5 @@ def decode(payload: bytes) -> Message:
     """Return the message of `encode`; ProtocolError on other bytes."""
     try:
         return _decoder.decode(payload)
-    except (ValueError, msgspec.MsgspecError, RecursionError) as error:
+    except UNDECODABLE as error:
         raise ProtocolError(f"not a message of the cluster's log: {error}") from error
