@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Protocol
 
 from kbroker.seams import Buffer
 
@@ -18,6 +18,16 @@ _ALERT_SIZE_13 = 2 + 1 + 16
 _PEEK_SIZE = 256
 
 
+class Handshake(Protocol):
+    """The maker of a stream's handshake away from the event loop."""
+
+    def step(self, sock: ssl.SSLSocket) -> None:
+        """Begin one call of `do_handshake`, and keep the stream from being read until it has ended."""
+
+    def abandon(self) -> None:
+        """Leave the socket alone from now on."""
+
+
 class TlsStream:
     """An SSLSocket whose handshake, reads and sends never block.
 
@@ -25,7 +35,7 @@ class TlsStream:
     that would block is repeated with exactly the same bytes.
     """
 
-    __slots__ = ("_established", "_on_established", "_refused", "_retry", "_sock", "_wants_write", "hold")
+    __slots__ = ("_delegate", "_established", "_refused", "_retry", "_sock", "_wants_write", "hold")
     # larger pieces save calls, smaller ones are read again less when the peer is slow
     piece_max: ClassVar[int] = 256 << 10
     # OpenSSL reads the bytes in this process: a truncated memory map would kill it
@@ -34,7 +44,7 @@ class TlsStream:
     def __init__(self, sock: ssl.SSLSocket) -> None:
         self._sock = sock
         self._established = False
-        self._on_established: Callable[[bytes | None], None] | None = None
+        self._delegate: Handshake | None = None  # None: the handshake runs on the loop, or is done
         self._refused = False  # the peer was sent an alert that says why there is no connection
         # closes a socket some moments later; None: `close` closes it at once
         self.hold: Callable[[socket.socket], None] | None = None
@@ -45,9 +55,9 @@ class TlsStream:
         """Leave the closing of a refused peer's socket to `hold`, so that the peer can read the alert."""
         self.hold = hold
 
-    def when_established(self, call: Callable[[bytes | None], None]) -> None:
-        """Call `call` with the peer's verified certificate (DER) or None, before any of its data is read."""
-        self._on_established = call
+    def shake_hands_by(self, handshake: Handshake) -> None:
+        """Leave the handshake to `handshake`, which calls `step_ended` after each of its steps."""
+        self._delegate = handshake
 
     def recv_into(self, view: memoryview) -> int:
         """Read all decrypted bytes that fit `view`. Return their number; 0: the peer has closed its side."""
@@ -76,20 +86,29 @@ class TlsStream:
         return got
 
     def _handshake(self) -> None:
-        try:
-            self._sock.do_handshake()
-        except ssl.SSLWantReadError:
-            raise BlockingIOError from None
-        except ssl.SSLWantWriteError:
+        if self._delegate is not None:
+            self._delegate.step(self._sock)
+        else:
+            try:
+                self._sock.do_handshake()
+            except ssl.SSLError as error:
+                self.step_ended(error)
+            else:
+                self.step_ended(None)
+        if not self._established:
+            raise BlockingIOError
+
+    def step_ended(self, error: BaseException | None) -> None:
+        """Note the outcome of `do_handshake`. Raise `error` if it ends the connection."""
+        if error is None:
+            self._established = True
+            self._delegate = None
+        elif isinstance(error, ssl.SSLWantWriteError):
             self._wants_write = True
-            raise BlockingIOError from None
-        except ssl.SSLError as error:
-            self._refused = not isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError)
-            raise
-        self._established = True
-        call, self._on_established = self._on_established, None
-        if call is not None:
-            call(self._sock.getpeercert(True))
+        elif not isinstance(error, ssl.SSLWantReadError):
+            went_away = isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError)
+            self._refused = isinstance(error, ssl.SSLError) and not went_away
+            raise error
 
     def send_one(self, piece: bytes) -> int:
         """Send one piece, as `send([piece])` does."""
@@ -126,7 +145,7 @@ class TlsStream:
 
     def is_over(self) -> bool:
         """Return whether the peer has ended or broken the connection, and left nothing but its close_notify."""
-        if self.pending():
+        if self.pending() or self._delegate is not None:  # a handshake finds the end, or the alert, itself
             return False
         try:
             # as they came from the peer: an SSLSocket's own recv has no MSG_PEEK
@@ -147,7 +166,9 @@ class TlsStream:
         before it has read the alert. If the socket were closed with that request unread, the system would reset the
         connection, and the client would not learn the reason.
         """
-        self._on_established = None
+        if self._delegate is not None:
+            self._delegate.abandon()
+            self._delegate = None
         if self.hold is None or not self._refused:
             return self._sock.close()
         raw = socket.socket(fileno=self._sock.detach())

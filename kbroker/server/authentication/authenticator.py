@@ -13,6 +13,7 @@ from kbroker.net.connection import Connection
 from kbroker.observe import logs
 from kbroker.seams import Clock, Random, Threads
 from kbroker.security.principals import MappingRules, subject_of
+from kbroker.server.authentication.handshake import ThreadedHandshake
 from kbroker.server.authentication.pending import PendingConnections
 from kbroker.server.authentication.reports import CERTIFICATE, LoginReports
 from kbroker.server.connection_warnings import ConnectionWarnings
@@ -28,6 +29,8 @@ logger = logs.get_logger("security")
 RULES = "ssl.principal.mapping.rules"
 # Certificates whose subjects are remembered: clients connect again and again.
 SUBJECTS_KEPT = 256
+# As many as Kafka has network threads, in which it makes its handshakes.
+HANDSHAKE_THREADS = 3
 
 
 class Authenticator:
@@ -40,6 +43,7 @@ class Authenticator:
         self.reports = LoginReports(self.listeners, ConnectionWarnings(clock))
         self.pending = PendingConnections(settings, clock, self._expel)
         self._stored = stored
+        self._handshake_threads = threads.pool("handshakes", HANDSHAKE_THREADS)
         # Without an authorizer a name grants nothing, and mapping rules keep no client out.
         self._names_matter = bool(settings.value("authorizer.class.name"))
         self._rules = {
@@ -97,13 +101,17 @@ class Authenticator:
     def begin(self, connection: Connection, stream: TlsStream | None) -> None:
         """Authenticate a new connection of one of `listeners`, before anything is read from it."""
         self.pending.add(connection, connection.context.ip)
-        if stream is not None and connection.context.listener in self._rules:
-            stream.when_established(partial(self._take_certificate, connection))
-        else:
+        if connection.context.listener not in self._rules:
             self._logins[connection] = self._new_login(connection)
+        if stream is not None:
+            stream.shake_hands_by(
+                ThreadedHandshake(connection, stream, self._handshake_threads, self._take_certificate)
+            )
 
     def _take_certificate(self, connection: Connection, certificate: bytes | None) -> None:
-        """Name the client of an SSL listener after its verified certificate. ConnectionError closes the connection."""
+        """Name the client of an SSL listener after its verified certificate."""
+        if connection in self._logins:
+            return
         self.pending.remove(connection)
         if certificate is None:
             return
@@ -117,7 +125,8 @@ class Authenticator:
             why = f"{RULES} make no user name of the certificate's subject {subject!r:.300}"
             cure = "add a rule for it, or DEFAULT" if subject else "issue a certificate with a common name"
             self.reports.failed(connection, "credentials", why, cure, mechanism=CERTIFICATE)
-            raise ConnectionAbortedError(why)
+            connection.close(None)
+            return
         peer.authenticated_as(f"User:{user or subject}")
         self.reports.succeeded(peer.listener, CERTIFICATE)
 
