@@ -22,7 +22,7 @@ from kbroker.protocol.record import Record
 from kbroker.testing.folders import absolute, make_folder, remove_folder
 from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
 from kbroker.testing.remote_broker import RemoteBroker
-from kbroker.testing.text import NOT_RUNNING, config_text
+from kbroker.testing.text import NOT_RUNNING, config_name, config_text
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -63,7 +63,7 @@ class Broker:
         **options: Any,
     ) -> None:
         given = {**(config or {}), **options}
-        named = {name.replace("_", "."): config_text(value) for name, value in given.items()}
+        named = {config_name(name): config_text(value) for name, value in given.items()}
         for name in ("log.dirs", "log.dir"):
             if name in named:
                 raise ValueError(f"{name}: say where the data are with data_dir={named[name]!r}")

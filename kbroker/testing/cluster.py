@@ -24,7 +24,7 @@ from kbroker.testing.broker import TEST_CONFIG
 from kbroker.testing.cluster_broker import ClusterBroker
 from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
 from kbroker.testing.folders import make_folder, remove_folder
-from kbroker.testing.text import raise_if_refused
+from kbroker.testing.text import config_name, raise_if_refused
 
 # A start is waited for in steps, which are counted: a test may have frozen the time.
 START_STEP_MS = 50
@@ -286,8 +286,8 @@ class Cluster:
 
 
 def _named(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return options by their names with dots. A name that has dots keeps its underscores, as in a listener's name."""
-    named = {name if "." in name else name.replace("_", "."): value for name, value in options.items()}
+    """Return options by their names with dots."""
+    named = {config_name(name): value for name, value in options.items()}
     for name in ("log.dirs", "log.dir"):
         if name in named:
             raise ValueError(f"{name}: say where the data are with data_dir={named[name]!r}")

@@ -9,6 +9,14 @@ from kbroker.errors import ErrorCode, KafkaError
 NOT_RUNNING = "the broker is not running: start it, or use it in a with block"
 
 
+def config_name(name: str) -> str:
+    """Return an option's name with dots for its underscores, but for those in a listener's name, such as sasl_ssl."""
+    parts = name.split(".", 3)
+    if len(parts) == 4 and parts[:2] == ["listener", "name"]:
+        return ".".join([*parts[:3], parts[3].replace("_", ".")])
+    return name.replace("_", ".")
+
+
 def config_text(value: Any) -> str:
     """Write a config's value as Kafka does: true, 3, a,b."""
     if isinstance(value, bool):
