@@ -26,10 +26,12 @@ from kbroker.model import Endpoint
 from kbroker.monitoring import Monitoring
 from kbroker.net.buffers import OWN_LIMIT_MIN, Budget, Buffers
 from kbroker.observe.health import Health
+from kbroker.observe.logs import get_logger
 from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import LogMaintenance
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Disk, Net, Random, Threads
+from kbroker.security.acls import Acl
 from kbroker.server.apis import APIS
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.connections import ConnectionLimits, Connections
@@ -49,6 +51,7 @@ if TYPE_CHECKING:
     from kbroker.admin.admin import Admin
     from kbroker.membership import Membership
     from kbroker.server.authentication.authenticator import Authenticator
+    from kbroker.server.authorization.authorizer import Authorizer
 
 # Time that connections get to receive responses under way when the broker stops.
 GOODBYE_SECONDS = 0.2
@@ -294,7 +297,10 @@ class Node:
             background=BackgroundWorker(self._threads),
             propose=self.propose,
             authenticator=self._authenticator(storage),
+            authorizer=self._authorizer(storage),
         )
+        if services.authenticator and services.authorizer:
+            services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)
         return _Parts(
             storage=storage,
             services=services,
@@ -315,6 +321,13 @@ class Node:
                 in_process=self._compact_in_process,
             ),
         )
+
+    def _authorizer(self, storage: Storage) -> Authorizer | None:
+        if not (self.settings.authorizer_class_name or self.settings.kbroker_audit_log):
+            return None
+        from kbroker.server.authorization.authorizer import Authorizer
+
+        return Authorizer(self.settings, storage.cluster.state, self._clock)
 
     def _authenticator(self, storage: Storage) -> Authenticator | None:
         if all(endpoint.protocol == "PLAINTEXT" for endpoint in self.settings.listeners):
@@ -362,11 +375,12 @@ class Node:
         await membership.unfence(startup.epoch_floors(services))
 
     def _load_configs(self) -> None:
-        """Apply the dynamic configs and the quotas that the cluster's state holds."""
+        """Apply the dynamic configs, quotas and ACLs that the cluster's state holds."""
         for (kind, name), values in self.cluster.state.configs.items():
             if kind == ResourceType.BROKER:
                 self.settings.apply_dynamic(name, values)
         self._follow_quotas()
+        self._follow_acls(list(self.cluster.state.acls), [])
 
     async def _wait_for_groups(self) -> None:
         """Wait until small groups are loaded: not every client asks a coordinator again that is still loading."""
@@ -386,9 +400,19 @@ class Node:
                 self.settings.apply_dynamic(name, self.cluster.state.config(kind, name))
         if change.quotas_changed:
             self._follow_quotas()
+        if change.acls_added or change.acls_removed:
+            self._follow_acls(change.acls_added, change.acls_removed)
         self.groups.resign_moved(change)
         self.partitions.apply(change)
         self.groups.apply(change)
+
+    def _follow_acls(self, added: list[Acl], removed: list[Acl]) -> None:
+        if added and not self.settings.authorizer_class_name:
+            get_logger("security").warning("this broker ignores the ACLs", cure="set authorizer.class.name")
+        if self.services.authorizer is not None:
+            self.services.authorizer.follow(added, removed)
+            self.connections.leave_fast_paths()
+            self.services.sessions.recheck()
 
     def _follow_quotas(self) -> None:
         self.quotas.load(self.cluster.state.quotas)

@@ -51,6 +51,7 @@ def broker_metrics(sources: Sources) -> Iterator[bytes]:
     yield from _requests(sources.requests)
     yield from _clients(sources)
     yield from _logins(sources)
+    yield from _authorization(sources)
     yield from _storage(sources)
     yield from cluster_metrics(sources.services)
     partitions, groups = PartitionMetrics(sources.services), GroupMetrics(sources.services)
@@ -88,6 +89,12 @@ def _logins(sources: Sources) -> Iterator[bytes]:
     yield render_labelled(m.REAUTHENTICATIONS, found.reports.renewals if found else {})
     yield render_labelled(m.LOGIN_FAILURES, found.reports.failures if found else {})
     yield render(m.UNAUTHENTICATED, len(found.pending) if found else 0)
+
+
+def _authorization(sources: Sources) -> Iterator[bytes]:
+    found = sources.services.authorizer
+    yield render_labelled(m.DENIALS, found.denials if found else {})
+    yield render(m.ACLS, len(sources.services.cluster.state.acls))
 
 
 def _storage(sources: Sources) -> Iterator[bytes]:

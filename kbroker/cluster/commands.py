@@ -14,6 +14,7 @@ import msgspec
 
 from kbroker.config.alter import ConfigOp
 from kbroker.model import Endpoint
+from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
 
@@ -157,6 +158,13 @@ class AlterScramUsers(msgspec.Struct, frozen=True, array_like=True, tag="scram")
     salt_key: bytes
 
 
+class AlterAcls(msgspec.Struct, frozen=True, array_like=True, tag="acls"):
+    """Remove and add ACLs. Result: None; adding one that exists or removing one that does not changes nothing."""
+
+    added: Sequence[Acl] = []
+    removed: Sequence[Acl] = []
+
+
 class AllocateProducerIds(msgspec.Struct, frozen=True, array_like=True, tag="producer-ids"):
     """Take the next `count` producer ids. Result: the first. `broker` only says who asked."""
 
@@ -195,6 +203,7 @@ Command = (
     | AlterConfigs
     | AlterQuotas
     | AlterScramUsers
+    | AlterAcls
     | AllocateProducerIds
     | RaiseEpochs
     | AdoptTopics

@@ -9,6 +9,7 @@ from uuid import UUID
 import msgspec
 
 from kbroker.model import BrokerId, Endpoint, LeaderEpoch
+from kbroker.security.acls import Acl
 
 
 class Reassignment(NamedTuple):
@@ -104,6 +105,8 @@ class Change:
     """The topics, partitions, configs and brokers that one command changed."""
 
     __slots__ = (
+        "acls_added",
+        "acls_removed",
         "brokers_changed",
         "configs_changed",
         "partitions_changed",
@@ -120,6 +123,8 @@ class Change:
         self.brokers_changed: list[BrokerId] = []
         self.configs_changed: list[tuple[int, str]] = []  # (resource type, name)
         self.quotas_changed = False
+        self.acls_added: list[Acl] = []
+        self.acls_removed: list[Acl] = []
 
     @property
     def empty(self) -> bool:
@@ -131,4 +136,6 @@ class Change:
             or self.brokers_changed
             or self.configs_changed
             or self.quotas_changed
+            or self.acls_added
+            or self.acls_removed
         )

@@ -8,6 +8,7 @@ import msgspec
 
 from kbroker.cluster import commands as c
 from kbroker.cluster.entities import Broker, PartitionState, Reassignment
+from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
 VERSION = 1
@@ -33,6 +34,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     reassignments: list[tuple[UUID, int, Reassignment]] = []
     scram_users: list[tuple[str, dict[int, ScramCredential]]] = []
     scram_salt_key: bytes = b""
+    acls: list[Acl] = []
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

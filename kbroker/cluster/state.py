@@ -21,6 +21,7 @@ from kbroker.config.alter import altered
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, LeaderEpoch
+from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
 __all__ = ["Broker", "Change", "ClusterState", "PartitionState", "Topic", "TopicResult"]
@@ -50,6 +51,7 @@ class ClusterState:
         self.quotas: dict[c.QuotaEntity, dict[str, float]] = {}  # none empty
         self.scram_users: dict[str, dict[int, ScramCredential]] = {}  # by name and mechanism, none empty
         self.scram_salt_key = b""
+        self.acls: dict[Acl, None] = {}  # in the order of their creation
         self.next_producer_id = 0
         self.next_broker_epoch = 1
         # Partitions that the groups' topic was created with; 0 without it. Groups would move if later ones counted.
@@ -336,6 +338,13 @@ class ClusterState:
             self.scram_users.pop(wanted.user, None)
         return None
 
+    def _alter_acls(self, command: c.AlterAcls, change: Change) -> None:
+        change.acls_removed = [acl for acl in dict.fromkeys(command.removed) if acl in self.acls]
+        for acl in change.acls_removed:
+            del self.acls[acl]
+        change.acls_added = [acl for acl in command.added if acl not in self.acls]
+        self.acls |= dict.fromkeys(change.acls_added)
+
     def _allocate_producer_ids(self, command: c.AllocateProducerIds, change: Change) -> int:
         first = self.next_producer_id
         self.next_producer_id += command.count
@@ -371,6 +380,7 @@ class ClusterState:
                 ],
                 scram_users=sorted(self.scram_users.items()),
                 scram_salt_key=self.scram_salt_key,
+                acls=list(self.acls),
             )
         )
 
@@ -394,6 +404,7 @@ class ClusterState:
         change.quotas_changed = quotas != self.quotas
         self.quotas = quotas
         self.scram_users, self.scram_salt_key = dict(saved.scram_users), saved.scram_salt_key
+        self._alter_acls(c.AlterAcls(added=saved.acls, removed=list(self.acls)), change)
         self.next_producer_id = saved.next_producer_id
         self.next_broker_epoch = saved.next_broker_epoch
         self.deleted = dict.fromkeys(saved.deleted)
@@ -437,6 +448,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.AlterConfigs: ClusterState._alter_configs,
     c.AlterQuotas: ClusterState._alter_quotas,
     c.AlterScramUsers: ClusterState._alter_scram_users,
+    c.AlterAcls: ClusterState._alter_acls,
     c.AllocateProducerIds: ClusterState._allocate_producer_ids,
     c.RaiseEpochs: ClusterState._raise_epochs,
     c.AdoptTopics: ClusterState._adopt_topics,

@@ -489,6 +489,23 @@ class BrokerOptions:
         doc="The authorities' certificates themselves, PEM.",
     )  # fmt: skip
 
+    # Authorization
+    authorizer_class_name: str = option(
+        "authorizer.class.name", STRING, "",
+        doc="`org.apache.kafka.metadata.authorizer.StandardAuthorizer` turns ACLs on. Empty: clients may do anything.",
+    )  # fmt: skip
+    super_users: str = option(
+        "super.users", STRING, "", doc="Principals that no ACL restricts, with semicolons between: `User:anne;User:bob`.",
+    )  # fmt: skip
+    allow_everyone_if_no_acl_found: bool = option(
+        "allow.everyone.if.no.acl.found", BOOLEAN, False,
+        doc="Whether every client may use a resource that no ACL names.",
+    )  # fmt: skip
+    kbroker_audit_log: str | None = option(
+        "kbroker.audit.log", STRING, None,
+        doc="Destination of audit lines: `stderr`, `off` or a file's absolute path. Not set: stderr, with an authorizer.",
+    )  # fmt: skip
+
     # Authentication. Kafka's options also as listener.name.<listener>.[<mechanism>.]<option>
     ssl_principal_mapping_rules: str = option(
         "ssl.principal.mapping.rules", STRING, "DEFAULT",

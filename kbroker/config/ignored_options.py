@@ -61,17 +61,13 @@ REMOVED = frozenset(
         "quota.producer.default",
         "replica.lag.max.messages",
         "reserved.broker.max.id",
-        "super.users",
-        "allow.everyone.if.no.acl.found",
     }
 )
 
 # The cures of options that are not passed over. What they ask for is not done here, and a broker that started without a
-# word would be open to those whom it was meant to keep out, or listen where nobody looks for it. Without a value they ask
+# word would listen where nobody looks for it. Without a value they ask
 # for nothing. Those that are no row of the table are removed ones.
 _CURES = {
-    "authorizer.class.name": "there are no ACLs here yet, and whoever reaches a listener may do everything: leave it "
-    "out if that is meant",
     "port": "it is no option since Kafka 3.0: say it in listeners, as in listeners=PLAINTEXT://localhost:9092",
     "host.name": "it is no option since Kafka 3.0: say it in listeners, as in listeners=PLAINTEXT://localhost:9092",
     "advertised.port": "it is no option since Kafka 3.0: say it in advertised.listeners",
@@ -131,7 +127,6 @@ request.timeout.ms|int|30000
 socket.connection.setup.timeout.ms|long|10000
 socket.connection.setup.timeout.max.ms|long|30000
 config.providers|list|||c
-authorizer.class.name|string|||
 early.start.listeners|list|null
 controlled.shutdown.enable|boolean|true
 max.request.partition.size.limit|int|2000|1..

@@ -213,6 +213,11 @@ UNAUTHENTICATED = _clients.add(
     Gauge, "kbroker_unauthenticated_connections",
     help="Connections in a TLS handshake or a SASL login.",
 )
+DENIALS = _clients.add(
+    Counter, "kbroker_authorization_denials_total", "resource_type",
+    help="Operations that ACLs denied: on a topic, a group, the cluster or a transactional_id.",
+)
+ACLS = _clients.add(Gauge, "kbroker_acls", help="ACLs in the cluster.")
 THROTTLED = _clients.add(
     Gauge, "kbroker_throttled_connections",
     help="Connections that are not read from because of a quota.",

@@ -1,4 +1,4 @@
-"""The table of APIs: the versions that are advertised and served, and the handler of each.
+"""The table of APIs: the versions that are advertised and served, the handler, and the permissions of each.
 
 A handler is named as text and imported with its first request, so that a start loads only what is used. ApiVersions, the
 tests of each version and the docs derive from this table.
@@ -9,6 +9,10 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+
+from kbroker.security.acls import Operation as Op
+from kbroker.security.acls import Resource
+from kbroker.server.needs import NOTHING, Needs, on_cluster, on_each, on_group
 
 if TYPE_CHECKING:
     from kbroker.net.responses import Slot
@@ -36,6 +40,7 @@ class Api(NamedTuple):
     handler: Handler | str
     advertised: Versions
     served: Versions
+    needs: Needs
     fast_path_of: FastPathOf | str | None = None  # opens a fast path for requests like this one
 
     def load(self) -> tuple[Handler, FastPathOf | None]:
@@ -50,8 +55,11 @@ def _function(named: T | str) -> T:
     return cast(T, getattr(importlib.import_module(f"kbroker.server.{module}"), name))
 
 
-def _api(handler: str, first: int, last: int) -> Api:
-    return Api(handler, (first, last), (first, last))
+def _api(handler: str, first: int, last: int, needs: Needs) -> Api:
+    return Api(handler, (first, last), (first, last), needs)
+
+
+TOPIC, GROUP, CLUSTER = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER
 
 
 # Kafka 4.3's ranges, known without importing the messages (a test holds them against the declarations).
@@ -62,54 +70,98 @@ APIS: dict[int, Api] = {
         "handlers.produce.handle_produce",
         advertised=(0, 13),
         served=(3, 13),
+        needs=on_each(Op.WRITE, TOPIC),
         fast_path_of="produce_fast_path.fast_path_of",
     ),
-    1: _api("handlers.fetch.handle_fetch", 4, 18),
-    2: _api("handlers.list_offsets.handle_list_offsets", 1, 11),
-    3: _api("handlers.metadata.handle_metadata", 0, 13),
-    8: _api("handlers.offsets.handle_offset_commit", 2, 10),
-    9: _api("handlers.offset_fetch.handle_offset_fetch", 1, 10),
-    10: _api("handlers.coordinators.handle_find_coordinator", 0, 6),
-    11: _api("handlers.groups.handle_join_group", 0, 9),
-    12: _api("handlers.groups.handle_heartbeat", 0, 4),
-    13: _api("handlers.groups.handle_leave_group", 0, 5),
-    14: _api("handlers.groups.handle_sync_group", 0, 5),
-    15: _api("handlers.group_views.handle_describe_groups", 0, 6),
-    16: _api("handlers.group_views.handle_list_groups", 0, 5),
-    17: _api("handlers.sasl.handle_sasl_handshake", 0, 1),
-    API_VERSIONS: _api("handlers.api_versions.handle_api_versions", 0, 4),
-    19: _api("handlers.topics.handle_create_topics", 2, 7),
-    20: _api("handlers.topics.handle_delete_topics", 1, 6),
-    21: _api("handlers.delete_records.handle_delete_records", 0, 2),
+    1: _api("handlers.fetch.handle_fetch", 4, 18, on_each(Op.READ, TOPIC)),
+    2: _api("handlers.list_offsets.handle_list_offsets", 1, 11, on_each(Op.DESCRIBE, TOPIC)),
+    3: _api("handlers.metadata.handle_metadata", 0, 13, on_each(Op.DESCRIBE, TOPIC)),
+    8: _api("handlers.offsets.handle_offset_commit", 2, 10, on_group(Op.READ, topics=Op.READ)),
+    9: _api("handlers.offset_fetch.handle_offset_fetch", 1, 10, on_each(Op.DESCRIBE, GROUP, TOPIC)),
+    10: _api(
+        "handlers.coordinators.handle_find_coordinator",
+        0,
+        6,
+        on_each(Op.DESCRIBE, GROUP, Resource.TRANSACTIONAL_ID),
+    ),
+    11: _api("handlers.groups.handle_join_group", 0, 9, on_group(Op.READ)),
+    12: _api("handlers.groups.handle_heartbeat", 0, 4, on_group(Op.READ)),
+    13: _api("handlers.groups.handle_leave_group", 0, 5, on_group(Op.READ)),
+    14: _api("handlers.groups.handle_sync_group", 0, 5, on_group(Op.READ)),
+    15: _api("handlers.group_views.handle_describe_groups", 0, 6, on_each(Op.DESCRIBE, GROUP)),
+    16: _api(
+        "handlers.group_views.handle_list_groups", 0, 5, on_each(Op.DESCRIBE, GROUP, or_cluster=Op.DESCRIBE)
+    ),
+    17: _api("handlers.sasl.handle_sasl_handshake", 0, 1, NOTHING),
+    API_VERSIONS: _api("handlers.api_versions.handle_api_versions", 0, 4, NOTHING),
+    19: _api(
+        "handlers.topics.handle_create_topics",
+        2,
+        7,
+        on_each(Op.CREATE, TOPIC, or_cluster=Op.CREATE, audited=True),
+    ),
+    20: _api(
+        "handlers.topics.handle_delete_topics",
+        1,
+        6,
+        on_each(Op.DELETE, TOPIC, or_cluster=Op.DELETE, audited=True),
+    ),
+    21: _api("handlers.delete_records.handle_delete_records", 0, 2, on_each(Op.DELETE, TOPIC, audited=True)),
+    # v6 is two-phase commit, unstable in Kafka too. The request names no topic: any one will do (KIP-679).
     22: _api(
-        "handlers.producers.handle_init_producer_id", 0, 5
-    ),  # 6 is two-phase commit, unstable in Kafka too
-    23: _api("handlers.leader_epochs.handle_offset_for_leader_epoch", 2, 4),
-    29: _api("handlers.acls.handle_describe_acls", 1, 3),
-    30: _api("handlers.acls.handle_create_acls", 1, 3),
-    31: _api("handlers.acls.handle_delete_acls", 1, 3),
-    32: _api("handlers.configs.handle_describe_configs", 1, 4),
-    33: _api("handlers.configs.handle_alter_configs", 0, 2),
-    35: _api("handlers.cluster.handle_describe_log_dirs", 1, 5),
-    36: _api("handlers.sasl.handle_sasl_authenticate", 0, 2),
-    37: _api("handlers.topics.handle_create_partitions", 0, 3),
-    42: _api("handlers.group_views.handle_delete_groups", 0, 2),
-    43: _api("handlers.elections.handle_elect_leaders", 0, 2),
-    44: _api("handlers.configs.handle_incremental_alter_configs", 0, 1),
-    46: _api("handlers.elections.handle_list_partition_reassignments", 0, 0),
-    47: _api("handlers.offsets.handle_offset_delete", 0, 0),
-    48: _api("handlers.quotas.handle_describe_client_quotas", 0, 1),
-    49: _api("handlers.quotas.handle_alter_client_quotas", 0, 1),
-    50: _api("handlers.security.handle_describe_user_scram_credentials", 0, 0),
-    51: _api("handlers.security.handle_alter_user_scram_credentials", 0, 0),
-    55: _api("handlers.quorum.handle_describe_quorum", 0, 2),
-    57: _api("handlers.features.handle_update_features", 0, 2),
-    60: _api("handlers.metadata.handle_describe_cluster", 0, 2),
-    64: _api("handlers.quorum.handle_unregister_broker", 0, 0),
-    68: _api("handlers.consumer_groups.handle_consumer_group_heartbeat", 0, 1),
-    69: _api("handlers.consumer_groups.handle_consumer_group_describe", 0, 1),
-    74: _api("handlers.configs.handle_list_config_resources", 0, 1),
-    75: _api("handlers.topic_partitions.handle_describe_topic_partitions", 0, 0),
+        "handlers.producers.handle_init_producer_id",
+        0,
+        5,
+        on_each(Op.WRITE, TOPIC, or_cluster=Op.IDEMPOTENT_WRITE),
+    ),
+    23: _api(
+        "handlers.leader_epochs.handle_offset_for_leader_epoch",
+        2,
+        4,
+        on_each(Op.DESCRIBE, TOPIC, or_cluster=Op.CLUSTER_ACTION),
+    ),
+    29: _api("handlers.acls.handle_describe_acls", 1, 3, on_cluster(Op.DESCRIBE)),
+    30: _api("handlers.acls.handle_create_acls", 1, 3, on_cluster(Op.ALTER, audited=True)),
+    31: _api("handlers.acls.handle_delete_acls", 1, 3, on_cluster(Op.ALTER, audited=True)),
+    32: _api(
+        "handlers.configs.handle_describe_configs", 1, 4, on_each(Op.DESCRIBE_CONFIGS, TOPIC, GROUP, CLUSTER)
+    ),
+    33: _api(
+        "handlers.configs.handle_alter_configs",
+        0,
+        2,
+        on_each(Op.ALTER_CONFIGS, TOPIC, GROUP, CLUSTER, audited=True),
+    ),
+    35: _api("handlers.cluster.handle_describe_log_dirs", 1, 5, on_cluster(Op.DESCRIBE)),
+    36: _api("handlers.sasl.handle_sasl_authenticate", 0, 2, NOTHING),
+    37: _api("handlers.topics.handle_create_partitions", 0, 3, on_each(Op.ALTER, TOPIC, audited=True)),
+    42: _api("handlers.group_views.handle_delete_groups", 0, 2, on_each(Op.DELETE, GROUP, audited=True)),
+    43: _api("handlers.elections.handle_elect_leaders", 0, 2, on_cluster(Op.ALTER, audited=True)),
+    44: _api(
+        "handlers.configs.handle_incremental_alter_configs",
+        0,
+        1,
+        on_each(Op.ALTER_CONFIGS, TOPIC, GROUP, CLUSTER, audited=True),
+    ),
+    46: _api("handlers.elections.handle_list_partition_reassignments", 0, 0, on_cluster(Op.DESCRIBE)),
+    47: _api(
+        "handlers.offsets.handle_offset_delete", 0, 0, on_group(Op.DELETE, topics=Op.READ, audited=True)
+    ),
+    48: _api("handlers.quotas.handle_describe_client_quotas", 0, 1, on_cluster(Op.DESCRIBE_CONFIGS)),
+    49: _api("handlers.quotas.handle_alter_client_quotas", 0, 1, on_cluster(Op.ALTER_CONFIGS, audited=True)),
+    50: _api("handlers.security.handle_describe_user_scram_credentials", 0, 0, on_cluster(Op.DESCRIBE)),
+    51: _api(
+        "handlers.security.handle_alter_user_scram_credentials", 0, 0, on_cluster(Op.ALTER, audited=True)
+    ),
+    55: _api("handlers.quorum.handle_describe_quorum", 0, 2, on_cluster(Op.DESCRIBE)),
+    57: _api("handlers.features.handle_update_features", 0, 2, on_cluster(Op.ALTER, audited=True)),
+    60: _api("handlers.metadata.handle_describe_cluster", 0, 2, NOTHING),
+    64: _api("handlers.quorum.handle_unregister_broker", 0, 0, on_cluster(Op.ALTER, audited=True)),
+    # These two refuse every request. Kafka with group.version=0 does so before it looks at ACLs.
+    68: _api("handlers.consumer_groups.handle_consumer_group_heartbeat", 0, 1, NOTHING),
+    69: _api("handlers.consumer_groups.handle_consumer_group_describe", 0, 1, NOTHING),
+    74: _api("handlers.configs.handle_list_config_resources", 0, 1, on_cluster(Op.DESCRIBE_CONFIGS)),
+    75: _api("handlers.topic_partitions.handle_describe_topic_partitions", 0, 0, on_each(Op.DESCRIBE, TOPIC)),
 }
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
+from kbroker.security.acls import OPERATIONS_OF, Operation, Resource
+
 if TYPE_CHECKING:
     from kbroker.replication.partition import Appended, Partition
 
@@ -85,13 +87,35 @@ class RequestTrace(Protocol):
     def end(self) -> None: ...
 
 
+class Access(Protocol):
+    """The permissions of one connection for one API. `Call` describes the methods."""
+
+    principal: str
+    # Names (and topic ids) for which the API's operation is known to be allowed: the hot path looks here first.
+    topics: set[str | bytes]
+    groups: set[str | bytes]
+
+    def allows(self, resource: Resource, key: str | bytes, report: bool) -> bool: ...
+
+    def allows_some(self, resource: Resource) -> bool: ...
+
+    def holds(self, operation: Operation, resource: Resource, name: str, report: bool) -> bool: ...
+
+    def operations(self, resource: Resource, name: str) -> int: ...
+
+    def changed(self, kind: str, name: str | None, code: int, details: object) -> None: ...
+
+
 class Call:
     """One request's context: version, client and connection."""
 
-    __slots__ = ("_caller", "connection", "trace", "version")
+    __slots__ = ("_caller", "access", "connection", "trace", "version")
 
-    def __init__(self, version: int, caller: Caller, connection: Pausable | None = None) -> None:
+    def __init__(
+        self, version: int, caller: Caller, connection: Pausable | None = None, access: Access | None = None
+    ) -> None:
         self.version = version
+        self.access = access  # None: there is no authorizer, or the call comes from inside the process
         self._caller = caller
         # long handlers stop reading from it; None for calls inside the process
         self.connection = connection
@@ -100,6 +124,32 @@ class Call:
     def trace_with(self, trace: RequestTrace) -> None:
         """Let the handler add spans to `trace`."""
         self.trace = trace
+
+    def allows(self, resource: Resource, name: str) -> bool:
+        """Tell whether the client has the operation that the table of APIs declares. A denial is counted and audited."""
+        return self.access is None or self.access.allows(resource, name, True)
+
+    def shows(self, resource: Resource, name: str) -> bool:
+        """Tell what `allows` tells, for a listing: leaving a resource out is no denial."""
+        return self.access is None or self.access.allows(resource, name, False)
+
+    def allows_some(self, resource: Resource) -> bool:
+        """Tell whether `allows` would be true of any name."""
+        return self.access is None or self.access.allows_some(resource)
+
+    def holds(self, operation: Operation, resource: Resource, name: str, *, report: bool = False) -> bool:
+        """Tell whether the client has a further operation. `report`: count and audit a denial."""
+        return self.access is None or self.access.holds(operation, resource, name, report)
+
+    def operations(self, resource: Resource, name: str) -> int:
+        """Return the client's authorized operations on a resource, as responses have them (KIP-430)."""
+        possible = OPERATIONS_OF[resource]
+        return possible if self.access is None else possible & self.access.operations(resource, name)
+
+    def changed(self, kind: str, name: str | None, code: int, details: object) -> None:
+        """Write the outcome of an administrative change to the audit log, if there is one."""
+        if self.access is not None:
+            self.access.changed(kind, name, code, details)
 
     @property
     def listener(self) -> str:

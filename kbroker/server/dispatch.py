@@ -21,7 +21,7 @@ from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages import REQUESTS
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import API_VERSIONS, Api, advertised
-from kbroker.server.call import NO_RESPONSE, Call, RequestTrace
+from kbroker.server.call import NO_RESPONSE, Access, Call, RequestTrace
 from kbroker.server.handlers.api_versions import unsupported_version
 from kbroker.server.large_requests import Large
 from kbroker.server.services import Services
@@ -61,6 +61,7 @@ class Peer:
     """The client of a connection: its principal, address, client id and listener."""
 
     __slots__ = (
+        "accesses",
         "client_bytes",
         "client_id",
         "dispatcher",
@@ -84,6 +85,7 @@ class Peer:
         self.principal = principal
         self.ip = ip
         self.dispatcher = dispatcher
+        self.accesses: dict[int, Access] = {}  # by api key, where there is an authorizer
         self.client_bytes = b""  # the client id as it came in the latest request
         self.client_id: str | None = None
         self.fast_path: ProduceFastPath | None = None  # for the next Produce, if it is like the last
@@ -94,6 +96,7 @@ class Peer:
     def authenticated_as(self, principal: str) -> None:
         """Note the result of the connection's authentication."""
         self.principal = principal
+        self.accesses.clear()
 
     def leave_fast_path(self) -> None:
         """Serve the next Produce by its handler."""
@@ -132,6 +135,7 @@ class Dispatcher:
         self._apis = apis
         self._start_task = start_task
         self._quotas = services.quotas
+        self._authorizer = services.authorizer
         self._served: dict[int, _ServedApi] = {}  # by key << 16 | version, made when first asked for
 
     def on_frame(self, connection: Connection, buffer: memoryview, start: int, end: int) -> None:
@@ -151,7 +155,12 @@ class Dispatcher:
             if row is None:
                 return
         body = _read_header(peer, buffer, start, end, client_size, row.flexible)
-        call = Call(row.version, peer, connection)
+        access: Access | None = None
+        if self._authorizer is not None and (access := peer.accesses.get(row.key)) is None:
+            access = peer.accesses[row.key] = self._authorizer.access(
+                peer, row.key, self._apis[row.key].needs
+            )
+        call = Call(row.version, peer, connection, access)
         request = self._handle(connection, call, row, correlation_id, buffer[body:end])
         if request is not None and row.fast_path_of is not None and self._allows_fast_path(peer, call):
             peer.fast_path = row.fast_path_of(self._services, row.version, request, buffer, start, end)
@@ -275,6 +284,8 @@ class Dispatcher:
             return None
         meter = None if self._meters is None else self._meters.of(key)
         row = self._served[key << 16 | version] = _ServedApi(key, version, api, meter)
+        if self._authorizer is not None:
+            row.handler = self._authorizer.guard(row.handler, api.needs)
         return row
 
     def _refuse_version(
@@ -323,6 +334,7 @@ class Dispatcher:
         if self._tracer is not None:
             self._tracer.connection_closed(connection)
         peer: Peer = connection.context
+        peer.accesses.clear()  # they refer to the peer
         lost, peer.lost = peer.lost, None
         for slot in lost or ():
             if slot.encoded is None and slot.on_lost is not None:

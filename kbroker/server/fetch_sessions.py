@@ -18,6 +18,8 @@ from kbroker.protocol.messages.fetch import (
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random
+from kbroker.security.acls import Resource
+from kbroker.server.call import Access
 from kbroker.storage.region import Region
 
 # Bytes that must be left in the response for a partition to be watched when it had nothing.
@@ -105,6 +107,11 @@ class SessionPartition:
 
     def read(self, partitions: Replicas, room: int, *, at_least_one: bool) -> PartitionData:
         """Read the next records, at most `room` bytes."""
+        access = self.session.access
+        if not (
+            access is None or self.topic in access.topics or access.allows(Resource.TOPIC, self.topic, True)
+        ):
+            return _error_of(self.index, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         partition = self.partition
         try:
             if partition is None or partition.gone is not None:
@@ -179,9 +186,20 @@ class ReadResult:
 class FetchSession:
     """The partitions that one consumer or follower reads, in the order in which it named them."""
 
-    __slots__ = ("decided_only", "entries", "epoch", "id", "on_ready", "ready", "unsent_changes", "used")
+    __slots__ = (
+        "access",
+        "decided_only",
+        "entries",
+        "epoch",
+        "id",
+        "on_ready",
+        "ready",
+        "unsent_changes",
+        "used",
+    )
 
-    def __init__(self, session_id: int = NO_SESSION) -> None:
+    def __init__(self, session_id: int = NO_SESSION, access: Access | None = None) -> None:
+        self.access = access  # of the connection of the latest request; asked at every read
         self.id = session_id
         self.epoch = 1  # the epoch that the next incremental request names
         self.used = 0.0  # monotonic seconds of the last request
@@ -191,6 +209,10 @@ class FetchSession:
         # read in an incremental request, without records, but with another watermark or start than the last response
         self.unsent_changes: dict[SessionPartition, None] = {}
         self.on_ready: WaitingRequest | None = None  # the request that waits for a ready partition
+
+    def belongs_to(self, access: Access | None) -> bool:
+        """Tell whether a client may use or end the session: only the principal that opened it may."""
+        return access is None or self.access is None or access.principal == self.access.principal
 
     def set_waiting(self, waiting: WaitingRequest | None) -> None:
         """Set the request to wake when a partition becomes ready; None: none waits."""
@@ -322,7 +344,7 @@ class FetchSessions:
     def __len__(self) -> int:
         return len(self._sessions) + len(self._reserved)
 
-    def open(self) -> FetchSession | None:
+    def open(self, access: Access | None = None) -> FetchSession | None:
         """Return a new session, or None if no slot is free."""
         now = self._clock.monotonic()
         if len(self) >= self._slots:
@@ -333,33 +355,42 @@ class FetchSessions:
         session_id = NO_SESSION
         while session_id == NO_SESSION or session_id in self._sessions or session_id in self._reserved:
             session_id = self._random.randrange(1, 1 << 31)
-        session = self._sessions[session_id] = FetchSession(session_id)
+        session = self._sessions[session_id] = FetchSession(session_id, access)
         session.used = now
         return session
 
-    def use(self, session_id: int, epoch: int, *, by_id: bool) -> FetchSession:
+    def use(self, session_id: int, epoch: int, *, by_id: bool, access: Access | None = None) -> FetchSession:
         """Return the session of an incremental request.
 
         KafkaError FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, or FETCH_SESSION_TOPIC_ID_ERROR if a session of
         topic names goes on with topic ids or the reverse.
         """
         session = self._sessions.get(session_id)
-        if session is None:
+        if session is None or (session.access is not access and not session.belongs_to(access)):
             raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
         if epoch != session.epoch:
             raise KafkaError(ErrorCode.INVALID_FETCH_SESSION_EPOCH)
         if session.entries and isinstance(next(iter(session.entries))[0], bytes) != by_id:
             raise KafkaError(ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR)
+        session.access = access
         session.epoch = 1 if epoch == 0x7FFFFFFF else epoch + 1
         session.used = self._clock.monotonic()
         self._sessions[session_id] = self._sessions.pop(session_id)
         return session
 
-    def close(self, session_id: int) -> None:
+    def close(self, session_id: int, access: Access | None = None) -> None:
         """End a session, if there is one with this id."""
-        session = self._sessions.pop(session_id, None)
-        if session is not None:
+        session = self._sessions.get(session_id)
+        if session is not None and session.belongs_to(access):
+            del self._sessions[session_id]
             session.end()
+
+    def recheck(self) -> None:
+        """Let all sessions read all their partitions again, also the quiet ones: ACLs have changed."""
+        for session in self._sessions.values():
+            session.mark_all_ready()
+            if session.on_ready is not None:
+                session.on_ready.ready()
 
     def reserve(self, session: FetchSession) -> None:
         """Hide a session from other requests until `release`. Its slot stays taken."""

@@ -4,6 +4,8 @@ A producer's requests to a partition begin with the same bytes, but for the corr
 partition. The fast path remembers these bytes with what they meant. It does not decode a request that begins like the one
 before, and packs the answer from a template. Everything else, and every doubt, takes the common path. That saves half of
 what a small request costs.
+
+Only a request whose batch was appended opens a fast path, so its client may write there. A change of ACLs closes all.
 """
 
 from __future__ import annotations

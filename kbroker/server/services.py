@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from kbroker.replication.replicas import Replicas
     from kbroker.seams import Clock, Random
     from kbroker.server.authentication.authenticator import Authenticator
+    from kbroker.server.authorization.authorizer import Authorizer
     from kbroker.server.background import BackgroundWorker
     from kbroker.server.fetch_sessions import FetchSessions
     from kbroker.server.metadata_cache import MetadataCache
@@ -46,3 +47,4 @@ class Services:
     # gives a command to the cluster's log; returns its result once the command is durable and applied
     propose: Callable[[Any], Awaitable[Any]]
     authenticator: Authenticator | None = None  # None: all listeners are PLAINTEXT
+    authorizer: Authorizer | None = None  # None: no ACLs and no audit log

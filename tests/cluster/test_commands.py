@@ -35,6 +35,7 @@ EXAMPLES = [
     c.AlterScramUsers(
         [c.ScramChange("ann", {1: c.ScramCredential(b"s", 4096, b"a", b"b"), 2: None})], b"key"
     ),
+    c.AlterAcls([c.Acl(2, "t", 3, "User:ann", "*", 3, 3)], []),
     c.AllocateProducerIds(1, 1000),
     c.RaiseEpochs([c.EpochFloor(ID, 3, 9)]),
     c.AdoptTopics(1, [c.AdoptedTopic("t", ID, [0, 5], {})]),

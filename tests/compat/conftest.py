@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat import registry
+from tests.compat.acl_peer import acl_peer  # noqa: F401 - a fixture
 from tests.compat.driver import Client
 from tests.compat.group import leave_all
 from tests.support import raw, raw_client, raw_members

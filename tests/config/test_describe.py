@@ -86,6 +86,9 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.max.unauthenticated.connections",
         "kbroker.max.unauthenticated.connections.per.ip",
         "kbroker.fsync.before.ack",
+        "kbroker.audit.log",
+        "super.users",  # these two are options of Kafka's authorizer, not of its broker
+        "allow.everyone.if.no.acl.found",
         "kbroker.batch.decompressed.bytes.max",
         "kbroker.produce.validation",
     } == (here.keys() - kafka.keys())

@@ -73,7 +73,6 @@ def test_the_data_goes_where_xdg_says():
 @pytest.mark.parametrize(
     ("option", "cure"),
     [
-        ("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "leave it out"),
         ("port=9094", "say it in listeners, as in listeners=PLAINTEXT://localhost:9092"),
         ("host.name=broker-1", "say it in listeners"),
         ("advertised.host.name=broker-1", "say it in advertised.listeners"),
@@ -159,7 +158,6 @@ def test_a_file_that_is_not_there_is_said():
         "listener.name.internal.ssl.client.auth",
         "listener.name.internal.plain.sasl.login.class",
         "sasl.kerberos.service.name",
-        "super.users",
         "group.share.max.size",
     ],
 )

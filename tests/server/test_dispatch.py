@@ -16,6 +16,7 @@ from kbroker.server.apis import APIS, Api
 from kbroker.server.call import NO_RESPONSE
 from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.handlers.api_versions import handle_api_versions
+from kbroker.server.needs import NOTHING
 from kbroker.server.quotas.limits import Quotas, Windows
 from tests.support.fake_net import Wire, frame
 from tests.support.storage import ManualClock
@@ -36,13 +37,13 @@ class House:
             return handler(call, request) if handler is not None else MetadataResponse()
 
         apis = {
-            METADATA: Api(handle, (0, 13), (0, 13)),
-            VERSIONS_OF_APIS: Api(handle_api_versions, (0, 4), (0, 4)),
-            DESCRIBE_CLUSTER: Api(handle, (0, 2), (1, 1)),
+            METADATA: Api(handle, (0, 13), (0, 13), NOTHING),
+            VERSIONS_OF_APIS: Api(handle_api_versions, (0, 4), (0, 4), NOTHING),
+            DESCRIBE_CLUSTER: Api(handle, (0, 2), (1, 1), NOTHING),
         }
         self.clock = ManualClock()
         self.quotas = Quotas(self.clock, windows=Windows(11, 1), mutation_windows=Windows(11, 1))
-        services = SimpleNamespace(quotas=self.quotas)
+        services = SimpleNamespace(authorizer=None, quotas=self.quotas)
         self.dispatcher = Dispatcher(
             services, apis, start_task=lambda work, name: self.tasks.append(asyncio.ensure_future(work))
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 
 from kbroker.net.connection import Connection
 from kbroker.server.connection_warnings import ConnectionWarnings
@@ -18,9 +19,14 @@ class LoginReports:
 
     def __init__(self, listeners: list[str], warnings: ConnectionWarnings) -> None:
         self._warnings = warnings
+        self._audit: Callable[..., None] | None = None
         self.logins: Counter[tuple[str, ...]] = Counter()  # by listener and mechanism
         self.renewals: Counter[tuple[str, ...]] = Counter()  # by listener and mechanism
         self.failures: dict[tuple[str, ...], int] = {(name, why): 0 for name in listeners for why in REASONS}
+
+    def audit_with(self, record: Callable[..., None]) -> None:
+        """Give failures to `AuditLog.record_refusal` too."""
+        self._audit = record
 
     def succeeded(self, listener: str, mechanism: str, *, renewal: bool = False) -> None:
         """Count a login or a re-authentication."""
@@ -35,3 +41,12 @@ class LoginReports:
         known = {"listener": listener, "mechanism": mechanism, "user": user[:USER_SHOWN_MAX]}
         fields = {name: value for name, value in known.items() if value}
         self._warnings.log("authentication failed", connection.peer, why, cure, **fields)
+        if self._audit is not None:
+            self._audit(
+                "login failed",
+                connection.context,
+                mechanism=mechanism,
+                user=known["user"],
+                reason=reason,
+                allowed=False,
+            )

@@ -1,64 +1,238 @@
-"""Answer DescribeAcls, CreateAcls and DeleteAcls as a Kafka without an authorizer does: there are no ACLs yet."""
+"""DescribeAcls, CreateAcls, DeleteAcls: show and change the ACLs in the cluster's state.
+
+Without `authorizer.class.name` they answer SECURITY_DISABLED, as Kafka does.
+"""
 
 from __future__ import annotations
 
-from kbroker.errors import ErrorCode
+from collections import defaultdict
+from collections.abc import Sequence
+from enum import IntEnum
+
+from kbroker.cluster.commands import AlterAcls
+from kbroker.cooperative import Pace, Work, slices
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.security import (
     AclCreationResult,
+    AclDescription,
     CreateAclsRequest,
     CreateAclsResponse,
     DeleteAclsFilterResult,
+    DeleteAclsMatchingAcl,
     DeleteAclsRequest,
     DeleteAclsResponse,
     DescribeAclsRequest,
+    DescribeAclsResource,
     DescribeAclsResponse,
 )
+from kbroker.security.acl_messages import acl_of, filter_of
+from kbroker.security.acls import (
+    ANY,
+    CLUSTER_NAME,
+    MATCH,
+    Acl,
+    AclFilter,
+    Operation,
+    Pattern,
+    Permission,
+    Resource,
+)
 from kbroker.server.call import Call
+from kbroker.server.handlers.proposals import catch_up, outcome_of
+from kbroker.server.handlers.shared import reason
+from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.services import Services
 
-WHY = "No Authorizer is configured: there are no ACLs, and whoever may connect may do everything"
+WHY = "No Authorizer is configured: set authorizer.class.name on the brokers to use ACLs"
 # Results with a message: a response must not be many times larger than its request.
 MESSAGES_MAX = 1000
+# ACLs that a request may create or delete, as in Kafka: they are one command, which is applied in one go.
+ACLS_PER_REQUEST_MAX = 10_000
 
 
 def handle_describe_acls(
     services: Services, call: Call, request: DescribeAclsRequest
-) -> DescribeAclsResponse:
+) -> Answer[DescribeAclsResponse]:
     """DescribeAcls: v1-3.
 
-    Not done: ACLs (SECURITY_DISABLED, whatever is asked for).
+    The ACLs that match the filter, by resource pattern.
     v2 flexible · v3 user resources (KIP-373)
     """
-    return DescribeAclsResponse(error_code=ErrorCode.SECURITY_DISABLED, error_message=WHY)
+    wanted = filter_of(request)
+    error = _refusal(services, 1) or _unknown_code(wanted)
+    if error is not None:
+        return DescribeAclsResponse(error_code=error.code, error_message=reason(error))
+    return in_slices(call, _describing(list(services.cluster.state.acls), wanted))
 
 
-def handle_create_acls(services: Services, call: Call, request: CreateAclsRequest) -> CreateAclsResponse:
+def _describing(acls: list[Acl], wanted: AclFilter) -> Work[DescribeAclsResponse]:
+    pace = Pace()
+    found: dict[tuple[int, str, int], DescribeAclsResource] = {}
+    for acl in (yield from _matching(acls, wanted, pace)):
+        if acl[:3] not in found:
+            found[acl[:3]] = DescribeAclsResource(
+                resource_type=acl.resource, resource_name=acl.name, pattern_type=acl.pattern
+            )
+        found[acl[:3]].acls.append(
+            AclDescription(
+                principal=acl.principal,
+                host=acl.host,
+                operation=acl.operation,
+                permission_type=acl.permission,
+            )
+        )
+        if pace.over():
+            yield None
+    return DescribeAclsResponse(resources=list(found.values()))
+
+
+def handle_create_acls(
+    services: Services, call: Call, request: CreateAclsRequest
+) -> Answer[CreateAclsResponse]:
     """CreateAcls: v1-3.
 
-    Not done: ACLs (SECURITY_DISABLED for each).
+    The valid ACLs take effect together. One that exists is no error.
     v2 flexible · v3 user resources (KIP-373)
     """
-    return CreateAclsResponse(
-        results=[
-            AclCreationResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=_why(index))
-            for index in range(len(request.creations))
-        ]
-    )
+    return in_slices(call, _creating(services, request))
 
 
-def handle_delete_acls(services: Services, call: Call, request: DeleteAclsRequest) -> DeleteAclsResponse:
+def _creating(services: Services, request: CreateAclsRequest) -> Work[CreateAclsResponse]:
+    refusal, pace = _refusal(services, len(request.creations)), Pace()
+    errors: list[KafkaError | None] = []
+    valid = []
+    for acl in map(acl_of, request.creations):
+        errors.append(refusal or _unknown_code(acl) or _invalid_text(acl))
+        if errors[-1] is None:
+            valid.append(acl)
+        if pace.over():
+            yield None
+    failure = (yield from result_of(outcome_of(services, AlterAcls(added=valid)))) if valid else None
+    response = CreateAclsResponse()
+    for index, error in enumerate(errors):
+        code, message = _code_and_message(error or failure, index)
+        response.results.append(AclCreationResult(error_code=code, error_message=message))
+        if pace.over():
+            yield None
+    return response
+
+
+def handle_delete_acls(
+    services: Services, call: Call, request: DeleteAclsRequest
+) -> Answer[DeleteAclsResponse]:
     """DeleteAcls: v1-3.
 
-    Not done: ACLs (SECURITY_DISABLED for each filter).
+    The ACLs of all filters are removed together. Each filter lists all that it matched, as in Kafka.
     v2 flexible · v3 user resources (KIP-373)
     """
-    return DeleteAclsResponse(
-        filter_results=[
-            DeleteAclsFilterResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=_why(index))
-            for index in range(len(request.filters))
-        ]
+    return in_slices(call, _deleting(services, request))
+
+
+def _deleting(services: Services, request: DeleteAclsRequest) -> Work[DeleteAclsResponse]:
+    refusal, pace = _refusal(services, len(request.filters)) or (yield from catch_up(services)), Pace()
+    outcomes: Sequence[list[Acl] | KafkaError]
+    if refusal is not None:
+        outcomes = [refusal] * len(request.filters)
+    else:
+        outcomes = yield from _choose(list(services.cluster.state.acls), request, pace)
+    removed = [acl for each in outcomes if isinstance(each, list) for acl in each]
+    failure = (yield from result_of(outcome_of(services, AlterAcls(removed=removed)))) if removed else None
+    response = DeleteAclsResponse()
+    for index, each in enumerate(outcomes):
+        code, message = _code_and_message(each if isinstance(each, KafkaError) else failure, index)
+        acls = [] if isinstance(each, KafkaError) or code else list(map(_deleted, each))
+        response.filter_results.append(
+            DeleteAclsFilterResult(error_code=code, error_message=message, matching_acls=acls)
+        )
+        if pace.over(1 + len(acls)):
+            yield None
+    return response
+
+
+def _choose(acls: list[Acl], request: DeleteAclsRequest, pace: Pace) -> Work[list[list[Acl] | KafkaError]]:
+    """Return the ACLs that each filter matches, or the error that refuses it."""
+    by_name: dict[str, list[Acl]] = defaultdict(list)
+    for acl in acls:
+        by_name[acl.name].append(acl)
+        if pace.over():
+            yield None
+    outcomes: list[list[Acl] | KafkaError] = []
+    room = ACLS_PER_REQUEST_MAX
+    for wanted in map(filter_of, request.filters):
+        candidates = acls if wanted.name is None or wanted.pattern == MATCH else by_name[wanted.name]
+        found = yield from _matching(candidates, wanted, pace)
+        if len(found) > room:
+            outcomes.append(_invalid(f"A request may delete {ACLS_PER_REQUEST_MAX} ACLs: narrow the filter."))
+        else:
+            room -= len(found)
+            outcomes.append(_unknown_code(wanted) or found)
+        if pace.over():
+            yield None
+    return outcomes
+
+
+def _matching(acls: list[Acl], wanted: AclFilter, pace: Pace) -> Work[list[Acl]]:
+    found: list[Acl] = []
+    for some in slices(acls):
+        found += filter(wanted.matches, some)
+        if pace.over(len(some)):
+            yield None
+    return found
+
+
+def _deleted(acl: Acl) -> DeleteAclsMatchingAcl:
+    return DeleteAclsMatchingAcl(
+        error_message=None,
+        resource_type=acl.resource,
+        resource_name=acl.name,
+        pattern_type=acl.pattern,
+        principal=acl.principal,
+        host=acl.host,
+        operation=acl.operation,
+        permission_type=acl.permission,
     )
 
 
-def _why(index: int) -> str | None:
-    return WHY if index < MESSAGES_MAX else None
+def _refusal(services: Services, count: int) -> KafkaError | None:
+    """Return the error for all `count` items of a request, if there is one."""
+    if not services.settings.authorizer_class_name:
+        return KafkaError(ErrorCode.SECURITY_DISABLED, WHY)
+    if count > ACLS_PER_REQUEST_MAX:
+        return KafkaError(
+            ErrorCode.POLICY_VIOLATION, f"A request may name {ACLS_PER_REQUEST_MAX} ACLs: send several."
+        )
+    return None
+
+
+def _unknown_code(given: Acl | AclFilter) -> KafkaError | None:
+    fields: list[tuple[type[IntEnum], int]] = [
+        (Resource, given.resource),
+        (Pattern, given.pattern),
+        (Operation, given.operation),
+        (Permission, given.permission),
+    ]
+    for kind, code in fields:
+        of_filter = isinstance(given, AclFilter) and (code == ANY or (kind is Pattern and code == MATCH))
+        if not of_filter and code not in kind.__members__.values():
+            return _invalid(f"Invalid {kind.__name__.lower()} type {code}.")
+    return None
+
+
+def _invalid_text(acl: Acl) -> KafkaError | None:
+    if not acl.name:
+        return _invalid("The resource name must not be empty.")
+    if acl.resource == Resource.CLUSTER and acl.name != CLUSTER_NAME:
+        return _invalid(f"The only valid name for the CLUSTER resource is {CLUSTER_NAME}")
+    if ":" not in acl.principal:
+        return _invalid("A principal has a type and a name, as in User:anne.")
+    return None
+
+
+def _invalid(why: str) -> KafkaError:
+    return KafkaError(ErrorCode.INVALID_REQUEST, why)
+
+
+def _code_and_message(error: KafkaError | None, index: int) -> tuple[ErrorCode, str | None]:
+    if error is None:
+        return ErrorCode.NONE, None
+    return error.code, reason(error) if index < MESSAGES_MAX else None

@@ -33,11 +33,13 @@ from kbroker.protocol.messages.configs import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
+from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.loggers import LevelChange, checked_levels, logger_rows
 from kbroker.server.handlers.proposals import catch_up, proposed
 from kbroker.server.handlers.shared import reason
 from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
+from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 if TYPE_CHECKING:
@@ -51,6 +53,7 @@ TIMES_MAX = 10
 # of its name, and each change takes the loop some time. Tools name one, or those that something is set for.
 UNSEEN_MAX = 1000
 _UNSEEN = frozenset({ResourceType.GROUP, ResourceType.CLIENT_METRICS})
+_WITH_ACLS: dict[int, Resource] = {ResourceType.TOPIC: Resource.TOPIC, ResourceType.GROUP: Resource.GROUP}
 _BROKER_ID = re.compile(r"-?[0-9]+")
 ALL_BROKERS = ""  # the resource that holds what every broker takes where it has no value of its own
 
@@ -68,16 +71,18 @@ def handle_describe_configs(
     none named, means all; else they are answered in that order, without those that do not exist. Secrets are sent as null.
     v1 sources and synonyms (KIP-226) · v3 types and documentation (KIP-569) · v4 flexible
     """
-    return in_slices(call, _describing(services, request))
+    return in_slices(call, _describing(services, call, request))
 
 
-def _describing(services: Services, request: DescribeConfigsRequest) -> Work[DescribeConfigsResponse]:
+def _describing(
+    services: Services, call: Call, request: DescribeConfigsRequest
+) -> Work[DescribeConfigsResponse]:
     rows, pace = _Rows(services, request), Pace()
     named = yield from _count(request.resources, pace)
     response = DescribeConfigsResponse()
     for each in request.resources:
         times = named.times[each.resource_type, each.resource_name]
-        result = _described(rows, each, times, too_many=named.too_many)
+        result = _described(call, rows, each, times, too_many=named.too_many)
         response.results.append(result)
         if pace.over(1 + len(each.configuration_keys or ()) + len(result.configs)):
             yield None
@@ -97,6 +102,13 @@ def _count(resources: Sequence[Any], pace: Pace) -> Generator[None, None, _Resou
     return _ResourceCounts(times, sum(kinds[kind] for kind in _UNSEEN) > UNSEEN_MAX)
 
 
+def _check_allowed(call: Call, kind: int, name: str) -> None:
+    """Raise the denial. Topics and groups have ACLs of their own; all other configs are the cluster's."""
+    resource = _WITH_ACLS.get(kind, Resource.CLUSTER)
+    if not call.allows(resource, name if kind in _WITH_ACLS else CLUSTER_NAME):
+        raise denial(resource)
+
+
 def _check_count(kind: int, *, too_many: bool) -> None:
     if too_many and kind in _UNSEEN:
         raise KafkaError(
@@ -105,12 +117,13 @@ def _check_count(kind: int, *, too_many: bool) -> None:
 
 
 def _described(
-    rows: _Rows, asked: DescribeConfigsResource, times: int, *, too_many: bool
+    call: Call, rows: _Rows, asked: DescribeConfigsResource, times: int, *, too_many: bool
 ) -> DescribeConfigsResult:
     result = DescribeConfigsResult(
         resource_type=asked.resource_type, resource_name=asked.resource_name, error_message=""
     )
     try:
+        _check_allowed(call, asked.resource_type, asked.resource_name)
         if times > TIMES_MAX:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"A resource may be named {TIMES_MAX} times.")
         _check_count(asked.resource_type, too_many=too_many)
@@ -268,7 +281,7 @@ def handle_incremental_alter_configs(
     tried, with the files that they name, before they are taken.
     v1 flexible
     """
-    steps = _altering(services, request, _incremental_change, IncrementalAlterConfigsResponse())
+    steps = _altering(services, call, request, _incremental_change, IncrementalAlterConfigsResponse())
     return in_slices(call, steps) if _are_many_changes(request.resources) else at_once(steps)
 
 
@@ -281,11 +294,11 @@ def handle_alter_configs(
     loggers are for IncrementalAlterConfigs alone, as in Kafka.
     v2 flexible
     """
-    steps = _altering(services, request, _replacing_change, AlterConfigsResponse())
+    steps = _altering(services, call, request, _replacing_change, AlterConfigsResponse())
     return in_slices(call, steps) if _are_many_changes(request.resources) else at_once(steps)
 
 
-Resource = IncrementalAlterConfigsResource | AlterConfigsResource
+AlteredResource = IncrementalAlterConfigsResource | AlterConfigsResource
 
 
 Altered = TypeVar("Altered", IncrementalAlterConfigsResponse, AlterConfigsResponse)
@@ -297,6 +310,7 @@ def _are_many_changes(resources: Sequence[Any]) -> bool:
 
 def _altering(
     services: Services,
+    call: Call,
     request: IncrementalAlterConfigsRequest | AlterConfigsRequest,
     change_of: Callable[[Services, Any], ConfigChange | LevelChange],
     response: Altered,
@@ -315,6 +329,7 @@ def _altering(
         )
         response.responses.append(answer)
         try:
+            _check_allowed(call, each.resource_type, each.resource_name)
             if behind is not None:
                 raise KafkaError(behind.code, behind.message)
             _check_count(each.resource_type, too_many=named.too_many)
@@ -361,7 +376,9 @@ def _replacing_change(services: Services, asked: AlterConfigsResource) -> Config
     return _change(services, asked, ops, replace=True)
 
 
-def _change(services: Services, asked: Resource, ops: Sequence[ConfigOp], *, replace: bool) -> ConfigChange:
+def _change(
+    services: Services, asked: AlteredResource, ops: Sequence[ConfigOp], *, replace: bool
+) -> ConfigChange:
     """Return the change to propose. KafkaError if it is refused."""
     kind, name, state = asked.resource_type, asked.resource_name, services.cluster.state
     if kind == ResourceType.TOPIC and name:  # none: there is no default topic resource, as the check says

@@ -8,20 +8,23 @@ from typing import Any
 from kbroker.cluster.commands import CreateTopics, NewTopic
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cluster.placement import place_in, replicas_max
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Pace, Work, breathe
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, new_uuid
 from kbroker.protocol.messages.groups import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import proposed_briefly
-from kbroker.server.handlers.shared import endpoint_of
+from kbroker.server.handlers.shared import endpoint_of, reason
 from kbroker.server.large_requests import Answer, Large, in_slices
+from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 Found = FindCoordinatorResponse | Large[FindCoordinatorResponse]
 
 GROUP, TRANSACTION, SHARE = range(3)  # key types
 MANY_KEYS_FROM = 4
+_RESOURCES = {GROUP: Resource.GROUP, TRANSACTION: Resource.TRANSACTIONAL_ID}
 
 
 def handle_find_coordinator(
@@ -43,7 +46,13 @@ def handle_find_coordinator(
 
 
 async def _create_topic_and_answer(services: Services, call: Call, request: FindCoordinatorRequest) -> Found:
-    await create_groups_topic(services, call)
+    pace = Pace()
+    for key in request.coordinator_keys or [request.key]:
+        if call.shows(Resource.GROUP, key):
+            await create_groups_topic(services, call)
+            break
+        if pace.over():
+            await breathe()
     answer = _answer(services, call, request)
     return answer if isinstance(answer, FindCoordinatorResponse) else await answer
 
@@ -114,6 +123,10 @@ def _answer_many(
 
 
 def _coordinator(services: Services, call: Call, key_type: int, key: str) -> Coordinator:
+    resource = _RESOURCES.get(key_type)
+    if resource is not None and not call.allows(resource, key):
+        error = denial(resource)
+        return _no_coordinator(key, error.code, reason(error))
     if key_type == TRANSACTION:
         return _coordinator_at(services, call, key, services.node_id)
     if key_type != GROUP:

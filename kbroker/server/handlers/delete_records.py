@@ -15,9 +15,11 @@ from kbroker.protocol.messages.topics import (
     DeleteRecordsTopicResult,
 )
 from kbroker.replication.partition import Partition
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.readable_end import WhenReadable, is_behind
 from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 
@@ -32,10 +34,10 @@ def handle_delete_records(
     one.
     v2 flexible
     """
-    return in_slices(call, _deleting(services, request))
+    return in_slices(call, _deleting(services, call, request))
 
 
-def _deleting(services: Services, request: DeleteRecordsRequest) -> Work[DeleteRecordsResponse]:
+def _deleting(services: Services, call: Call, request: DeleteRecordsRequest) -> Work[DeleteRecordsResponse]:
     pace = Pace()
     ended: Awaited[DeleteRecordsResponse | BaseException] = Awaited()
     answer = _PendingDeletion(ended)
@@ -43,7 +45,7 @@ def _deleting(services: Services, request: DeleteRecordsRequest) -> Work[DeleteR
         results: list[DeleteRecordsPartitionResult] = []
         answer.response.topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=results))
         for asked in topic.partitions:
-            results.append(answer.of(services, topic.name, asked))
+            results.append(answer.of(services, call, topic.name, asked))
             if pace.over():
                 yield None
         if pace.over():
@@ -64,7 +66,7 @@ class _PendingDeletion:
         self._left = 1  # for the list of partitions, which must be whole too
 
     def of(
-        self, services: Services, topic: str, asked: DeleteRecordsPartition
+        self, services: Services, call: Call, topic: str, asked: DeleteRecordsPartition
     ) -> DeleteRecordsPartitionResult:
         """Begin to delete a partition's records. Returns its result, which is filled in later."""
         self._left += 1
@@ -82,6 +84,8 @@ class _PendingDeletion:
                 done(-1, error)
 
         try:
+            if not call.allows(Resource.TOPIC, topic):
+                raise denial(Resource.TOPIC)
             partition = _partition_to_cut(services, topic, asked)
         except KafkaError as error:
             done(-1, error)

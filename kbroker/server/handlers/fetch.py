@@ -90,11 +90,11 @@ def _session_of(services: Services, call: Call, request: FetchRequest) -> FetchS
     epoch = request.session_epoch
     if epoch in (FINAL_EPOCH, INITIAL_EPOCH):
         if request.session_id != NO_SESSION:
-            sessions.close(request.session_id)
-        session = sessions.open() if epoch == INITIAL_EPOCH and request.topics else None
-        session = session or FetchSession()
+            sessions.close(request.session_id, call.access)
+        session = sessions.open(call.access) if epoch == INITIAL_EPOCH and request.topics else None
+        session = session or FetchSession(NO_SESSION, call.access)
     else:
-        session = sessions.use(request.session_id, epoch, by_id=with_ids)
+        session = sessions.use(request.session_id, epoch, by_id=with_ids, access=call.access)
         # the request before still waits, on another connection: it answers now
         if session.on_ready is not None:
             session.on_ready.answer_now()

@@ -20,9 +20,10 @@ from kbroker.protocol.messages.groups import (
     ListGroupsRequest,
     ListGroupsResponse,
 )
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
-from kbroker.server.handlers.shared import GROUP_OPERATIONS, OPERATIONS_NOT_ASKED, named_too_often
+from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often
 from kbroker.server.large_requests import Answer, Awaited, in_slices
 from kbroker.server.services import Services
 
@@ -42,13 +43,15 @@ def handle_list_groups(
         return ListGroupsResponse(error_code=error)
     states = {state.strip().lower() for state in request.states_filter}
     kinds = {kind.lower() for kind in request.types_filter}
-    return in_slices(call, _list(groups, states, kinds))
+    return in_slices(call, _list(call, groups, states, kinds))
 
 
-def _list(groups: Iterable[Listed], states: set[str], kinds: set[str]) -> Work[ListGroupsResponse]:
+def _list(
+    call: Call, groups: Iterable[Listed], states: set[str], kinds: set[str]
+) -> Work[ListGroupsResponse]:
     response, pace = ListGroupsResponse(), Pace()
     for group in groups:
-        if _matches(group, states, kinds):
+        if _matches(group, states, kinds) and call.shows(Resource.GROUP, group.group_id):
             response.groups.append(
                 ListedGroup(
                     group_id=group.group_id,
@@ -74,12 +77,10 @@ def handle_describe_groups(
     A group that is not there is Dead: an error from v6 on, none before. One that is named too often is refused.
     v3 authorized operations (KIP-430) · v4 instance ids (KIP-345) · v5 flexible · v6 GROUP_ID_NOT_FOUND (KIP-1043)
     """
-    return in_slices(call, _describe(services, call.version, request))
+    return in_slices(call, _describe(services, call, request))
 
 
-def _describe(
-    services: Services, version: int, request: DescribeGroupsRequest
-) -> Work[DescribeGroupsResponse]:
+def _describe(services: Services, call: Call, request: DescribeGroupsRequest) -> Work[DescribeGroupsResponse]:
     asked = request.include_authorized_operations
     refused = named_too_often(request.groups)
     response = DescribeGroupsResponse()
@@ -91,19 +92,21 @@ def _describe(
                 group_id=group_id,
                 authorized_operations=OPERATIONS_NOT_ASKED,
             )
+        elif not call.allows(Resource.GROUP, group_id):
+            group = DescribedGroup(error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED, group_id=group_id)
         else:
-            group = _described(services, version, group_id, asked)
+            group = _described(services, call, group_id, asked)
         response.groups.append(group)
         if pace.over(1 + len(group.members)):
             yield None
     return response
 
 
-def _described(services: Services, version: int, group_id: str, operations: bool) -> DescribedGroup:
+def _described(services: Services, call: Call, group_id: str, operations: bool) -> DescribedGroup:
     view = services.groups.describe(group_id)
     error, message = view.error, None
     if error is ErrorCode.GROUP_ID_NOT_FOUND:
-        if version >= NOT_FOUND_FROM:
+        if call.version >= NOT_FOUND_FROM:
             message = f"Group {group_id} not found."
         else:
             error = ErrorCode.NONE
@@ -126,7 +129,9 @@ def _described(services: Services, version: int, group_id: str, operations: bool
             for member in view.members
         ],
         authorized_operations=(
-            GROUP_OPERATIONS if operations and error is ErrorCode.NONE else OPERATIONS_NOT_ASKED
+            call.operations(Resource.GROUP, group_id)
+            if operations and error is ErrorCode.NONE
+            else OPERATIONS_NOT_ASKED
         ),
     )
 
@@ -141,8 +146,8 @@ def handle_delete_groups(
     v2 flexible
     """
     names = list(dict.fromkeys(request.groups_names))
-    if is_large(len(names)):
-        return in_slices(call, _delete(services, names))
+    if is_large(len(names)) or call.access is not None:
+        return in_slices(call, _delete(services, call, names))
     to = PendingResponse(_deleted, call.version)
     services.groups.delete(names, to)
     return to.outcome()
@@ -156,12 +161,17 @@ def _deleted(errors: dict[str, ErrorCode], version: int) -> DeleteGroupsResponse
     )
 
 
-def _delete(services: Services, names: list[str]) -> Work[DeleteGroupsResponse]:
-    """Delete many groups, one slice after the other."""
+def _delete(services: Services, call: Call, names: list[str]) -> Work[DeleteGroupsResponse]:
+    """Delete the groups that the client may delete, one slice after the other."""
     results: list[DeletableGroupResult] = []
     for some in slices(names):
-        ended = Awaited[dict[str, ErrorCode]]()
-        services.groups.delete(some, ended)
-        yield ended
-        results += _deleted(ended.value, 0).results
+        errors = dict.fromkeys(some, ErrorCode.GROUP_AUTHORIZATION_FAILED)
+        if allowed := [name for name in some if call.allows(Resource.GROUP, name)]:
+            ended = Awaited[dict[str, ErrorCode]]()
+            services.groups.delete(allowed, ended)
+            yield ended
+            errors |= ended.value
+        else:
+            yield None
+        results += _deleted(errors, 0).results
     return DeleteGroupsResponse(results=results)

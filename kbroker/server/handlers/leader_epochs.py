@@ -11,8 +11,10 @@ from kbroker.protocol.messages.list_offsets import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopicResult,
 )
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.large_requests import Answer, in_slices
+from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 
@@ -24,17 +26,19 @@ def handle_offset_for_leader_epoch(
     Only the leader answers, and only a client that names no leader epoch (-1) or the current one.
     v2 current leader epoch (KIP-320) · v3 replica id (KIP-392) · v4 flexible
     """
-    return in_slices(call, _answers(services, request))
+    return in_slices(call, _answers(services, call, request))
 
 
-def _answers(services: Services, request: OffsetForLeaderEpochRequest) -> Work[OffsetForLeaderEpochResponse]:
+def _answers(
+    services: Services, call: Call, request: OffsetForLeaderEpochRequest
+) -> Work[OffsetForLeaderEpochResponse]:
     pace = Pace()
     response = OffsetForLeaderEpochResponse()
     for topic in request.topics:
         answers: list[EpochEndOffset] = []
         response.topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=answers))
         for asked in topic.partitions:
-            answers.append(_answer(services, topic.topic, asked))
+            answers.append(_answer(services, call, topic.topic, asked))
             if pace.over():
                 yield None
         if pace.over():
@@ -42,8 +46,10 @@ def _answers(services: Services, request: OffsetForLeaderEpochRequest) -> Work[O
     return response
 
 
-def _answer(services: Services, topic: str, asked: OffsetForLeaderPartition) -> EpochEndOffset:
+def _answer(services: Services, call: Call, topic: str, asked: OffsetForLeaderPartition) -> EpochEndOffset:
     try:
+        if not call.allows(Resource.TOPIC, topic):
+            raise denial(Resource.TOPIC)
         partition = services.partitions.hosted(topic, asked.partition)
         partition.check_epoch(asked.current_leader_epoch)
     except KafkaError as error:

@@ -14,9 +14,11 @@ from kbroker.protocol.messages.list_offsets import (
     ListOffsetsTopicResponse,
 )
 from kbroker.replication.partition import Partition
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.readable_end import WhenReadable, is_behind
 from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 LATEST = -1
@@ -56,7 +58,7 @@ def _ends(services: Services, call: Call, request: ListOffsetsRequest) -> Work[L
     pace = Pace()
     behind: dict[Partition, None] = {}
     for topic in request.topics:
-        for asked in topic.partitions:
+        for asked in topic.partitions if call.shows(Resource.TOPIC, topic.name) else ():
             if (partition := _if_behind(services, topic.name, asked)) is not None:
                 behind[partition] = None
             if pace.over():
@@ -100,6 +102,8 @@ def _answer(
 ) -> ListOffsetsPartitionResponse:
     answer = ListOffsetsPartitionResponse(partition_index=asked.partition_index)
     try:
+        if not call.allows(Resource.TOPIC, topic):
+            raise denial(Resource.TOPIC)
         if double:
             raise KafkaError(ErrorCode.INVALID_REQUEST)
         partition = services.partitions.hosted(topic, asked.partition_index)

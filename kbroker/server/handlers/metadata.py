@@ -26,16 +26,16 @@ from kbroker.protocol.messages.metadata import (
     MetadataResponseTopic,
 )
 from kbroker.protocol.wire import ZERO_UUID
+from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.coordinators import create_groups_topic
 from kbroker.server.handlers.shared import (
-    CLUSTER_OPERATIONS,
     OPERATIONS_NOT_ASKED,
-    TOPIC_OPERATIONS,
     reachable,
 )
 from kbroker.server.handlers.topics import CLUSTER_METADATA_TOPIC, auto_create
 from kbroker.server.large_requests import Answer, in_slices, result_of
+from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 
@@ -54,7 +54,10 @@ def handle_metadata(services: Services, call: Call, request: MetadataRequest) ->
     asked = request.topics
     if asked is None or (call.version == 0 and not asked):
         answer = _ResponseBuilder(services, call, request)
-        return answer.of(list(map(answer.topic, services.cluster.state.topics.values())))
+        topics: Iterable[Topic] = services.cluster.state.topics.values()
+        if call.access is not None:
+            topics = [topic for topic in topics if call.shows(Resource.TOPIC, topic.name)]
+        return answer.of(list(map(answer.topic, topics)))
     return in_slices(call, _describing(services, call, request, asked))
 
 
@@ -76,12 +79,15 @@ def _describing(
     refused: dict[str, KafkaError] = {}
     missing: list[str] = []
     for name in _creatable(services, call, request, asked):
-        if _is_missing(services, name):
-            missing.append(name)
+        if _is_missing(services, name) and call.shows(Resource.TOPIC, name):
+            if _may_create(call, name):
+                missing.append(name)
+            else:
+                refused[name] = denial(Resource.TOPIC)
         if pace.over():
             yield None
     if missing:
-        refused = yield from result_of(_create(services, call, missing))
+        refused |= yield from result_of(_create(services, call, missing))
     answer = _ResponseBuilder(services, call, request)
     response = answer.of(topics)  # with the brokers of now, which the partitions will name
     for topic in answer.each(asked, refused):
@@ -132,6 +138,17 @@ def _is_missing(services: Services, name: str) -> bool:
     )
 
 
+def _may_create(call: Call, name: str) -> bool:
+    anything = call.holds(Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME)
+    return anything or call.holds(Operation.CREATE, Resource.TOPIC, name, report=True)
+
+
+def _cluster_operations(call: Call) -> int:
+    """Return the client's operations on the cluster; none unless it may describe it."""
+    operations = call.operations(Resource.CLUSTER, CLUSTER_NAME)
+    return operations if operations >> Operation.DESCRIBE & 1 else 0
+
+
 def _why_missing(name: str) -> ErrorCode:
     try:
         check_topic_name(name)
@@ -154,7 +171,7 @@ def _by_id(asked: list[MetadataRequestTopic]) -> bool:
 class _ResponseBuilder:
     """Builds one Metadata response."""
 
-    __slots__ = ("_answers", "_reachable", "_request", "_services", "_state", "_topic_operations", "_view")
+    __slots__ = ("_answers", "_call", "_reachable", "_request", "_services", "_state", "_view")
 
     def __init__(self, services: Services, call: Call, request: MetadataRequest) -> None:
         self._services = services
@@ -163,9 +180,7 @@ class _ResponseBuilder:
         self._answers = services.metadata_cache
         self._reachable = reachable(self._state, call.listener)
         self._view = self._answers.view(self._state, self._reachable, call.version)
-        self._topic_operations = (
-            TOPIC_OPERATIONS if request.include_topic_authorized_operations else OPERATIONS_NOT_ASKED
-        )
+        self._call = call
 
     def of(self, topics: list[MetadataResponseTopic]) -> MetadataResponse:
         """Return the response with these topics."""
@@ -184,7 +199,7 @@ class _ResponseBuilder:
             controller_id=_controller(self._services, self._reachable),
             topics=topics,
             cluster_authorized_operations=(
-                CLUSTER_OPERATIONS
+                _cluster_operations(self._call)
                 if self._request.include_cluster_authorized_operations
                 else OPERATIONS_NOT_ASKED
             ),
@@ -207,16 +222,26 @@ class _ResponseBuilder:
             topic_id=topic.id.bytes,
             is_internal=topic.name in INTERNAL_TOPICS,
             partitions=self._answers.partitions(topic, self._state, self._view),
-            topic_authorized_operations=self._topic_operations,
+            topic_authorized_operations=self._operations(topic.name),
         )
 
     def _of_id(self, wire_id: bytes) -> MetadataResponseTopic:
         topic = self._state.topics_by_id.get(UUID(bytes=wire_id))
         if topic is None:
             return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None, topic_id=wire_id)
+        if not self._call.allows(Resource.TOPIC, topic.name):
+            return MetadataResponseTopic(
+                error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, name=None, topic_id=wire_id
+            )
         return self.topic(topic)
 
+    def _operations(self, name: str) -> int:
+        asked = self._request.include_topic_authorized_operations
+        return self._call.operations(Resource.TOPIC, name) if asked else OPERATIONS_NOT_ASKED
+
     def _of_name(self, name: str, refused: dict[str, KafkaError]) -> MetadataResponseTopic:
+        if not self._call.allows(Resource.TOPIC, name):
+            return MetadataResponseTopic(error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, name=name)
         topic = self._state.topics.get(name)
         if topic is not None:
             return self.topic(topic)
@@ -224,7 +249,7 @@ class _ResponseBuilder:
             error_code=refused[name].code if name in refused else _why_missing(name),
             name=name,
             is_internal=name in INTERNAL_TOPICS,
-            topic_authorized_operations=self._topic_operations,
+            topic_authorized_operations=self._operations(name),
         )
 
 
@@ -267,7 +292,9 @@ def handle_describe_cluster(
             if (endpoint := broker.endpoint(call.listener)) is not None
         ],
         cluster_authorized_operations=(
-            CLUSTER_OPERATIONS if request.include_cluster_authorized_operations else OPERATIONS_NOT_ASKED
+            _cluster_operations(call)
+            if request.include_cluster_authorized_operations
+            else OPERATIONS_NOT_ASKED
         ),
     )
 

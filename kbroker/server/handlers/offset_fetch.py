@@ -20,6 +20,7 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchResponseTopics,
 )
 from kbroker.protocol.wire import ZERO_UUID
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.shared import TIMES_MAX, named_too_often
 from kbroker.server.large_requests import Answer, in_slices
@@ -45,32 +46,38 @@ def handle_offset_fetch(
     many groups (KIP-709) · v9 member epochs (KIP-848) · v10 topic ids
     """
     if call.version >= MANY_GROUPS_FROM:
-        return in_slices(call, _many_groups(services, call.version, request))
-    return in_slices(call, _one_group(services, call.version, request))
+        return in_slices(call, _many_groups(services, call, request))
+    return in_slices(call, _one_group(services, call, request))
 
 
-def _many_groups(services: Services, version: int, request: OffsetFetchRequest) -> Work[OffsetFetchResponse]:
+def _many_groups(services: Services, call: Call, request: OffsetFetchRequest) -> Work[OffsetFetchResponse]:
     refused = named_too_often([asked.group_id for asked in request.groups])
     response = OffsetFetchResponse()
     pace = Pace()
     for asked in request.groups:
         if asked.group_id in refused:
             group = OffsetFetchResponseGroup(group_id=asked.group_id, error_code=ErrorCode.INVALID_REQUEST)
+        elif not call.allows(Resource.GROUP, asked.group_id):
+            group = OffsetFetchResponseGroup(
+                group_id=asked.group_id, error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED
+            )
         else:
-            group = yield from _group(services, version, asked, pace)
+            group = yield from _group(services, call, asked, pace)
         response.groups.append(group)
         if pace.over():
             yield None
     return response
 
 
-def _one_group(services: Services, version: int, request: OffsetFetchRequest) -> Work[OffsetFetchResponse]:
+def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> Work[OffsetFetchResponse]:
     asked, pace = request.topics, Pace()
-    if asked is None:
+    by_topic = [(topic.name, topic.partition_indexes) for topic in asked or ()]
+    if not call.allows(Resource.GROUP, request.group_id):
+        fetched = FetchedOffsets(ErrorCode.GROUP_AUTHORIZATION_FAILED, {})
+    elif asked is None:
         fetched = yield from pace.all_of(services.groups.fetching(request.group_id, None))
-        by_topic = yield from _by_topic(fetched, pace)
+        by_topic = yield from _by_topic(call, fetched, pace)
     else:
-        by_topic = [(topic.name, topic.partition_indexes) for topic in asked]
         fetched = yield from _fetch(
             services,
             request.group_id,
@@ -79,12 +86,15 @@ def _one_group(services: Services, version: int, request: OffsetFetchRequest) ->
         )
     error, of_each = fetched.error, ErrorCode.NONE
     if error is not ErrorCode.NONE:
-        if version >= ERROR_OF_ALL_FROM:
+        if call.version >= ERROR_OF_ALL_FROM:
             return OffsetFetchResponse(error_code=error)
         error, of_each = ErrorCode.NONE, error
-    found = fetched.offsets
     topics = []
     for name, indexes in by_topic:
+        code = of_each or _topic_error(call, name)
+        found = {} if code else fetched.offsets
+        if pace.over():
+            yield None
         topics.append(topic := OffsetFetchResponseTopic(name=name))
         for some in slices(indexes):
             topic.partitions += [
@@ -93,7 +103,7 @@ def _one_group(services: Services, version: int, request: OffsetFetchRequest) ->
                     committed_offset=offset.offset,
                     committed_leader_epoch=offset.leader_epoch,
                     metadata=offset.metadata,
-                    error_code=of_each,
+                    error_code=code,
                 )
                 for index in some
                 for offset in (found.get((name, index), NOTHING),)
@@ -114,25 +124,34 @@ def _fetch(
     return fetched
 
 
-def _by_topic(fetched: FetchedOffsets, pace: Pace) -> Generator[None, None, list[tuple[str, list[int]]]]:
-    """Return the partitions with offsets, by topic and sorted."""
+def _topic_error(call: Call, name: str | None) -> ErrorCode:
+    """Return the error of all partitions of a topic. No name: its id is unknown."""
+    if name is None:
+        return ErrorCode.UNKNOWN_TOPIC_ID
+    return ErrorCode.NONE if call.allows(Resource.TOPIC, name) else ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+
+def _by_topic(
+    call: Call, fetched: FetchedOffsets, pace: Pace
+) -> Generator[None, None, list[tuple[str, list[int]]]]:
+    """Return the partitions with offsets, sorted, of the topics that the client may describe."""
     topics: dict[str, list[int]] = {}
     for name, index in fetched.offsets:
         topics.setdefault(name, []).append(index)
         if pace.over():
             yield None
-    return [(name, sorted(topics[name])) for name in sorted(topics)]
+    return [(name, sorted(topics[name])) for name in sorted(topics) if call.shows(Resource.TOPIC, name)]
 
 
 def _group(
-    services: Services, version: int, asked: OffsetFetchRequestGroup, pace: Pace
+    services: Services, call: Call, asked: OffsetFetchRequestGroup, pace: Pace
 ) -> Generator[None, None, OffsetFetchResponseGroup]:
-    by_id = version >= TOPIC_IDS_FROM
+    by_id = call.version >= TOPIC_IDS_FROM
     # id and name as the answer says them, the name where it is known, partitions
     wanted: list[tuple[bytes, str, str | None, list[int]]] = []
     if asked.topics is None:
         fetched = yield from pace.all_of(services.groups.fetching(asked.group_id, None))
-        by_topic = yield from _by_topic(fetched, pace)
+        by_topic = yield from _by_topic(call, fetched, pace)
         for name, indexes in by_topic:
             topic = services.cluster.state.topics.get(name) if by_id else None
             # by id: of topics that exist, as the others have no id to name them by
@@ -156,7 +175,7 @@ def _group(
     for topic_id, name, known_as, indexes in wanted:
         answer = OffsetFetchResponseTopics(name=name, topic_id=topic_id)
         group.topics.append(answer)
-        yield from _partitions(answer, known_as, indexes, fetched, pace)
+        yield from _partitions(call, answer, known_as, indexes, fetched, pace)
     return group
 
 
@@ -169,14 +188,17 @@ def _name(services: Services, by_id: bool, asked: OffsetFetchRequestTopics) -> s
 
 
 def _partitions(
+    call: Call,
     answer: OffsetFetchResponseTopics,
     known_as: str | None,
     indexes: list[int],
     fetched: FetchedOffsets,
     pace: Pace,
 ) -> Generator[None, None, None]:
-    found = fetched.offsets
-    error = ErrorCode.UNKNOWN_TOPIC_ID if known_as is None else ErrorCode.NONE
+    error = _topic_error(call, known_as)
+    found = {} if error else fetched.offsets
+    if pace.over():
+        yield None
     for some in slices(indexes):
         answer.partitions += [
             OffsetFetchResponsePartitions(

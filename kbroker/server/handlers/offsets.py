@@ -23,6 +23,7 @@ from kbroker.protocol.messages.offsets import (
     OffsetDeleteResponseTopic,
 )
 from kbroker.protocol.wire import ZERO_UUID
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.large_requests import Answer, Awaited, are_many, in_slices
@@ -44,7 +45,7 @@ def handle_offset_commit(
     v2-v4 retention time · v6 leader epochs (KIP-320) · v7 instance ids (KIP-345) · v8 flexible · v9 GROUP_ID_NOT_FOUND
     (KIP-848) · v10 topic ids
     """
-    plan = _CommitPlan(services, call.version, request)
+    plan = _CommitPlan(services, call, request)
     if are_many(request.topics):
         return in_slices(call, _commit_many(services, call.version, request, plan))
     for _ in plan.steps():
@@ -81,25 +82,28 @@ def _commit(request: OffsetCommitRequest, plan: _CommitPlan, to: Callable[[Commi
 class _CommitPlan:
     """The valid offsets of an OffsetCommit request, and its response, to which the group may add an error."""
 
-    def __init__(self, services: Services, version: int, request: OffsetCommitRequest) -> None:
+    def __init__(self, services: Services, call: Call, request: OffsetCommitRequest) -> None:
         self.response = OffsetCommitResponse()
         self.known: list[OffsetCommitResponsePartition] = []  # what the group decides about
         self.offsets: list[tuple[str, int, Offset]] = []
         self._services = services
-        self._version = version
+        self._version = call.version
+        self._access = call.access
         self._request = request
 
     def steps(self) -> Generator[None, None, None]:
         """Look at each partition of the request, with pauses."""
         services, version, request = self._services, self._version, self._request
-        known, offsets, pace = self.known, self.offsets, Pace()
+        known, offsets, access, pace = self.known, self.offsets, self._access, Pace()
         metadata_max = services.settings.offset_metadata_max_bytes
         now_ms = services.clock.wall_ms()
         retention_ms = request.retention_time_ms
         expire_ms = min(now_ms + retention_ms, INT64_MAX) if retention_ms != KEPT_AS_USUAL else KEPT_AS_USUAL
         for asked in request.topics:
             topic = _topic_of(services.cluster.state, version, asked)
-            count = 0 if topic is None else len(topic.partitions)
+            key: str | bytes = asked.name if version < TOPIC_IDS_FROM else asked.topic_id
+            allowed = access is None or key in access.topics or access.allows(Resource.TOPIC, key, True)
+            count = len(topic.partitions) if topic is not None and allowed else 0
             # Also for a topic named by its name: a new topic of that name must not get the offsets of the old one.
             topic_id = ZERO_UUID if topic is None else topic.id.bytes
             answers: list[OffsetCommitResponsePartition] = []
@@ -115,7 +119,7 @@ class _CommitPlan:
                 answer = OffsetCommitResponsePartition(partition_index=index)
                 answers.append(answer)
                 if topic is None or not 0 <= index < count:
-                    answer.error_code = _why_unknown(version, topic)
+                    answer.error_code = _why_refused(version, topic, allowed)
                     continue
                 known.append(answer)
                 metadata = each.committed_metadata or ""
@@ -139,7 +143,9 @@ def _topic_of(state: ClusterState, version: int, asked: OffsetCommitRequestTopic
     return state.topics_by_id.get(UUID(bytes=asked.topic_id))
 
 
-def _why_unknown(version: int, topic: Topic | None) -> ErrorCode:
+def _why_refused(version: int, topic: Topic | None, allowed: bool) -> ErrorCode:
+    if not allowed:
+        return ErrorCode.TOPIC_AUTHORIZATION_FAILED
     if topic is None and version >= TOPIC_IDS_FROM:
         return ErrorCode.UNKNOWN_TOPIC_ID
     return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -175,8 +181,8 @@ def handle_offset_delete(
     """
     if not request.group_id:
         return OffsetDeleteResponse(error_code=ErrorCode.INVALID_GROUP_ID)
-    plan = _DeletePlan(services, request)
-    if are_many(request.topics):
+    plan = _DeletePlan(services, call, request)
+    if are_many(request.topics) or call.access is not None:  # the audit log cannot read a slot
         return in_slices(call, _delete_many(services, request, plan))
     for _ in plan.steps():
         pass
@@ -205,7 +211,8 @@ def _delete_many(
 class _DeletePlan:
     """The existing partitions of an OffsetDelete request, and its response, to which the group may add errors."""
 
-    def __init__(self, services: Services, request: OffsetDeleteRequest) -> None:
+    def __init__(self, services: Services, call: Call, request: OffsetDeleteRequest) -> None:
+        self._call = call
         self.topics: list[OffsetDeleteResponseTopic] = []
         self.known: list[OffsetDeleteResponsePartition] = []  # what the group decides about
         self.partitions: list[tuple[str, int]] = []
@@ -217,7 +224,8 @@ class _DeletePlan:
         topics, pace = self._services.cluster.state.topics, Pace()
         for asked in self._request.topics:
             topic = topics.get(asked.name)
-            count = 0 if topic is None else len(topic.partitions)
+            allowed = self._call.allows(Resource.TOPIC, asked.name)
+            count = len(topic.partitions) if topic is not None and allowed else 0
             answers: list[OffsetDeleteResponsePartition] = []
             self.topics.append(OffsetDeleteResponseTopic(name=asked.name, partitions=answers))
             for each in asked.partitions:
@@ -228,7 +236,7 @@ class _DeletePlan:
                     self.known.append(answer)
                     self.partitions.append((asked.name, index))
                 else:
-                    answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                    answer.error_code = _why_refused(0, topic, allowed)
                 if pace.over():
                     yield
             if pace.over():

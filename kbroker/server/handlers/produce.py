@@ -27,6 +27,7 @@ from kbroker.replication.partition import (
     Partition,
 )
 from kbroker.replication.recompression import Recompression
+from kbroker.security.acls import Resource
 from kbroker.server.call import NO_RESPONSE, Call, NoResponse, Pause
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.large_requests import DECODED_TIMES, Awaited, Large
@@ -146,6 +147,7 @@ class _Produce:
     """One request while its batches are appended."""
 
     __slots__ = (
+        "_access",
         "_acks",
         "_call",
         "_clock",
@@ -166,6 +168,7 @@ class _Produce:
     def __init__(self, services: Services, call: Call, request: ProduceRequest) -> None:
         self._services = services
         self._call = call
+        self._access = call.access
         self._partitions = services.partitions
         self.background = services.background
         self._timeout_ms = request.timeout_ms
@@ -197,7 +200,7 @@ class _Produce:
         answer = PartitionProduceResponse(index=data.index)
         answers.append(answer)
         try:
-            partition = self._partition(topic, data.index)
+            partition = self._partition(topic, data.index, True)
             if self._trace is not None:
                 self._trace.append_begins()
             self._note_appended(partition, partition.append(_view(data), self._acks), answer)
@@ -213,7 +216,7 @@ class _Produce:
         answer = PartitionProduceResponse(index=data.index)
         answers.append(answer)
         try:
-            partition = self._partition(topic, data.index)
+            partition = self._partition(topic, data.index, True)
             if self._trace is not None:
                 self._trace.append_begins()
             appended = yield from partition.append_in_slices(_view(data), self._acks)
@@ -250,10 +253,15 @@ class _Produce:
             await moved
             timer.cancel()
 
-    def _partition(self, topic: TopicProduceData, index: int) -> Partition:
-        """Return the partition to append to; KafkaError where nothing may be appended."""
+    def _partition(self, topic: TopicProduceData, index: int, report: bool = False) -> Partition:
+        """Return the partition to append to; KafkaError where nothing may be appended. `report`: audit a denial."""
         if self.refused is not None:
             raise self.refused
+        access = self._access
+        if access is not None:
+            named: str | bytes = topic.topic_id if self._with_ids else topic.name
+            if named not in access.topics and not access.allows(Resource.TOPIC, named, report):
+                raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         if self._with_ids:
             found = self._partitions.by_id(topic.topic_id, index)
         else:

@@ -7,6 +7,7 @@ from typing import Any
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.producers import InitProducerIdRequest, InitProducerIdResponse
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.services import Services
@@ -35,6 +36,8 @@ def handle_init_producer_id(
             cure="transactions are not here yet: leave transactional.id out of the producer's configuration",
         )
         return _refusal(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    if not call.allows_some(Resource.TOPIC):
+        return _refusal(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
     if (request.producer_id == NO_PRODUCER_ID) != (request.producer_epoch == NO_PRODUCER_EPOCH):
         return _refusal(ErrorCode.INVALID_REQUEST)
     ids = services.producer_ids

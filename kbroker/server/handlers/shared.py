@@ -11,30 +11,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import Endpoint
 from kbroker.protocol.wire import ZERO_UUID
 
-# Codes of Kafka's AclOperation. Authorized operations in a response (KIP-430) have a bit for each; without an authorizer
-# all operations of the resource are allowed.
-READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, CLUSTER_ACTION = range(3, 10)
-DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE = range(10, 13)
-
-TOPIC_OPERATIONS = sum(
-    1 << operation
-    for operation in (READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS)
-)
-CLUSTER_OPERATIONS = sum(
-    1 << operation
-    for operation in (
-        CREATE,
-        ALTER,
-        DESCRIBE,
-        CLUSTER_ACTION,
-        DESCRIBE_CONFIGS,
-        ALTER_CONFIGS,
-        IDEMPOTENT_WRITE,
-    )
-)
-GROUP_OPERATIONS = sum(
-    1 << operation for operation in (READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS)
-)
+# Authorized operations in a response (KIP-430) to a client that has not asked for them.
 OPERATIONS_NOT_ASKED = -(2**31)
 
 # Times that a request may name one group, or on average each partition of it that has an offset. The response repeats the

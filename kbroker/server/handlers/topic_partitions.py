@@ -17,8 +17,9 @@ from kbroker.protocol.messages.metadata import (
     DescribeTopicPartitionsResponseTopic,
     MetadataResponsePartition,
 )
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.shared import TOPIC_OPERATIONS, reachable
+from kbroker.server.handlers.shared import reachable
 from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
 
@@ -34,7 +35,7 @@ def handle_describe_topic_partitions(
     allow, one at least; the cursor says where the next page begins. A cursor whose topic is not among those named, or with
     a negative partition, is INVALID_REQUEST for each. Eligible leader replicas (KIP-966) are none: the leader is in sync.
     """
-    names, cursor = _names(services, request), request.cursor
+    names, cursor = _names(services, call, request), request.cursor
     if cursor is not None and (cursor.partition_index < 0 or _is_cursor_of_another_topic(request)):
         return _refused(request)
     limit = max(
@@ -56,11 +57,13 @@ def _described(
     return page.response
 
 
-def _names(services: Services, request: DescribeTopicPartitionsRequest) -> list[str]:
+def _names(services: Services, call: Call, request: DescribeTopicPartitionsRequest) -> list[str]:
     """Return the names of the requested topics from the cursor on, sorted."""
     asked: Iterable[str] = {each.name for each in request.topics} or services.cluster.state.topics
     begin = "" if request.cursor is None else request.cursor.topic_name
-    return sorted(name for name in asked if name >= begin)
+    return sorted(
+        name for name in asked if name >= begin and (request.topics or call.shows(Resource.TOPIC, name))
+    )
 
 
 def _is_cursor_of_another_topic(request: DescribeTopicPartitionsRequest) -> bool:
@@ -89,15 +92,20 @@ class _Page:
             self._state, reachable(self._state, call.listener), METADATA_NEWEST
         )
         self._left = limit
+        self._call = call
 
     def add(self, name: str, begin: int) -> bool:
         """Add a topic from partition `begin` on. False: the page is full, and its cursor is set."""
         if self._left == 0:
             self.response.next_cursor = Cursor(topic_name=name, partition_index=begin)
             return False
+        if not self._call.allows(Resource.TOPIC, name):
+            code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            self.response.topics.append(DescribeTopicPartitionsResponseTopic(name=name, error_code=code))
+            return True
         topic = self._state.topics.get(name)
         if topic is None:
-            self.response.topics.append(_missing(name))
+            self.response.topics.append(_missing(self._call, name))
             return True
         end = min(begin + self._left, len(topic.partitions))
         self.response.topics.append(self._described(topic, begin, end))
@@ -114,7 +122,7 @@ class _Page:
             topic_id=topic.id.bytes,
             is_internal=topic.name in INTERNAL_TOPICS,
             partitions=[_partition(each) for each in islice(partitions, begin, end)],
-            topic_authorized_operations=TOPIC_OPERATIONS,
+            topic_authorized_operations=self._call.operations(Resource.TOPIC, topic.name),
         )
 
 
@@ -132,7 +140,7 @@ def _partition(known: MetadataResponsePartition) -> DescribeTopicPartitionsRespo
     )
 
 
-def _missing(name: str) -> DescribeTopicPartitionsResponseTopic:
+def _missing(call: Call, name: str) -> DescribeTopicPartitionsResponseTopic:
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     try:
         check_topic_name(name)
@@ -142,5 +150,5 @@ def _missing(name: str) -> DescribeTopicPartitionsResponseTopic:
         name=name,
         error_code=code,
         is_internal=name in INTERNAL_TOPICS,
-        topic_authorized_operations=TOPIC_OPERATIONS,
+        topic_authorized_operations=call.operations(Resource.TOPIC, name),
     )

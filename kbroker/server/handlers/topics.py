@@ -34,10 +34,12 @@ from kbroker.protocol.messages.topics import (
     DeleteTopicState,
 )
 from kbroker.protocol.wire import ZERO_UUID
+from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, proposed, proposed_briefly
 from kbroker.server.handlers.shared import reason
 from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
+from kbroker.server.needs import denial
 from kbroker.server.quotas.limits import Mutations
 from kbroker.server.services import Services
 
@@ -91,6 +93,8 @@ def _creating_topics(
             )
         elif counted[name] > 1:
             outcome[name] = KafkaError(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
+        elif not call.allows(Resource.TOPIC, name):
+            outcome[name] = denial(Resource.TOPIC)
         else:
             outcome[name] = behind or _checked(services, topic, quota)
         if pace.over():
@@ -98,7 +102,7 @@ def _creating_topics(
     refused: dict[str, KafkaError] = {}
     if not request.validate_only:
         refused = yield from result_of(_create(services, outcome.values()))
-    describe = _TopicResults(services)
+    describe = _TopicResults(services, call)
     response = CreateTopicsResponse()
     for name, planned in outcome.items():
         response.topics.append(describe.result(name, refused.get(name, planned)))
@@ -118,7 +122,12 @@ async def auto_create(services: Services, call: Call, names: Sequence[str]) -> d
         for name in names[: max(limit, 1)]
     }
     refused = {name: plan for name, plan in planned.items() if isinstance(plan, KafkaError)}
-    for name, error in (await _create(services, planned.values(), briefly=True)).items():
+    failed = await _create(services, planned.values(), briefly=True)
+    for name, plan in planned.items():
+        if isinstance(plan, NewTopic):
+            code = failed[name].code if name in failed else ErrorCode.NONE
+            call.changed("TOPIC", name, code, {"partitions": len(plan.replicas)})
+    for name, error in failed.items():
         # clients take most codes in Metadata as final
         later = error.code in (
             ErrorCode.NOT_CONTROLLER,
@@ -266,14 +275,22 @@ def _checked_replicas(state: ClusterState, brokers: Sequence[int], factor: int |
 class _TopicResults:
     """Builds the results of CreateTopics. Equal configs are described once: a request may create a thousand topics."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Services, call: Call) -> None:
         self._services = services
+        self._call = call
         self._configs: dict[tuple[tuple[str, str], ...], list[CreatableTopicConfigs]] = {}
 
     def result(self, name: str, outcome: NewTopic | KafkaError) -> CreatableTopicResult:
         if isinstance(outcome, KafkaError):
             return CreatableTopicResult(
                 name=name, error_code=outcome.code, error_message=reason(outcome), configs=[]
+            )
+        if not self._call.holds(Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name):
+            return CreatableTopicResult(
+                name=name,
+                topic_id=outcome.id.bytes,
+                error_message=None,
+                topic_config_error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED,
             )
         return CreatableTopicResult(
             name=name,
@@ -346,7 +363,7 @@ def _deleting_topics(
     for each in asked:
         key = each.name, each.topic_id
         if key not in found:
-            found[key] = behind or _to_delete(services.cluster.state, each, times=counted[key])
+            found[key] = behind or _to_delete(services.cluster.state, call, each, times=counted[key])
         if pace.over():
             yield None
     _refuse_named_by_id(found)
@@ -382,7 +399,7 @@ def _deletion_disabled(call: Call, asked: DeleteTopicState) -> DeletableTopicRes
     )
 
 
-def _to_delete(state: ClusterState, asked: DeleteTopicState, *, times: int) -> Topic | KafkaError:
+def _to_delete(state: ClusterState, call: Call, asked: DeleteTopicState, *, times: int) -> Topic | KafkaError:
     by_id = asked.topic_id != ZERO_UUID
     if asked.name is None and not by_id:
         return KafkaError(ErrorCode.INVALID_REQUEST, "Neither a topic's name nor its id was given.")
@@ -392,9 +409,22 @@ def _to_delete(state: ClusterState, asked: DeleteTopicState, *, times: int) -> T
         )
     if times > 1:
         return KafkaError(ErrorCode.INVALID_REQUEST, f"Duplicate topic {'id' if by_id else 'name'}.")
-    if asked.name is not None:
-        return state.topics.get(asked.name) or KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    return state.topics_by_id.get(UUID(bytes=asked.topic_id)) or KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
+    if asked.name is not None and not _may_know_of(call, asked.name):
+        return denial(Resource.TOPIC)
+    topic = (
+        state.topics_by_id.get(UUID(bytes=asked.topic_id))
+        if asked.name is None
+        else state.topics.get(asked.name)
+    )
+    if topic is None:
+        return KafkaError(ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    return topic if call.allows(Resource.TOPIC, topic.name) else denial(Resource.TOPIC)
+
+
+def _may_know_of(call: Call, name: str) -> bool:
+    """Tell whether a client that deletes a topic may learn if it exists."""
+    anything = call.holds(Operation.DELETE, Resource.CLUSTER, CLUSTER_NAME)
+    return anything or call.holds(Operation.DESCRIBE, Resource.TOPIC, name, report=True)
 
 
 def _within_quota(topic: Topic | KafkaError, quota: Mutations) -> Topic | KafkaError:
@@ -461,6 +491,8 @@ def _creating_partitions(
             outcome[topic.name] = behind or KafkaError(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
             continue
         try:
+            if not call.allows(Resource.TOPIC, topic.name):
+                raise denial(Resource.TOPIC)
             more = _grown(services, topic, room)
             quota.take(len(more.replicas))
             room -= len(more.replicas)

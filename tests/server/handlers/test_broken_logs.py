@@ -32,7 +32,7 @@ from tests.support.services import House
 from tests.support.storage import batch
 
 BROKEN, WHOLE = 0, 1
-CALL: Any = SimpleNamespace(version=11)
+CALL: Any = SimpleNamespace(access=None, version=11)
 
 
 @pytest.fixture

@@ -24,6 +24,7 @@ from kbroker.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.server.apis import Api
 from kbroker.server.dispatch import Dispatcher, Peer
+from kbroker.server.needs import NOTHING
 from kbroker.server.quotas.limits import PRODUCE, REQUEST, Quotas, Windows
 from tests.support.fake_net import Wire
 from tests.support.inside import Broker
@@ -41,8 +42,10 @@ class Served:
         self.clock = ManualClock()
         self.quotas = Quotas(self.clock, windows=Windows(11, 1), mutation_windows=Windows(11, 1))
         self.quotas.load({EVERYBODY: limits})
-        apis = {METADATA: Api(lambda services, call, request: serve(self, call), (0, 13), (0, 13))}
-        dispatcher = Dispatcher(SimpleNamespace(quotas=self.quotas), apis, start_task=lambda work, name: None)
+        apis = {METADATA: Api(lambda services, call, request: serve(self, call), (0, 13), (0, 13), NOTHING)}
+        dispatcher = Dispatcher(
+            SimpleNamespace(authorizer=None, quotas=self.quotas), apis, start_task=lambda work, name: None
+        )
         self.wire = Wire(on_frame=dispatcher.on_frame, on_close=dispatcher.on_close)
         self.wire.connection.context = Peer("PLAINTEXT", "User:ANONYMOUS")
 

@@ -1,0 +1,109 @@
+"""`AclIndex`: decides what a principal may do, as Kafka's StandardAuthorizer does. Knows no requests and no cluster.
+
+A decision takes one look-up for each length that prefixes have, however many ACLs there are.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+
+from kbroker.config.addresses import plain
+from kbroker.security.acls import EVERY_OPERATION, EVERYBODY, WILDCARD, Acl, Operation, Pattern, Permission
+
+# An ALLOW of the key allows the value too. A DENY implies nothing.
+_IMPLIED = {
+    Operation.READ: Operation.DESCRIBE,
+    Operation.WRITE: Operation.DESCRIBE,
+    Operation.DELETE: Operation.DESCRIBE,
+    Operation.ALTER: Operation.DESCRIBE,
+    Operation.ALTER_CONFIGS: Operation.DESCRIBE_CONFIGS,
+}
+_DENIES: dict[int, int] = {
+    each: EVERY_OPERATION if each is Operation.ALL else 1 << each for each in Operation
+}
+_ALLOWS: dict[int, int] = {each: _DENIES[each] | 1 << _IMPLIED.get(each, each) for each in Operation}
+# Ends a name that stands for all those with a prefix that no other ACL names.
+_UNNAMED = "\0"
+
+_Rules = dict[tuple[str, str], list[Acl]]  # of one pattern, by principal and host
+
+
+class AclIndex:
+    """ACLs by resource. `open_by_default`: everybody may do everything with a resource that no ACL names."""
+
+    def __init__(self, super_users: Iterable[str] = (), *, open_by_default: bool = False) -> None:
+        self._super_users = frozenset(super_users)
+        self._default = EVERY_OPERATION if open_by_default else 0
+        self._literal: dict[tuple[int, str], _Rules] = {}  # by resource type and name; none is empty
+        self._prefixed: dict[tuple[int, str], _Rules] = {}
+        self._prefix_lengths: defaultdict[int, Counter[int]] = defaultdict(Counter)  # by resource type
+        self._of_principal: dict[str, set[Acl]] = {}
+
+    def add(self, acl: Acl) -> None:
+        """Add an ACL, unless it is there."""
+        own = self._of_principal.setdefault(acl.principal, set())
+        if acl in own:
+            return
+        own.add(acl)
+        self._patterns(acl).setdefault((acl.resource, acl.name), {}).setdefault(_client(acl), []).append(acl)
+        if acl.pattern == Pattern.PREFIXED:
+            self._prefix_lengths[acl.resource][len(acl.name)] += 1
+
+    def remove(self, acl: Acl) -> None:
+        """Remove an ACL, if it is there."""
+        own = self._of_principal.get(acl.principal)
+        if own is None or acl not in own:
+            return
+        own.remove(acl)
+        if not own:
+            del self._of_principal[acl.principal]
+        rules, client = self._patterns(acl)[acl.resource, acl.name], _client(acl)
+        rules[client].remove(acl)
+        if not rules[client]:
+            del rules[client]
+        if not rules:
+            del self._patterns(acl)[acl.resource, acl.name]
+        if acl.pattern == Pattern.PREFIXED:
+            self._prefix_lengths[acl.resource] -= Counter([len(acl.name)])
+
+    def operations(self, principal: str, ip: str, resource: int, name: str) -> int:
+        """Return the set of operations that a principal at this address may do with a resource."""
+        if principal in self._super_users:
+            return EVERY_OPERATION
+        found = [self._literal.get((resource, name)), self._literal.get((resource, WILDCARD))]
+        lengths, size = self._prefix_lengths[resource], len(name)
+        found += [self._prefixed.get((resource, name[:length])) for length in lengths if length <= size]
+        allowed = denied = 0
+        for rules in filter(None, found):
+            for client in (principal, WILDCARD), (principal, ip), (EVERYBODY, WILDCARD), (EVERYBODY, ip):
+                for acl in rules.get(client, ()):
+                    if acl.permission == Permission.ALLOW:
+                        allowed |= _ALLOWS[acl.operation]
+                    else:
+                        denied |= _DENIES[acl.operation]
+        return allowed & ~denied if any(found) else self._default
+
+    def allows_some(self, principal: str, ip: str, operation: int, resource: int) -> bool:
+        """Tell whether the operation is allowed on any resource of a type, existing or not (KIP-679)."""
+
+        def allows(name: str) -> bool:
+            return bool(self.operations(principal, ip, resource, name) >> operation & 1)
+
+        return allows(_UNNAMED) or any(
+            allows(acl.name + _UNNAMED if acl.pattern == Pattern.PREFIXED else acl.name)
+            for owner in (principal, EVERYBODY)
+            for acl in self._of_principal.get(owner, ())
+            if acl.resource == resource and _ALLOWS[acl.operation] >> operation & 1
+        )
+
+    def _patterns(self, acl: Acl) -> dict[tuple[int, str], _Rules]:
+        return self._prefixed if acl.pattern == Pattern.PREFIXED else self._literal
+
+
+def _client(acl: Acl) -> tuple[str, str]:
+    """Return principal and host. Java writes ::1 as 0:0:0:0:0:0:0:1: an IPv6 address gets the spelling of sockets."""
+    try:
+        return acl.principal, plain(acl.host) if ":" in acl.host else acl.host
+    except ValueError:
+        return acl.principal, acl.host

@@ -1,0 +1,138 @@
+"""`AuditLog`: one JSON line for each denial, failed login and administrative change. Knows no requests.
+
+Log levels do not apply to it, so that no client can turn it off.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Protocol
+
+from kbroker.errors import StartError
+from kbroker.observe import logs
+from kbroker.seams import Clock
+
+logger = logs.get_logger("security")
+
+# Lines about refusals that one principal at one address gets in a second; one more line counts the rest. A request can
+# name a million topics. Other clients' lines and the lines of changes are never left out.
+REFUSALS_PER_SECOND_MAX = 100
+# Characters of a name in a line. Clients choose names, of up to 32,767 bytes.
+TEXT_MAX = 512
+
+
+class Client(Protocol):
+    """The client that a line is about."""
+
+    listener: str
+    principal: str
+    client_id: str | None
+    ip: str
+
+
+class AuditLog:
+    """The audit lines of one broker."""
+
+    def __init__(self, write: Callable[[str], None], *, node_id: int, clock: Clock) -> None:
+        self._write = write
+        self._node_id = node_id
+        self._clock = clock
+        self._refusals: Counter[tuple[str, str]] = Counter()  # of this second, by principal and address
+
+    def record(self, event: str, client: Client, **fields: object) -> None:
+        """Write a line."""
+        self._line(
+            event,
+            principal=client.principal,
+            host=client.ip,
+            listener=client.listener,
+            client_id=client.client_id,
+            **fields,
+        )
+
+    def record_refusal(self, event: str, client: Client, **fields: object) -> None:
+        """Write a line about something that had no effect, or count it if the client has had too many."""
+        if not self._refusals:
+            self._clock.call_at(self._clock.monotonic() + 1.0, self._end_second)
+        key = client.principal, client.ip
+        self._refusals[key] += 1
+        if self._refusals[key] <= REFUSALS_PER_SECOND_MAX:
+            self.record(event, client, **fields)
+
+    def _end_second(self) -> None:
+        for (principal, ip), count in self._refusals.items():
+            if count > REFUSALS_PER_SECOND_MAX:
+                self._line(
+                    "more refusals", principal=principal, host=ip, count=count - REFUSALS_PER_SECOND_MAX
+                )
+        self._refusals.clear()
+
+    def _line(self, event: str, **fields: object) -> None:
+        now = datetime.fromtimestamp(self._clock.wall_ms() / 1000, UTC).isoformat(timespec="milliseconds")
+        row: dict[str, object] = {"time": now.replace("+00:00", "Z"), "audit": event, "broker": self._node_id}
+        for name, value in fields.items():
+            row[name] = (
+                f"{value[:TEXT_MAX]}..." if isinstance(value, str) and len(value) > TEXT_MAX else value
+            )
+        self._write(json.dumps(row) + "\n")
+
+
+def writer_of(destination: str) -> Callable[[str], None]:
+    """Return the function that writes lines where `kbroker.audit.log` says. StartError if they cannot go there."""
+    if destination.lower() == "off":
+        return lambda line: None
+    if destination.lower() == "stderr":
+        return _to_stderr
+    path = os.path.expanduser(destination)
+    if not os.path.isabs(path):
+        raise StartError(
+            f"kbroker.audit.log={destination}: write stderr, off, or the absolute path of a file"
+        )
+    return _AuditFile(path).write
+
+
+def _to_stderr(line: str) -> None:
+    with suppress(OSError, ValueError):  # nobody reads it any more
+        sys.stderr.write(line)
+        sys.stderr.flush()
+
+
+class _AuditFile:
+    """A file that is opened for each line, so that it can be rotated by renaming it."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._failing = False
+        try:
+            self._append("")
+        except OSError as error:
+            raise StartError(
+                f"kbroker.audit.log={path}: {error.strerror}: name a file in a folder that the broker may write to"
+            ) from None
+
+    def write(self, line: str) -> None:
+        """Append a line. It goes to stderr while the file cannot be written."""
+        try:
+            self._append(line)
+            self._failing = False
+        except OSError as error:
+            if not self._failing:
+                logger.error(
+                    "audit lines go to stderr",
+                    path=self._path,
+                    why=error.strerror,
+                    cure="make the file writable",
+                )
+            self._failing = True
+            _to_stderr(line)
+
+    def _append(self, line: str) -> None:
+        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK
+        with open(os.open(self._path, flags, 0o640), "wb") as file:
+            file.write(line.encode())

@@ -1,0 +1,161 @@
+"""`Authorizer`: a broker's ACLs, audit log and counts of denials. `ApiAccess`: their use by one connection for one API."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from sys import getsizeof
+from typing import Any
+from uuid import UUID
+
+from kbroker.cluster.state import ClusterState
+from kbroker.config import Settings
+from kbroker.errors import ErrorCode
+from kbroker.protocol.messages import APIS as NAMES
+from kbroker.seams import Clock
+from kbroker.security.acl_index import AclIndex
+from kbroker.security.acls import CLUSTER_NAME, Acl, Operation, Resource
+from kbroker.security.audit import AuditLog, writer_of
+from kbroker.server.authorization.guards import guarded
+from kbroker.server.authorization.options import super_users_of
+from kbroker.server.call import Caller
+from kbroker.server.needs import DENIAL_CODES, Needs
+
+# Memory for the names that all connections remember as allowed: some 60,000. Beyond it all are forgotten.
+REMEMBERED_BYTES_MAX = 8 << 20
+_ENTRY_BYTES = 64  # of a set, for each name
+
+Names = set[str | bytes]
+
+
+class Authorizer:
+    """The authorization of one broker's clients. With an audit log alone, everything is allowed."""
+
+    def __init__(self, settings: Settings, state: ClusterState, clock: Clock) -> None:
+        self._enforces = bool(settings.authorizer_class_name)
+        self._state = state
+        self.index = AclIndex(
+            super_users_of(settings) if self._enforces else (),
+            open_by_default=settings.allow_everyone_if_no_acl_found or not self._enforces,
+        )
+        self.audit = AuditLog(
+            writer_of(settings.kbroker_audit_log or "stderr"), node_id=settings.node_id, clock=clock
+        )
+        self.denials: Counter[tuple[str, ...]] = Counter({(each.name.lower(),): 0 for each in DENIAL_CODES})
+        self._remembered: list[Names] = []  # every set of an ApiAccess that is not empty
+        self._remembered_bytes = 0
+
+    def follow(self, added: Iterable[Acl], removed: Iterable[Acl]) -> None:
+        """Take a change of the ACLs. It counts from the next check on, also for requests under way."""
+        if self._enforces:
+            for acl in removed:
+                self.index.remove(acl)
+            for acl in added:
+                self.index.add(acl)
+            self._forget()
+
+    def guard(self, handler: Callable[..., Any], needs: Needs) -> Callable[..., Any]:
+        """Return an API's handler with the check of whole requests before it, and the audit of changes behind it."""
+        return guarded(handler, needs)
+
+    def access(self, caller: Caller, api_key: int, needs: Needs) -> ApiAccess:
+        """Return the object by which a connection's requests of one API are checked."""
+        return ApiAccess(self, caller, NAMES[api_key][1], needs)
+
+    def name_of(self, key: str | bytes) -> str | None:
+        """Return a name as it is, and the name of a topic for its id. None: no topic has the id."""
+        if isinstance(key, str):
+            return key
+        topic = self._state.topics_by_id.get(UUID(bytes=key))
+        return None if topic is None else topic.name
+
+    def remember(self, names: Names, key: str | bytes) -> None:
+        """Add to a set of allowed names, which is emptied when ACLs change."""
+        if self._remembered_bytes > REMEMBERED_BYTES_MAX:
+            self._forget()
+        if not names:
+            self._remembered.append(names)
+            self._remembered_bytes += getsizeof(names)
+        names.add(key)
+        self._remembered_bytes += getsizeof(key) + _ENTRY_BYTES
+
+    def _forget(self) -> None:
+        for names in self._remembered:
+            names.clear()
+        self._remembered.clear()
+        self._remembered_bytes = 0
+
+
+class ApiAccess:
+    """The `Access` of one connection to one API."""
+
+    __slots__ = ("_api", "_authorizer", "_caller", "_needs", "groups", "principal", "topics")
+
+    def __init__(self, authorizer: Authorizer, caller: Caller, api: str, needs: Needs) -> None:
+        self._authorizer = authorizer
+        self._caller = caller
+        self._api = api
+        self._needs = needs
+        self.principal = caller.principal
+        self.topics: Names = set()
+        self.groups: Names = set()
+
+    def allows(self, resource: Resource, key: str | bytes, report: bool) -> bool:
+        """Tell whether the API's operation is allowed. An unknown topic id is: the handler finds no topic for it."""
+        known = (
+            self.topics if resource is Resource.TOPIC else self.groups if resource is Resource.GROUP else None
+        )
+        if known is not None and key in known:
+            return True
+        name = self._authorizer.name_of(key)
+        if name is None:
+            return True
+        allowed = self._has_cluster_wide() or self.holds(
+            self._needs.operations[resource], resource, name, report
+        )
+        if allowed and report and known is not None:  # a listing of all topics would push out what is in use
+            self._authorizer.remember(known, key)
+        return allowed
+
+    def allows_some(self, resource: Resource) -> bool:
+        """Tell whether the API's operation is allowed on any resource of a type, or its stand-in on the cluster."""
+        index, needs = self._authorizer.index, self._needs
+        if index.allows_some(self.principal, self._caller.ip, needs.operations[resource], resource):
+            return True
+        return self._has_cluster_wide(report=True)
+
+    def holds(self, operation: Operation, resource: Resource, name: str, report: bool) -> bool:
+        """Tell whether an operation is allowed. `report`: count and audit a denial."""
+        if self.operations(resource, name) >> operation & 1:
+            return True
+        if report:
+            self._authorizer.denials[(resource.name.lower(),)] += 1
+            self._authorizer.audit.record_refusal(
+                "denied",
+                self._caller,
+                api=self._api,
+                operation=operation.name,
+                resource_type=resource.name,
+                resource=name,
+                allowed=False,
+            )
+        return False
+
+    def operations(self, resource: Resource, name: str) -> int:
+        """Return the set of allowed operations."""
+        return self._authorizer.index.operations(self.principal, self._caller.ip, resource, name)
+
+    def changed(self, kind: str, name: str | None, code: int, details: object) -> None:
+        """Audit the outcome of an administrative change. The details of a refused one are unchecked, and left out."""
+        audit = self._authorizer.audit
+        fields = {"api": self._api, "resource_type": kind, "resource": name, "allowed": True}
+        if code == ErrorCode.NONE:
+            audit.record("changed", self._caller, **fields, details=details)
+        elif code == ErrorCode.REQUEST_TIMED_OUT:
+            audit.record("perhaps changed", self._caller, **fields, details=details)
+        elif code not in DENIAL_CODES.values():
+            audit.record_refusal("not changed", self._caller, **fields, error=ErrorCode(code).name)
+
+    def _has_cluster_wide(self, *, report: bool = False) -> bool:
+        operation = self._needs.or_cluster
+        return operation is not None and self.holds(operation, Resource.CLUSTER, CLUSTER_NAME, report)

@@ -1,0 +1,167 @@
+"""List what an administrative request has changed, from the request and its response, for the audit log.
+
+Each function names the fields that it shows. Credentials and the values of brokers' options are never among them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from typing import Any
+from uuid import UUID
+
+from kbroker.config.options import ResourceType
+from kbroker.errors import ErrorCode
+from kbroker.model import uuid_text
+from kbroker.protocol.messages import cluster, groups, offsets, quotas, security, topics
+from kbroker.security.acl_messages import acl_of, filter_of
+
+# the type of the resource, its name, the error code, details
+Changes = Iterator[tuple[str, str | None, int, object]]
+
+_CONFIG_OPERATIONS = {0: "set", 1: "delete", 2: "append", 3: "subtract"}
+_CONFIG_RESOURCES: dict[int, str] = {each: each.name for each in ResourceType}
+_MECHANISMS = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
+_CHECKED = (ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT)
+
+
+def _create_topics(request: topics.CreateTopicsRequest, response: topics.CreateTopicsResponse) -> Changes:
+    asked = {topic.name: topic for topic in request.topics}
+    for each in response.topics:
+        topic = asked[each.name]
+        partitions = max(each.num_partitions, len(topic.assignments) or topic.num_partitions)
+        configs = {config.name: config.value for config in topic.configs}
+        yield "TOPIC", each.name, each.error_code, {"partitions": partitions, "configs": configs}
+
+
+def _delete_topics(request: object, response: topics.DeleteTopicsResponse) -> Changes:
+    for each in response.responses:
+        yield "TOPIC", each.name, each.error_code, {"id": uuid_text(UUID(bytes=each.topic_id))}
+
+
+def _create_partitions(
+    request: topics.CreatePartitionsRequest, response: topics.CreatePartitionsResponse
+) -> Changes:
+    counts = {topic.name: topic.count for topic in request.topics}
+    for each in response.results:
+        yield "TOPIC", each.name, each.error_code, {"partitions": counts[each.name]}
+
+
+def _delete_records(request: object, response: topics.DeleteRecordsResponse) -> Changes:
+    for topic in response.topics:
+        for each in topic.partitions:
+            details = {"partition": each.partition_index, "before_offset": each.low_watermark}
+            yield "TOPIC", topic.name, each.error_code, details
+
+
+def _alter_configs(request: Any, response: Any) -> Changes:
+    for asked, result in zip(request.resources, response.responses, strict=True):
+        details: dict[str, dict[str, str | None]] = defaultdict(dict)
+        for each in asked.configs if result.error_code in _CHECKED else ():
+            operation = _CONFIG_OPERATIONS.get(getattr(each, "config_operation", 0), "unknown")
+            details[operation][each.name] = (
+                "[hidden]" if asked.resource_type == ResourceType.BROKER else each.value
+            )
+        yield (
+            _CONFIG_RESOURCES.get(asked.resource_type, "UNKNOWN"),
+            asked.resource_name,
+            result.error_code,
+            details,
+        )
+
+
+def _create_acls(request: security.CreateAclsRequest, response: security.CreateAclsResponse) -> Changes:
+    for asked, result in zip(request.creations, response.results, strict=True):
+        details = acl_of(asked).in_words() if result.error_code in _CHECKED else None
+        yield "ACL", asked.resource_name, result.error_code, details
+
+
+def _delete_acls(request: security.DeleteAclsRequest, response: security.DeleteAclsResponse) -> Changes:
+    for asked, result in zip(request.filters, response.filter_results, strict=True):
+        if result.error_code:
+            yield "ACL", asked.resource_name_filter, result.error_code, filter_of(asked)._asdict()
+        for each in result.matching_acls:
+            yield "ACL", each.resource_name, each.error_code, acl_of(each).in_words()
+
+
+def _delete_groups(request: object, response: groups.DeleteGroupsResponse) -> Changes:
+    for each in response.results:
+        yield "GROUP", each.group_id, each.error_code, None
+
+
+def _delete_offsets(request: offsets.OffsetDeleteRequest, response: offsets.OffsetDeleteResponse) -> Changes:
+    if response.error_code:
+        yield "GROUP", request.group_id, response.error_code, None
+    for topic in response.topics:
+        for each in topic.partitions:
+            details = {"topic": topic.name, "partition": each.partition_index}
+            yield "GROUP", request.group_id, each.error_code, details
+
+
+def _elect_leaders(request: cluster.ElectLeadersRequest, response: cluster.ElectLeadersResponse) -> Changes:
+    for topic in response.replica_election_results:
+        for each in topic.partition_result:
+            details = {"partition": each.partition_id, "unclean": bool(request.election_type)}
+            yield "TOPIC", topic.topic, each.error_code, details
+
+
+def _alter_quotas(
+    request: quotas.AlterClientQuotasRequest, response: quotas.AlterClientQuotasResponse
+) -> Changes:
+    codes = {}
+    for result in response.entries:
+        codes[_entity(result.entity)] = result.error_code
+    for each in request.entries:
+        name = _entity(each.entity)
+        # as text: JSON has no infinity
+        yield "QUOTA", name, codes[name], {op.key: None if op.remove else str(op.value) for op in each.ops}
+
+
+def _entity(parts: list[quotas.EntityData]) -> str:
+    names = {each.entity_type: each.entity_name for each in parts}
+    return ",".join(
+        f"{kind}={'<default>' if name is None else repr(name)}" for kind, name in sorted(names.items())
+    )
+
+
+def _alter_users(
+    request: security.AlterUserScramCredentialsRequest, response: security.AlterUserScramCredentialsResponse
+) -> Changes:
+    codes = {each.user: each.error_code for each in response.results}
+    for removed in request.deletions:
+        yield "USER", removed.name, codes[removed.name], {"delete": _MECHANISMS.get(removed.mechanism)}
+    for new in request.upsertions:
+        yield "USER", new.name, codes[new.name], {"set": _MECHANISMS.get(new.mechanism)}
+
+
+def _update_features(
+    request: cluster.UpdateFeaturesRequest, response: cluster.UpdateFeaturesResponse
+) -> Changes:
+    for each in request.feature_updates:
+        yield "FEATURE", each.feature, response.error_code, {"level": each.max_version_level}
+
+
+def _unregister_broker(
+    request: cluster.UnregisterBrokerRequest, response: cluster.UnregisterBrokerResponse
+) -> Changes:
+    yield "BROKER", str(request.broker_id), response.error_code, None
+
+
+# By api key, for each API that is declared as `audited`.
+CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
+    19: _create_topics,
+    20: _delete_topics,
+    21: _delete_records,
+    30: _create_acls,
+    31: _delete_acls,
+    33: _alter_configs,
+    37: _create_partitions,
+    42: _delete_groups,
+    43: _elect_leaders,
+    44: _alter_configs,
+    47: _delete_offsets,
+    49: _alter_quotas,
+    51: _alter_users,
+    57: _update_features,
+    64: _unregister_broker,
+}

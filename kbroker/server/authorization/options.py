@@ -1,0 +1,43 @@
+"""Check the options of authorization."""
+
+from __future__ import annotations
+
+import re
+
+from kbroker.config import Settings
+from kbroker.errors import StartError
+from kbroker.observe import logs
+
+logger = logs.get_logger("security")
+
+STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+# Kafka's authorizer of the time of ZooKeeper decides by the same rules.
+_AUTHORIZERS = (STANDARD_AUTHORIZER, "StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer")
+
+
+def super_users_of(settings: Settings) -> list[str]:
+    """Return the super users of a broker with an authorizer. StartError for options that it would not obey."""
+    if settings.authorizer_class_name not in _AUTHORIZERS:
+        raise StartError(
+            f"authorizer.class.name={settings.authorizer_class_name} is a Java class that kbroker does not have: "
+            f"name {STANDARD_AUTHORIZER} for Kafka's ACLs"
+        )
+    for name, builder in settings.static.items():
+        if (
+            name.endswith("principal.builder.class")
+            and builder
+            and "DefaultKafkaPrincipalBuilder" not in builder
+        ):
+            raise StartError(
+                f"{name}={builder} is a Java class, and ACLs would miss the names that it makes: "
+                "leave it out, and use ssl.principal.mapping.rules"
+            )
+    users = [user for part in settings.super_users.split(";") if (user := part.strip())]
+    for user in users:
+        if not re.fullmatch(r"[A-Z]\w*:.+", user) or re.search(r"[,\s]User:", user):
+            raise StartError(
+                f"super.users has {user}: write principals with semicolons between, as in User:anne;User:bob"
+            )
+    if not users and not settings.allow_everyone_if_no_acl_found:
+        logger.warning("no super user can create the first ACL", cure="set super.users=User:NAME")
+    return users

@@ -1,0 +1,119 @@
+"""Requests of every API, each with the resources that it names. Whether allowed or not, they can be sent again."""
+
+from types import SimpleNamespace
+from typing import NamedTuple
+
+from kbroker.config import ResourceType
+from kbroker.protocol.messages import cluster, configs, groups, metadata, offsets, security, topics
+from kbroker.protocol.wire import Message
+from kbroker.security.acls import CLUSTER_NAME, Resource
+from tests.compat import group_requests
+from tests.compat.test_versions_raw import REQUESTS
+from tests.support.acls import allow, creating, deleting
+
+NAME, MISSING = "shop.orders", "shop.missing"  # of a topic and of a group each
+TOPIC, GROUP, CLUSTER = {Resource.TOPIC: NAME}, {Resource.GROUP: NAME}, {Resource.CLUSTER: CLUSTER_NAME}
+# APIs whose usual request will do, with what it names.
+USUAL = {
+    **dict.fromkeys((0, 1, 2, 3, 21, 23, 75), TOPIC),
+    **dict.fromkeys((10, 12, 13, 14, 15), GROUP),
+    **dict.fromkeys((29, 35, 46, 48, 50, 55, 57, 64, 74), CLUSTER),
+    **{key: {} for key in (18, 60, 68, 69)},
+}
+CONFIGS = [
+    (ResourceType.TOPIC, NAME, TOPIC),
+    (ResourceType.TOPIC, MISSING, {Resource.TOPIC: MISSING}),
+    (ResourceType.GROUP, NAME, GROUP),
+    (ResourceType.BROKER, "", CLUSTER),
+    (ResourceType.BROKER_LOGGER, "1", CLUSTER),
+    (ResourceType.CLIENT_METRICS, NAME, CLUSTER),
+]
+
+
+class Probe(NamedTuple):
+    request: Message
+    names: dict[Resource, str]  # in the order in which they are checked
+
+
+def probes(key, version, topic_id):
+    at = SimpleNamespace(name=NAME, id=topic_id, member=("nobody", 1))
+    if key in USUAL:
+        yield Probe(REQUESTS[key](version, at), USUAL[key])
+    yield from _of_topics(key, version, at)
+    yield from _of_groups(key, version, at)
+    yield from _of_configs(key)
+    yield from (Probe(request, CLUSTER) for request in _of_cluster(key, version, at))
+
+
+def _of_topics(key, version, at):
+    missing = SimpleNamespace(name=MISSING, id=bytes(16))
+    if key in (0, 1, 2, 21, 23, 37, 75) and version < 13:
+        yield Probe(REQUESTS[key](version, missing), {Resource.TOPIC: MISSING})
+    if key == 3 and version >= 12:
+        yield Probe(
+            metadata.MetadataRequest(topics=[metadata.MetadataRequestTopic(name=None, topic_id=at.id)]), TOPIC
+        )
+    if key == 19:
+        again = topics.CreatableTopic(name=NAME, num_partitions=1, replication_factor=1)
+        yield Probe(topics.CreateTopicsRequest(topics=[again]), TOPIC)
+
+
+def _of_groups(key, version, at):
+    if key == 8:
+        yield Probe(group_requests._commit(version, at), GROUP | TOPIC)
+    if key == 9:
+        yield Probe(fetching_offsets(version, at), GROUP | TOPIC)
+    if key == 10 and version:
+        named = {"key": NAME} if version < 4 else {"coordinator_keys": [NAME]}
+        yield Probe(groups.FindCoordinatorRequest(key_type=1, **named), {Resource.TRANSACTIONAL_ID: NAME})
+    if key == 11:
+        yield Probe(group_requests._join(at, "nobody"), GROUP)
+    if key == 42:
+        yield Probe(groups.DeleteGroupsRequest(groups_names=[MISSING]), {Resource.GROUP: MISSING})
+    if key == 47:
+        topic = offsets.OffsetDeleteRequestTopic(
+            name=NAME, partitions=[offsets.OffsetDeleteRequestPartition(partition_index=1)]
+        )
+        yield Probe(offsets.OffsetDeleteRequest(group_id=NAME, topics=[topic]), GROUP | TOPIC)
+
+
+def fetching_offsets(version, at):
+    if version < 8:
+        return offsets.OffsetFetchRequest(
+            group_id=NAME, topics=[offsets.OffsetFetchRequestTopic(name=NAME, partition_indexes=[0])]
+        )
+    topic = offsets.OffsetFetchRequestTopics(name=NAME, topic_id=at.id, partition_indexes=[0])
+    return offsets.OffsetFetchRequest(groups=[offsets.OffsetFetchRequestGroup(group_id=NAME, topics=[topic])])
+
+
+def _of_configs(key):
+    for kind, name, names in CONFIGS:
+        named = {"resource_type": kind, "resource_name": name}
+        if key == 32:
+            resource = configs.DescribeConfigsResource(**named, configuration_keys=["none"])
+            yield Probe(configs.DescribeConfigsRequest(resources=[resource]), names)
+        if key == 33 and kind != ResourceType.BROKER_LOGGER:
+            yield Probe(configs.AlterConfigsRequest(resources=[configs.AlterConfigsResource(**named)]), names)
+        if key == 44:
+            resource = configs.IncrementalAlterConfigsResource(**named)
+            yield Probe(configs.IncrementalAlterConfigsRequest(resources=[resource]), names)
+
+
+def _of_cluster(key, version, at):
+    if key == 30:
+        yield creating(allow("READ", "TOPIC", ""))
+    if key == 31:
+        yield deleting(principal_filter="User:nobody")
+    if key == 43:
+        yield cluster.ElectLeadersRequest(
+            topic_partitions=[cluster.TopicPartitions(topic=NAME, partitions=[0])]
+        )
+    if key == 45:
+        topic = cluster.ReassignableTopic(name=NAME, partitions=[cluster.ReassignablePartition()])
+        yield cluster.AlterPartitionReassignmentsRequest(topics=[topic])
+    if key == 49:
+        yield REQUESTS[key](version, at)
+    if key == 51:
+        yield security.AlterUserScramCredentialsRequest(
+            deletions=[security.ScramCredentialDeletion(name="nobody", mechanism=1)]
+        )
