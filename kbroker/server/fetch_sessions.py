@@ -115,7 +115,8 @@ class SessionPartition:
         partition = self.partition
         try:
             if partition is None or partition.gone is not None:
-                self.partition, self.watched = None, False
+                self.unwatch()
+                self.partition = None
                 partition = self.partition = partitions.hosted(self.topic, self.index)
             log = partition.log
             partition.check_epoch(self.epoch)
