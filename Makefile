@@ -58,7 +58,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help run test everything style format types unit sim compiled faults failover compat image containers kubernetes bench clean
+.PHONY: help run test everything style format types unit sim fuzz compiled faults failover compat image containers kubernetes bench clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -78,6 +78,7 @@ test: style types unit sim  ## install everything and run the suite: all of it o
 everything: style types unit  ## all tests on all set-ups, Apache Kafka too: before a release (more than an hour)
 	$(MAKE) --no-print-directory sim SEEDS=2000 SIM_LIMIT=7200
 	$(BIN)/python -m tests.sim.spec
+	$(MAKE) --no-print-directory fuzz
 	$(MAKE) --no-print-directory ON=compiled unit faults compat
 	$(MAKE) --no-print-directory faults failover
 	$(MAKE) --no-print-directory compat PEER=kafka
@@ -105,6 +106,11 @@ sim: export PYTHONHASHSEED = 0
 sim: $(DEV_STAMP)  ## simulated clusters under aimed and random faults (SEEDS=200; tests/sim/README.md)
 	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) $(BIN)/python -m pytest tests/sim $(SPREAD) $(PYTEST_ARGS)
 	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) $(BIN)/python -m tests.sim --seeds $(SEEDS)
+
+fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication (ROUNDS=200000; SEED=N repeats a run)
+	KBROKER_FUZZ_SEED=$(or $(SEED),$(shell date +%s)) KBROKER_FUZZ_ROUNDS=$(or $(ROUNDS),200000) \
+		KBROKER_FUZZ_EXAMPLES=$$(($(or $(ROUNDS),200000) / 10)) \
+		$(PYTEST) tests/security/test_fuzz.py tests/peers/test_hello.py --timeout 0 --show-capture=no $(PYTEST_ARGS)
 
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
 

@@ -146,6 +146,11 @@ def _check_alter_broker(
         if why is not None:
             raise _wrong(why)
     _check_brokers_together(settings, after)
+    if broker and any(endpoint.has_sasl for endpoint in settings.listeners):
+        from kbroker.config.sasl import refusal_of_dynamic
+
+        if why := refusal_of_dynamic(settings, after):
+            raise _wrong(why)
     return based
 
 

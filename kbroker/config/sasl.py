@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from copy import copy
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -89,6 +90,19 @@ def sasl_options(settings: Settings, listener: str) -> SaslOptions:
         oauth=_oauth_options(settings, listener) if OAUTHBEARER in mechanisms else None,
         plain_passwords=_plain_passwords(settings, listener) if PLAIN in mechanisms else None,
     )
+
+
+def refusal_of_dynamic(settings: Settings, dynamic: Mapping[str, str]) -> str | None:
+    """Return why the broker could not start with these dynamic values in place of its present ones, or None."""
+    trial = copy(settings)
+    trial.dynamic = dict(dynamic)
+    try:
+        for endpoint in settings.listeners:
+            if endpoint.has_sasl:
+                sasl_options(trial, endpoint.listener)
+    except StartError as error:
+        return str(error)
+    return None
 
 
 def _check_no_plugin(settings: Settings, listener: str, mechanism: str) -> None:

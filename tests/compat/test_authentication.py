@@ -121,6 +121,8 @@ def endpoint(secured, listener, **identity):
 def test_a_client_authenticates_produces_and_reads_in_a_group(
     client, way, secured, helper, topic, certificates, tmp_path
 ):
+    if (client.name, secured.peer.name) == ("kcat", "kafka") and way in scram.BY_NAME:
+        pytest.skip("Apache Kafka refuses the SCRAM nonce of the librdkafka in Debian's kcat")
     if way == "mutual TLS":
         at = endpoint(secured, "MUTUAL", keystore=str(certificates.keystore))
     elif way == "OAUTHBEARER":

@@ -2,10 +2,11 @@
 
 import pytest
 
-from kbroker.config import Settings
+from kbroker.config import ConfigOp, ResourceType, Settings
+from kbroker.config.alter import SET
 from kbroker.config.jaas import parse_line
 from kbroker.config.sasl import configured_passwords, sasl_options
-from kbroker.errors import StartError
+from kbroker.errors import KafkaError, StartError
 
 MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 JAAS = "listener.name.sasl_ssl.plain.sasl.jaas.config"
@@ -63,6 +64,16 @@ def test_a_jaas_line_wins_over_the_listeners_section_and_that_over_the_general_o
     found = [sasl_options(settings, name).plain_passwords["a"] for name in ("SASL_SSL", "INNER", "OTHER")]
 
     assert ["line", "inner.x", "x"] == found
+
+
+def test_a_dynamic_value_that_would_stop_the_next_start_is_refused():
+    settings = settings_of({})
+
+    assert settings.check_alter(
+        ResourceType.BROKER, "0", [ConfigOp(name=JAAS, op=SET, value=f"{MODULE} required;")], {}
+    )
+    with pytest.raises(KafkaError, match="the word required is expected"):
+        settings.check_alter(ResourceType.BROKER, "0", [ConfigOp(name=JAAS, op=SET, value=MODULE)], {})
 
 
 def test_passwords_are_not_described():

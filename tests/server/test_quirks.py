@@ -45,7 +45,7 @@
 | Q50 sizes | test_bad_input, net/test_connection; test_connections (idle) |
 | Q51 no telemetry | here |
 | Q52 what UIs look at | handlers/test_cluster, handlers/test_metadata |
-| Q53 secrets | needs SASL |
+| Q53 secrets | tests/security/sasl/test_passwords.py |
 | Q54 localhost in both families | here |
 """
 
