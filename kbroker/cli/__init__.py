@@ -40,6 +40,8 @@ VERBS = {
     "user": Verb(
         "kbroker.cli.user", "user", "Create, list and delete SCRAM users, and change their passwords."
     ),
+    "certs": Verb("kbroker.cli.setup.certs", "certs", "Create, renew, revoke and show TLS certificates."),
+    "init": Verb("kbroker.cli.setup.init", "init", "Write ready settings for brokers and their clients."),
     "doctor": Verb(
         "kbroker.cli.doctor",
         "doctor",

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kbroker.config import TlsOptions
+from kbroker.security.der import Element, certificate_fields, element_at, elements
 
 DAY_SECONDS = 86_400
 # Days before its end from which a certificate is reported.
@@ -23,7 +24,7 @@ SOON_DAYS = 30
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 # DER's tags: X.690, and RFC 5280 4.1 for where they stand.
-_SEQUENCE, _VERSION, _UTC_TIME, _EXTENSIONS = 0x30, 0xA0, 0x17, 0xA3
+_SEQUENCE, _UTC_TIME, _EXTENSIONS = 0x30, 0x17, 0xA3
 _BASIC_CONSTRAINTS, _KEY_USAGE = b"\x55\x1d\x13", b"\x55\x1d\x0f"
 _NETSCAPE_TYPE = b"\x60\x86\x48\x01\x86\xf8\x42\x01\x01"
 # Bits by which OpenSSL takes a certificate for an authority's that has no basicConstraints.
@@ -117,7 +118,7 @@ def signs_without_being_an_authority(pem: str) -> bool:
     """
     try:
         der = ssl.PEM_cert_to_DER_cert(pem)
-        fields = _fields(der)
+        fields = certificate_fields(der)
         _, _, issuer, _, subject, *_ = fields
         if der[issuer[1] : issuer[2]] == der[subject[1] : subject[2]]:
             return False
@@ -130,7 +131,7 @@ def signs_without_being_an_authority(pem: str) -> bool:
 
 
 def _validity(der: bytes) -> Validity:
-    tag, at, _ = _fields(der)[3]
+    tag, at, _ = certificate_fields(der)[3]
     if tag != _SEQUENCE:
         raise ValueError("no validity where it should be")
     begins, at = _time(der, at)
@@ -138,42 +139,18 @@ def _validity(der: bytes) -> Validity:
     return Validity(begins, ends)
 
 
-def _fields(der: bytes) -> list[tuple[int, int, int]]:
-    """Return the elements of the signed part: serial number, algorithm, issuer, validity, subject, key, optional ones."""
-    _, begin, end = _inside(der, _inside(der, 0)[1])
-    fields = list(_each(der, begin, end))
-    return fields[1:] if fields[0][0] == _VERSION else fields
-
-
-def _extensions(der: bytes, fields: list[tuple[int, int, int]]) -> Iterator[tuple[bytes, bytes]]:
+def _extensions(der: bytes, fields: list[Element]) -> Iterator[tuple[bytes, bytes]]:
     """Yield the name and the value of each extension."""
     for tag, begin, _ in fields:
         if tag == _EXTENSIONS:
-            _, begin, end = _inside(der, begin)
-            for _, inner, after in _each(der, begin, end):
-                parts = list(_each(der, inner, after))  # the name, whether it is critical, the value
+            _, begin, end = element_at(der, begin)
+            for _, inner, after in elements(der, begin, end):
+                parts = list(elements(der, inner, after))  # the name, whether it is critical, the value
                 yield der[parts[0][1] : parts[0][2]], der[parts[-1][1] : parts[-1][2]]
 
 
-def _each(der: bytes, at: int, end: int) -> Iterator[tuple[int, int, int]]:
-    """Yield the elements between two positions, as `_inside` returns them."""
-    while at < end:
-        element = _inside(der, at)
-        yield element
-        at = element[2]
-
-
-def _inside(der: bytes, at: int) -> tuple[int, int, int]:
-    """Return the tag of the element at a position, and the positions where its content begins and ends."""
-    size, begin = der[at + 1], at + 2
-    if size & 0x80:
-        count = size & 0x7F
-        size, begin = int.from_bytes(der[begin : begin + count], "big"), begin + count
-    return der[at], begin, begin + size
-
-
 def _time(der: bytes, at: int) -> tuple[float, int]:
-    tag, begin, end = _inside(der, at)
+    tag, begin, end = element_at(der, at)
     text = der[begin:end].decode("ascii")
     if tag == _UTC_TIME:  # two digits of the year: from 1950 to 2049
         text = f"{'19' if text[:2] >= '50' else '20'}{text}"

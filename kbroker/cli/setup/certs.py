@@ -1,0 +1,181 @@
+"""`kbroker certs`: an authority, and the certificates of brokers and clients."""
+
+from __future__ import annotations
+
+import json
+import re
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import click
+
+from kbroker.cli import GivenPath
+from kbroker.cli.common import Failure, stdout_written
+from kbroker.cli.output import json_text, printable, table
+from kbroker.cli.setup.inspection import USABLE, describe
+from kbroker.cli.setup.store import AUTHORITY, Store, create_authority, opened, revocation_lists
+from kbroker.security.authority import AUTHORITY_DAYS, CERTIFICATE_DAYS, alternative_name, broker_name
+
+# A name is a file's name, a common name (64 characters at most) and part of a principal, and needs escaping in none.
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
+_RESERVED = re.compile(r"ca|broker(-\d+)?", re.IGNORECASE)
+_DAYS = click.IntRange(1, 36_500)
+
+_folder = click.option(
+    "--dir",
+    "folder",
+    type=GivenPath(path_type=Path, file_okay=False),
+    default="certs",
+    metavar="DIR",
+    help="The authority's folder [default: certs].",
+)
+_days = click.option("--days", type=_DAYS, default=CERTIFICATE_DAYS, show_default=True, help="Validity.")
+_force = click.option("--force", is_flag=True, help="Replace the key and certificate of this name.")
+
+
+def parse_hosts(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> list[str]:
+    """Return the hosts as a certificate names them. One value may hold several, with commas."""
+    try:
+        return [str(alternative_name(host.strip()).value) for value in values for host in value.split(",")]
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+@click.group()
+def certs() -> None:
+    """Create, renew, revoke and show TLS certificates."""
+
+
+@certs.command()
+@_folder
+@click.option("--days", type=_DAYS, default=AUTHORITY_DAYS, show_default=True, help="Validity.")
+def authority(folder: Path, days: int) -> None:
+    """Create a certificate authority."""
+    create_authority(folder, datetime.now(UTC), days)
+    click.echo(f"wrote {folder / 'ca.pem'}: the truststore of all brokers and clients")
+    click.echo(f"wrote {folder / 'ca.key'}: it signs certificates, and no broker or client needs it")
+
+
+@certs.command()
+@click.argument("hosts", nargs=-1, required=True, callback=parse_hosts)
+@click.option(
+    "--node-id",
+    type=click.IntRange(0, 2**31 - 1),
+    help="Valid for this broker only [default: for any node.id].",
+)
+@_folder
+@_days
+@_force
+def broker(hosts: list[str], node_id: int | None, folder: Path, days: int, force: bool) -> None:
+    """Issue a broker's certificate.
+
+    HOSTS are all names and addresses that clients connect to: those of advertised.listeners and of bootstrap.servers.
+    """
+    now, name = datetime.now(UTC), broker_name(node_id)
+    with opened(folder, now) as store:
+        store.add(
+            name, store.issuer().issue_broker(hosts, now=now, node_id=node_id, days=days), replace=force
+        )
+        click.echo(f"wrote {store.path(name)} for {', '.join(hosts)}, {_until(store, name)}")
+
+
+@certs.command()
+@click.argument("name")
+@_folder
+@_days
+@_force
+def client(name: str, folder: Path, days: int, force: bool) -> None:
+    """Issue a client's certificate, for the principal User:CN=NAME."""
+    if not _NAME.fullmatch(name):
+        raise click.UsageError(
+            f"{name!r} is no name: use up to 64 ASCII letters, digits and ._@-, as in billing"
+        )
+    if _RESERVED.fullmatch(name):
+        raise click.UsageError(f"{name} is the name of the authority or of a broker: choose another")
+    now = datetime.now(UTC)
+    with opened(folder, now) as store:
+        store.add(name, store.issuer().issue_client(name, now=now, days=days), replace=force)
+        click.echo(f"wrote {store.path(name)} for User:CN={name}, {_until(store, name)}")
+
+
+@certs.command()
+@click.argument("names", nargs=-1)
+@_folder
+@click.option("--days", type=_DAYS, help="Validity [default: as long as before].")
+@click.option(
+    "--within", type=_DAYS, metavar="DAYS", help="Renew only those that expire within so many days."
+)
+def renew(names: tuple[str, ...], folder: Path, days: int | None, within: int | None) -> None:
+    """Replace certificates by new ones with new keys.
+
+    Without NAMES, all brokers and clients in the folder are renewed. The name `ca` prolongs the authority, which keeps
+    its key. A broker takes a replaced file by itself.
+    """
+    now = datetime.now(UTC)
+    with opened(folder, now) as store:
+        chosen = sorted(names, key=lambda name: name != AUTHORITY) or store.renewable()
+        due = {
+            name: old
+            for name, old in ((name, store.certificate(name)) for name in chosen)
+            if within is None or old.not_valid_after_utc < now + timedelta(days=within)
+        }
+        for name, old in due.items():
+            store.renew(name, days or max(1, (old.not_valid_after_utc - old.not_valid_before_utc).days))
+            click.echo(f"renewed {store.path(name)}, {_until(store, name)}")
+        if not due:
+            click.echo("no certificate is due")
+
+
+@certs.command()
+@click.argument("name")
+@_folder
+def revoke(name: str, folder: Path) -> None:
+    """Revoke all certificates that were issued for a name."""
+    with opened(folder, datetime.now(UTC)) as store:
+        count = store.revoke(name)
+        click.echo(
+            f"revoked {count} certificate{'s' * (count != 1)} of {name}: "
+            f"brokers refuse new connections once they have the new {store.path(AUTHORITY)}"
+        )
+
+
+@certs.command()
+@_folder
+def crl(folder: Path) -> None:
+    """Print the authority's revocation list, also an empty one."""
+    with opened(folder, datetime.now(UTC)) as store, stdout_written():
+        click.echo(store.revocation_list(), nl=False)
+
+
+@certs.command()
+@click.argument("files", nargs=-1, type=GivenPath(path_type=Path, dir_okay=False))
+@_folder
+@click.option("-o", "--output", type=click.Choice(["text", "json"], case_sensitive=False), default="text")
+def show(files: tuple[Path, ...], folder: Path, output: str) -> None:
+    """Show the certificates of FILES, or of the folder.
+
+    The exit code is 1 if one is expired, not yet valid, or revoked in the folder's ca.pem.
+    """
+    paths = files or sorted(folder.glob("*.pem"))
+    if not paths:
+        raise Failure(printable(f"{folder} has no *.pem files: name files, or another folder with --dir"))
+    lists = [each for path in folder.glob("ca.pem") for each in revocation_lists(path)]
+    found = [each for path in paths for each in describe(path, lists, datetime.now(UTC))]
+    with stdout_written():
+        if output == "json":
+            click.echo(
+                json_text(json.dumps([each._asdict() for each in found], indent=2, ensure_ascii=False))
+            )
+        else:
+            rows = [
+                (one.file, one.kind, one.subject, one.hosts, one.not_after[:10], one.status) for one in found
+            ]
+            table(("file", "kind", "subject", "hosts", "expires", "status"), rows, folding=("hosts",))
+    if any(each.status not in USABLE for each in found):
+        raise click.exceptions.Exit(1)
+
+
+def _until(store: Store, name: str) -> str:
+    ends = store.certificate(name).not_valid_after_utc
+    capped = name != AUTHORITY and ends == store.certificate(AUTHORITY).not_valid_after_utc
+    return f"valid until {ends:%Y-%m-%d}" + (", when the authority expires (kbroker certs renew ca)" * capped)

@@ -1,0 +1,72 @@
+"""Writes keys and settings: whole or not at all, never readable by others for a moment, and over a file only on request."""
+
+from __future__ import annotations
+
+import os
+import stat
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+from kbroker.cli.common import Failure
+from kbroker.cli.output import printable
+from kbroker.security.certificates import plain_pem
+
+PRIVATE, PUBLIC = 0o600, 0o644
+# All public authorities together are 250 KB. A larger file was named by mistake.
+FILE_BYTES_MAX = 4 << 20
+
+
+def create(path: Path, content: bytes, mode: int) -> None:
+    """Write a new file. Failure if the name is taken."""
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+        try:
+            _fill(handle, content)
+        except OSError:
+            path.unlink()
+            raise
+    except OSError as error:
+        raise _unwritable(path, error) from None
+
+
+def replace(path: Path, content: bytes) -> None:
+    """Replace a file in one step. Its owner and mode stay, so the broker that watches it can still read it."""
+    target = path.resolve()
+    try:
+        before = target.stat()
+        handle, temporary = tempfile.mkstemp(dir=target.parent, prefix=f".{target.name}.")
+        try:
+            _fill(handle, content)
+            os.chown(temporary, before.st_uid, before.st_gid)
+            os.chmod(temporary, stat.S_IMODE(before.st_mode))
+            os.replace(temporary, target)
+        finally:
+            with suppress(FileNotFoundError):
+                os.unlink(temporary)
+    except OSError as error:
+        raise _unwritable(path, error) from None
+
+
+def read(path: Path) -> bytes:
+    """Return the content of a small file."""
+    try:
+        with path.open("rb") as file:
+            content = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise Failure(printable(f"{path} cannot be read: {error.strerror}")) from None
+    if len(content) > FILE_BYTES_MAX:
+        raise Failure(printable(f"{path} is larger than {FILE_BYTES_MAX >> 20} MiB: is it the right file?"))
+    return plain_pem(content)
+
+
+def _fill(handle: int, content: bytes) -> None:
+    with os.fdopen(handle, "wb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(handle)
+
+
+def _unwritable(path: Path, error: OSError) -> Failure:
+    return Failure(printable(f"{path} cannot be written: {error.strerror}"))

@@ -1,0 +1,121 @@
+"""`kbroker init`: writes the settings of brokers and clients, with --secure also certificates and an administrator."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shlex
+from datetime import UTC, datetime
+from pathlib import Path
+
+import click
+
+from kbroker.cli import GivenPath
+from kbroker.cli.common import Failure
+from kbroker.cli.setup import files
+from kbroker.cli.setup.certs import parse_hosts
+from kbroker.cli.setup.layout import ADMIN, CERTS, USERS_FILE, Layout, members_of
+from kbroker.cli.setup.store import create_authority, opened
+from kbroker.config.listeners import is_loopback
+from kbroker.security.authority import AUTHORITY_DAYS, broker_name
+
+PASSWORD_BYTES = 20
+PORT_MAX = 65_535
+
+
+@click.command()
+@click.argument("folder", metavar="[DIR]", default="kafka", type=GivenPath(path_type=Path, file_okay=False))
+@click.option("--secure", is_flag=True, help="TLS, SCRAM and ACLs, with an authority and the user admin.")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    default=["localhost"],
+    metavar="HOST",
+    callback=parse_hosts,
+    help="The name by which clients reach a broker; once for each broker of a cluster [default: localhost].",
+)
+@click.option(
+    "--port",
+    type=click.IntRange(1, PORT_MAX),
+    default=9092,
+    help="The port for clients. Brokers of a cluster reach each other on the next one [default: 9092].",
+)
+def init(folder: Path, secure: bool, hosts: list[str], port: int) -> None:
+    """Write ready settings for brokers and their clients.
+
+    They go to DIR [default: kafka]. No file is overwritten.
+    """
+    layout = Layout(Path(os.path.abspath(folder)), members_of(hosts, port), secure)
+    _check(layout)
+    password = secrets.token_hex(PASSWORD_BYTES)
+    servers = {layout.server_file(member): layout.server_text(member) for member in layout.members}
+    others = layout.client_texts(password) | ({USERS_FILE: f"{ADMIN}={password}\n"} if secure else {})
+    for name in (*servers, *others, *([CERTS] if secure else [])):
+        if os.path.lexists(folder / name):
+            raise Failure(f"{folder / name} exists, and nothing was written: name another folder")
+    if secure:
+        _issue_certificates(layout)
+    for name, text in (servers | others).items():
+        files.create(
+            folder / name, text.encode(), files.PRIVATE if secure and name in others else files.PUBLIC
+        )
+    if not os.path.lexists(folder / ".gitignore") and secure:
+        ignored = "".join(f"/{name}\n" for name in (CERTS, *others, "data", "data-*"))
+        files.create(folder / ".gitignore", ignored.encode(), files.PUBLIC)
+    click.echo(_summary(folder, layout))
+
+
+def _check(layout: Layout) -> None:
+    path = str(layout.folder)
+    if "," in path or not path.isprintable():
+        raise click.UsageError(
+            f"{path!r} cannot stand in log.dirs: name a folder without commas and control characters"
+        )
+    remote = [member.host for member in layout.members if not is_loopback(member.host)]
+    if any("*" in host for host in remote):
+        raise click.UsageError("--host takes no wildcard: clients connect to this name")
+    if remote and not layout.secure:
+        raise click.UsageError(f"other machines can reach {remote[0]}: add --secure")
+    if 0 < len(remote) < len(layout.members):
+        raise click.UsageError(
+            f"each --host is one broker, and {remote[0]} could not reach one on localhost: leave localhost out"
+        )
+    if len(layout.members) == 2:
+        raise click.UsageError(
+            "each --host is one broker, and two survive the loss of neither: name one, or three"
+        )
+    if len(layout.members) > 1 and any(member.peer_port > PORT_MAX for member in layout.members):
+        raise click.UsageError("--port leaves no room for two ports for each broker: choose a lower one")
+
+
+def _issue_certificates(layout: Layout) -> None:
+    now = datetime.now(UTC)
+    create_authority(layout.folder / CERTS, now, AUTHORITY_DAYS)
+    with opened(layout.folder / CERTS, now) as store:
+        for member in layout.members:
+            identity = store.issuer().issue_broker(member.names, now=now, node_id=member.node_id)
+            store.add(broker_name(member.node_id), identity)
+
+
+def _summary(folder: Path, layout: Layout) -> str:
+    rows = [(layout.server_file(each), f"broker {each.node_id} on {each.host}") for each in layout.members]
+    if layout.secure:
+        rows.append((f"{CERTS}/", "certificates; clients need only ca.pem, and no broker needs ca.key"))
+        rows.append((USERS_FILE, f"the password of {ADMIN}, which the next four files hold too"))
+    rows += [
+        ("client.properties", "Java, Kafka's tools, kbroker --command-config"),
+        ("kcat.conf", "kcat -F"),
+        ("librdkafka.json", "confluent_kafka.Producer(json.load(file))"),
+        ("kafka-python.json", "kafka.KafkaProducer(**json.load(file))"),
+    ]
+    starts = [shlex.quote(str(folder / layout.server_file(member))) for member in layout.members]
+    return "\n".join(
+        [
+            f"wrote into {folder}:",
+            *(f"  {name:<22}{purpose}" for name, purpose in rows),
+            "next, each in a terminal of its own:",
+            *(f"  kbroker start --config {path}" for path in starts),
+            f"  echo hello | kcat -F {shlex.quote(str(folder / 'kcat.conf'))} -P -t greetings",
+        ]
+    )

@@ -1,0 +1,76 @@
+"""The files that `kbroker init` writes. tests/compat/test_init.py gives them to stock clients."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from kbroker.config import Settings
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def test_the_password_is_new_private_and_not_printed(cli):
+    said = cli("init", "--secure").out
+    cli("init", "--secure", "second")
+
+    password = json.loads(Path("kafka/librdkafka.json").read_text())["sasl.password"]
+    holders = [path for path in Path().glob("*/*.*") if password in path.read_text()]
+    assert [("kafka", 0o600)] * 5 == [(path.parent.name, path.stat().st_mode & 0o777) for path in holders]
+    assert {f"/{path.name}" for path in holders} < set(Path("kafka/.gitignore").read_text().split())
+    assert password not in said
+
+
+def test_three_hosts_make_a_cluster_that_may_listen_on_every_address(cli):
+    cli("init", "--secure", "--host", "a.test,a.test", "--host", "2001:db8::1")
+
+    settings = Settings.load(Path("kafka/server-2.properties"))
+
+    settings.check_exposure(insecure=False)
+    assert {0: ("a.test", 9093), 1: ("a.test", 9095), 2: ("2001:db8::1", 9093)} == settings.cluster.voters
+    (shown,) = cli("certs", "show", settings.tls("BROKER").keystore_location, "-o", "json").json
+    assert ("CN=broker-2", "2001:db8::1") == (shown["subject"], shown["hosts"][0])
+
+
+def test_without_secure_the_broker_speaks_plain_text_on_localhost(cli):
+    cli("init", "--port", 19092)
+
+    (listener,) = Settings.load(Path("kafka/server.properties")).listeners
+
+    assert ("localhost", 19092, "PLAINTEXT") == (listener.host, listener.port, listener.protocol)
+    assert "bootstrap.servers=localhost:19092\n" == Path("kafka/kcat.conf").read_text()
+
+
+def test_a_folder_with_any_letters_is_read_back_as_it_is_named(cli, tmp_path):
+    folder = tmp_path / "Jörg's \\new 📦"
+    cli("init", folder)
+
+    assert str(folder / "data") == Settings.load(folder / "server.properties").log_dir
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("--secure .", "kcat.conf exists, and nothing was written"),
+        ("--host a.test", "add --secure"),
+        ("--secure --host a.test:9092", "without scheme and port"),
+        ("--secure --host *.test", "no wildcard"),
+        ("--secure --host a.test,b.test", "name one, or three"),
+        ("--secure --host a.test,b.test,localhost", "leave localhost out"),
+        ("--host localhost,localhost,localhost --port 65532", "choose a lower one"),
+        ("--secure kcat.conf/below", "cannot be written: Not a directory"),
+        ("a,b", "without commas"),
+    ],
+)
+def test_a_refusal_names_the_cause_and_writes_nothing(cli, line, said):
+    Path("kcat.conf").write_text("mine")
+
+    done = cli("init", *line.split(), code=None)
+
+    assert (True, True) == (done.code != 0, said in done.err), done.err
+    assert ["mine"] == [path.read_text() for path in Path().iterdir()]

@@ -1,0 +1,110 @@
+"""Brokers and stock clients with nothing but the files of `kbroker init --secure`."""
+
+from __future__ import annotations
+
+import json
+import select
+import socket
+import subprocess
+import sys
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from tests.support import clients
+from tools import kafka
+
+LIMIT_S = 90
+KBROKER = (sys.executable, "-P", "-m", "kbroker")
+PYTHON_CLIENTS = """
+import json, confluent_kafka, kafka
+producer = confluent_kafka.Producer(json.load(open("librdkafka.json")))
+producer.produce("greetings", b"librdkafka")
+producer.flush()
+kafka.KafkaProducer(**json.load(open("kafka-python.json"))).send("greetings", b"kafka-python").get()
+"""
+
+
+def run(folder, *command, stdin="", succeeds=True):
+    done = subprocess.run(command, cwd=folder, input=stdin, capture_output=True, text=True, timeout=LIMIT_S)
+    assert succeeds == (done.returncode == 0), done.stdout + done.stderr
+    return done.stdout if succeeds else done.stderr
+
+
+def free_range(start):
+    """Return the first of six free ports in a row, below those that the system and other tests choose."""
+    for first in range(start, start + 600, 6):
+        with suppress(OSError), ExitStack() as probes:
+            for port in range(first, first + 6):
+                probes.enter_context(socket.create_server(("127.0.0.1", port)))
+            return first
+    raise AssertionError(f"no free ports from {start}")
+
+
+@pytest.fixture
+def deploy(tmp_path):
+    """Run `init` for a number of brokers, start them, and return the folder."""
+
+    def started(count):
+        port = free_range(5000 + 600 * count)
+        run(
+            tmp_path,
+            *KBROKER,
+            "init",
+            "--secure",
+            "my küche",
+            f"--port={port}",
+            *["--host=localhost"] * count,
+        )
+        folder, brokers = tmp_path / "my küche", []
+        for config in folder.glob("server*.properties"):
+            broker = subprocess.Popen([*KBROKER, "start", "--config", config], stdout=subprocess.PIPE)
+            brokers.append(running.enter_context(broker))
+            running.callback(broker.kill)
+        for broker in brokers:
+            assert select.select([broker.stdout], [], [], LIMIT_S)[0]
+            assert b"serving" in broker.stdout.readline()
+        return folder
+
+    clients.require("kcat", "apt-get install kcat")
+    with ExitStack() as running:
+        yield started
+
+
+def test_each_client_produces_with_its_file(deploy):
+    clients.require("Apache Kafka", "python -m tools.kafka install", found=kafka.missing() is None)
+    folder = deploy(1)
+    librdkafka = json.loads((folder / "librdkafka.json").read_text())
+
+    run(folder, "kcat", "-F", "kcat.conf", "-P", "-t", "greetings", stdin="kcat\n")
+    run(folder, sys.executable, "-c", PYTHON_CLIENTS)
+    java = kafka.java(
+        "org.apache.kafka.tools.ConsoleProducer", "--bootstrap-server", librdkafka["bootstrap.servers"]
+    )
+    run(folder, *java, "--command-config", "client.properties", "--topic", "greetings", stdin="java\n")
+
+    read = run(
+        folder, *KBROKER, "consume", "greetings", "--stop-at-end", "--command-config=client.properties"
+    )
+    assert ["kcat", "librdkafka", "kafka-python", "java"] == read.split()
+
+
+def test_three_brokers_serve_the_administrator_and_deny_a_user_without_acls(deploy):
+    folder = deploy(3)
+    kcat = ("kcat", "-F", "kcat.conf", "-t", "greetings")
+    run(
+        folder,
+        *KBROKER,
+        "user",
+        "create",
+        "bob",
+        "--command-config=client.properties",
+        stdin="his own\n",
+    )
+
+    run(folder, *kcat, "-P", stdin="hello\n")
+
+    assert "hello\n" == run(folder, *kcat, "-C", "-e")
+    assert "3 brokers" in run(folder, *kcat, "-L")
+    bob = ("-Xsasl.username=bob", "-Xsasl.password=his own")
+    assert "Topic authorization failed" in run(folder, *kcat, *bob, "-C", "-e", succeeds=False)
