@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from bench import cluster_life, compaction, fresh, groups, loaded, logins, neighbours, scrape
+from bench import authorization, cluster_life, compaction, fresh, groups, loaded, logins, neighbours, scrape
 from bench.brokers import Peer
 from bench.common import Bench
 
 # What Kafka has no counterpart to.
 KBROKER_ONLY = frozenset(
-    {"scaling", "partitions", "fsync", "group-memory", "scrape", "counting", "cluster-kills"}
+    {"scaling", "partitions", "fsync", "group-memory", "scrape", "counting", "authorization", "cluster-kills"}
 )
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
@@ -32,6 +32,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "neighbours": neighbours.neighbours,
     "scrape": scrape.scrape,
     "counting": scrape.counting,
+    "authorization": authorization.authorization,
     "cluster": cluster_life.life,
     "cluster-kills": cluster_life.kills,
 }

@@ -136,6 +136,11 @@ METRICS = (
         "counting_cpu", "server CPU that metrics add to a small Produce", "us/request", limit=0.5, digits=2
     ),
     _less("counting_large", "the same for one of 64 KiB", "%", limit=1.0, digits=1),
+    _less(
+        "acl_produce", "server CPU that 10,000 ACLs add to a small Produce", "us/request", limit=0.3, digits=2
+    ),
+    _less("acl_produce_common", "the same without the fast path", "us/request", limit=0.3, digits=2),
+    _less("acl_fetch", "the same for a small Fetch", "us/request", limit=0.3, digits=2),
     _less("scrape", "scrape of 10,000 partitions with a group's lag in each", "ms", limit=200.0),
     _less("scrape_p99", "the same: 99th percentile of a produce during scrapes", "ms", digits=2),
     _less("scrape_p99_without", "the same without scrapes", "ms", digits=2),

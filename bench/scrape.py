@@ -33,9 +33,9 @@ def counting(bench: Bench, name: str) -> None:
     size = frames.produce_answer_size("used")
 
     def cpu_us(peer: Peer, frame: bytes) -> float:
-        before = _loop_cpu_ns(peer)
+        before = loop_cpu_ns(peer)
         run = generator.round_trips(peer.plain, [frame] * 16, answer_size=size, seconds=PAIR_SECONDS)
-        return (_loop_cpu_ns(peer) - before) / run.requests / 1000
+        return (loop_cpu_ns(peer) - before) / run.requests / 1000
 
     beside = replace(bench, folder=bench.folder / "counting")
     for _ in range(bench.rounds * STARTS):
@@ -58,7 +58,7 @@ def counting(bench: Bench, name: str) -> None:
     bench.told(name, "counting_cpu", "counting_large")
 
 
-def _loop_cpu_ns(peer: Peer) -> int:
+def loop_cpu_ns(peer: Peer) -> int:
     """Return the CPU time of the main thread. The process's is counted in ticks, which are too coarse here."""
     return int(Path(f"/proc/{peer.pid}/schedstat").read_text().split()[0])
 

@@ -42,6 +42,7 @@ VERBS = {
     ),
     "certs": Verb("kbroker.cli.setup.certs", "certs", "Create, renew, revoke and show TLS certificates."),
     "init": Verb("kbroker.cli.setup.init", "init", "Write ready settings for brokers and their clients."),
+    "acl": Verb("kbroker.cli.acl", "acl", "Allow and deny operations to users, list and remove ACLs."),
     "doctor": Verb(
         "kbroker.cli.doctor",
         "doctor",

@@ -141,11 +141,18 @@ async def list_(session: Session, internal: bool) -> None:
 async def describe(session: Session, topic: str, all_configs: bool) -> None:
     """Show a topic's partitions, offsets and configs."""
     from kbroker.cli.client import admin
+    from kbroker.errors import ErrorCode, KafkaError
 
     async with session.cluster() as cluster:
         there = await cluster.retry(lambda: cluster.topic(topic))
         partitions = await _partitions(cluster, there)
-        configs = await admin.describe_configs(cluster, admin.TOPIC, topic)
+        try:
+            configs = await admin.describe_configs(cluster, admin.TOPIC, topic)
+        except KafkaError as error:
+            if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                raise
+            click.echo("configs are left out: they need the operation describe-configs", err=True)
+            configs = []
     shown = [config for config in configs if all_configs or config.config_source == OF_THE_TOPIC]
     if session.json:
         values = {config.name: config.value for config in shown}

@@ -404,7 +404,9 @@ class ClusterState:
         change.quotas_changed = quotas != self.quotas
         self.quotas = quotas
         self.scram_users, self.scram_salt_key = dict(saved.scram_users), saved.scram_salt_key
-        self._alter_acls(c.AlterAcls(added=saved.acls, removed=list(self.acls)), change)
+        former_acls, self.acls = self.acls, dict.fromkeys(saved.acls)
+        change.acls_added = [acl for acl in self.acls if acl not in former_acls]
+        change.acls_removed = [acl for acl in former_acls if acl not in self.acls]
         self.next_producer_id = saved.next_producer_id
         self.next_broker_epoch = saved.next_broker_epoch
         self.deleted = dict.fromkeys(saved.deleted)

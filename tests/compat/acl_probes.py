@@ -17,7 +17,7 @@ TOPIC, GROUP, CLUSTER = {Resource.TOPIC: NAME}, {Resource.GROUP: NAME}, {Resourc
 USUAL = {
     **dict.fromkeys((0, 1, 2, 3, 21, 23, 75), TOPIC),
     **dict.fromkeys((10, 12, 13, 14, 15), GROUP),
-    **dict.fromkeys((29, 35, 46, 48, 50, 55, 57, 64, 74), CLUSTER),
+    **dict.fromkeys((29, 35, 46, 48, 55, 57, 64, 74), CLUSTER),
     **{key: {} for key in (18, 60, 68, 69)},
 }
 CONFIGS = [
@@ -113,6 +113,8 @@ def _of_cluster(key, version, at):
         yield cluster.AlterPartitionReassignmentsRequest(topics=[topic])
     if key == 49:
         yield REQUESTS[key](version, at)
+    if key == 50:  # Kafka 4.3 never answers a denied request whose users are null
+        yield security.DescribeUserScramCredentialsRequest(users=[])
     if key == 51:
         yield security.AlterUserScramCredentialsRequest(
             deletions=[security.ScramCredentialDeletion(name="nobody", mechanism=1)]

@@ -38,7 +38,7 @@ REPLACEMENTS = {
     "connect-mirror-maker": _FROM_KAFKA,
     "connect-plugin-path": "run it where Kafka Connect is installed",
     "connect-standalone": _FROM_KAFKA,
-    "kafka-acls": "kbroker has no ACLs; leave the call out, and limit access by TLS with client certificates",
+    "kafka-acls": "kbroker acl allow, deny, list and remove manage ACLs",
     "kafka-client-metrics": _FROM_KAFKA,
     "kafka-console-share-consumer": "kbroker has no share groups; use kafka-console-consumer",
     "kafka-consumer-perf-test": _FROM_KAFKA,

@@ -1,0 +1,73 @@
+"""The cost of authorization: the CPU time that an authorizer with 10,000 ACLs adds to a request."""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import replace
+
+from bench import client, frames, generator
+from bench.brokers import Peer
+from bench.common import Bench, check_produce, running
+from bench.scrape import PAIR_SECONDS, PAIRS, STARTS, loop_cpu_ns
+
+ACLS = 10_000
+CREATE_ACLS, TOPIC, LITERAL, PREFIXED, ALL, ALLOW, DENIED = 30, 2, 3, 4, 2, 3, 29
+# The client is no super user. It may create the ACLs because none names the cluster.
+CONFIG = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true",
+    "kbroker.audit.log": "off",
+}
+
+
+def authorization(bench: Bench, name: str) -> None:
+    """Send requests in turns to two brokers of one build, with an authorizer and without."""
+    produce = frames.produce("used", 0, frames.batch(1, 100).data)
+    requests = {
+        "acl_fetch": frames.fetch("used", 0, 0, max_bytes=1),
+        "acl_produce": produce,
+        # a byte behind the request keeps it from the fast path, as several partitions would
+        "acl_produce_common": struct.pack(">i", len(produce) - 3) + produce[4:] + b"\1",
+    }
+    beside = replace(bench, folder=bench.folder / "authorization")
+    for _ in range(bench.rounds * STARTS):
+        with (
+            running(bench.new_peer(name)) as without,
+            running(beside.new_peer(name, config=CONFIG)) as checked,
+        ):
+            _create_acls(checked.plain)
+            for peer in (without, checked):
+                client.create_topic(peer.plain, "used", 1)
+                check_produce(peer.plain, "used", produce)
+            for key, frame in requests.items():
+                [size] = {len(client.ask(peer.plain, frame)) for peer in (without, checked)}
+                for pair in range(PAIRS):
+                    order = (without, checked) if pair % 2 else (checked, without)
+                    took = {peer: _cpu_us(peer, frame, size) for peer in order}
+                    bench.put(name, key, took[checked] - took[without])
+    bench.told(name, *requests)
+
+
+def _cpu_us(peer: Peer, frame: bytes, answer_size: int) -> float:
+    """Return the CPU time of a request. Connections are new, so that their first decisions count too."""
+    before = loop_cpu_ns(peer)
+    run = generator.round_trips(peer.plain, [frame] * 4, answer_size=answer_size, seconds=2 * PAIR_SECONDS)
+    return (loop_cpu_ns(peer) - before) / run.requests / 1000
+
+
+def _create_acls(address: client.Address) -> None:
+    """Allow the client the prefix of its topic, among literal and prefixed ACLs of other users."""
+    acls = [(f"team-{n}", PREFIXED if n % 2 else LITERAL, f"user-{n % 500}") for n in range(ACLS - 1)]
+    body = b"".join(
+        bytes([TOPIC])
+        + frames.string(name.encode())
+        + bytes([pattern])
+        + frames.string(f"User:{user}".encode())
+        + frames.string(b"*")
+        + bytes([ALL, ALLOW])
+        for name, pattern, user in [*acls, ("use", PREFIXED, "ANONYMOUS")]
+    )
+    client.ask(address, frames.frame(CREATE_ACLS, 1, struct.pack(">i", ACLS) + body, flexible=False))
+    answer = client.ask(address, frames.produce("team-0", 0, frames.batch(1, 100).data))
+    if frames.produce_error("team-0", answer) != DENIED:
+        raise RuntimeError("the ACLs are not in force")

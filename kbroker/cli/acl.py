@@ -1,0 +1,259 @@
+"""`kbroker acl ...`: allow, deny, list and remove."""
+
+from __future__ import annotations
+
+import functools
+import re
+import sys
+from collections.abc import Callable, Sequence
+from ipaddress import ip_address
+from typing import Any
+
+import click
+
+from kbroker.cli.common import Failure, Session, ask, refuse_dashes, remote
+from kbroker.cli.output import did_you_mean, printable, table
+from kbroker.security.acls import (
+    ANY,
+    CLUSTER_NAME,
+    EVERYBODY,
+    MATCH,
+    OPERATIONS_OF,
+    WILDCARD,
+    Acl,
+    AclFilter,
+    Operation,
+    Pattern,
+    Permission,
+    Resource,
+)
+
+Named = tuple[Resource, str, Pattern]
+
+# Words for the operations that a kind of client needs.
+ROLES = {"produce": Operation.WRITE, "consume": Operation.READ}
+WORDS = ROLES | {each.name.lower().replace("_", "-"): each for each in Operation}
+COLUMNS = ("principal", "host", "permission", "operation", "resource type", "pattern", "resource")
+
+
+def _principal(ctx: click.Context, param: click.Parameter, name: str | None) -> str | None:
+    if name is None:
+        return None
+    refuse_dashes(ctx, param, name)
+    name = re.sub("(?i)^user:", "", name)
+    if not name or name != name.strip() or not name.isprintable():
+        raise click.BadParameter(f"{name!r} is empty, or has an invisible character or a space at one end")
+    return f"User:{name}"
+
+
+def _operations(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> list[Operation]:
+    """Read operations in any case, also as Kafka's tool writes them (DescribeConfigs) and with commas between."""
+    known = {word.replace("-", ""): operation for word, operation in WORDS.items()}
+    found = []
+    for word in " ".join(given).replace(",", " ").split() or given:
+        operation = known.get(re.sub("[-_]", "", word.lower()))
+        if operation is None:
+            raise click.BadParameter(
+                f"{word!r} is no operation{did_you_mean(word, WORDS, otherwise=', '.join(WORDS))}"
+            )
+        found.append(operation)
+    return found
+
+
+def _address(host: str) -> str:
+    """Return an address as Java writes it, so that the ACL also works in Apache Kafka."""
+    try:
+        address = ip_address(host)
+    except ValueError:
+        raise click.UsageError(
+            f"--host {host!r}: ACLs name single IP addresses, no host names or networks"
+        ) from None
+    return (
+        host
+        if address.version == 4
+        else ":".join(f"{int(address) >> at & 0xFFFF:x}" for at in range(112, -1, -16))
+    )
+
+
+def with_resources(command: Callable[..., None]) -> Callable[..., None]:
+    """Give a command the argument `resources`, from the options that name them."""
+
+    @click.option("-t", "--topic", multiple=True, metavar="NAME", help="A topic; '*' for all. Repeatable.")
+    @click.option("-g", "--group", multiple=True, metavar="NAME", help="A group; '*' for all. Repeatable.")
+    @click.option("--transactional-id", multiple=True, metavar="NAME", help="A transactional id. Repeatable.")
+    @click.option("--cluster", is_flag=True, help="The cluster.")
+    @click.option("--prefixed", is_flag=True, help="The names are prefixes.")
+    @functools.wraps(command)
+    def naming(cluster: bool, prefixed: bool, **given: Any) -> None:
+        pattern = Pattern.PREFIXED if prefixed else Pattern.LITERAL
+        resources: list[Named] = [
+            (kind, name, pattern)
+            for kind in (Resource.TOPIC, Resource.GROUP, Resource.TRANSACTIONAL_ID)
+            for name in given.pop(kind.name.lower())
+        ]
+        if prefixed and not resources:
+            raise click.UsageError("--prefixed needs --topic, --group or --transactional-id")
+        if cluster:
+            resources.append((Resource.CLUSTER, CLUSTER_NAME, Pattern.LITERAL))
+        command(resources=resources, **given)
+
+    return naming
+
+
+host_option = click.option(
+    "--host", "hosts", multiple=True, metavar="IP", help="Only from this address. Repeatable."
+)
+
+
+@click.group()
+def acl() -> None:
+    """Allow and deny operations to users, list and remove ACLs.
+
+    \b
+    kbroker acl allow anne produce --topic orders
+    kbroker acl allow bob consume --topic shop. --group shop. --prefixed
+
+    USER is a name, or '*' for everybody. Operations: produce (or write), consume (or read), create, delete, alter,
+    describe, describe-configs, alter-configs, all.
+    """
+
+
+def _add_command(permission: Permission, help: str) -> None:
+    @acl.command(permission.name.lower(), help=help)
+    @click.argument("user", callback=_principal)
+    @click.argument("operations", nargs=-1, required=True, callback=_operations)
+    @with_resources
+    @host_option
+    @remote
+    async def add(
+        session: Session,
+        user: str,
+        operations: list[Operation],
+        resources: list[Named],
+        hosts: tuple[str, ...],
+    ) -> None:
+        from kbroker.cli.client import acls
+
+        addresses = [host if host == WILDCARD else _address(host) for host in hosts or (WILDCARD,)]
+        new = sorted(
+            {
+                Acl(*named, user, host, operation, permission)
+                for named, operation in _pairs(resources, operations)
+                for host in addresses
+            }
+        )
+        async with session.cluster() as cluster:
+            await acls.create(cluster, new)
+        _show(session, new)
+
+
+_add_command(Permission.ALLOW, "Allow operations. A consumer needs consume on its topics and on its group.")
+_add_command(
+    Permission.DENY, "Deny operations, whatever other ACLs allow. Open connections are denied at once."
+)
+
+
+def _pairs(resources: list[Named], operations: list[Operation]) -> list[tuple[Named, Operation]]:
+    """Pair each resource with the operations that it has. Refuse what would give an ACL that never applies."""
+    if not resources:
+        raise click.UsageError("name a resource: --topic, --group, --transactional-id or --cluster")
+    pairs = [
+        (named, each)
+        for named in resources
+        for each in operations
+        if each is Operation.ALL or OPERATIONS_OF[named[0]] >> each & 1
+    ]
+    for named in resources:
+        _check_name(*named)
+        if all(named != paired for paired, _ in pairs):
+            has = ", ".join(word for word, each in WORDS.items() if OPERATIONS_OF[named[0]] >> each & 1)
+            raise click.UsageError(f"the operations of a {named[0].name.lower()} are {has}")
+    for operation in operations:
+        if all(operation is not paired for _, paired in pairs):
+            raise click.UsageError(
+                f"{operation.name.lower()} is no operation of these resources: leave it out"
+            )
+    return pairs
+
+
+def _check_name(resource: Resource, name: str, pattern: Pattern) -> None:
+    if name == WILDCARD and pattern is Pattern.LITERAL:
+        return
+    if WILDCARD in name:
+        raise click.UsageError(
+            f"{name!r}: write '*' alone and without --prefixed for all names, or a prefix without * and --prefixed"
+        )
+    if not name or (resource is Resource.TOPIC and not re.fullmatch(r"[A-Za-z0-9._-]+", name)):
+        raise click.UsageError(
+            f"no {resource.name.lower()} can have the name {name!r}: give each name by an option of its own"
+        )
+
+
+@acl.command("list")
+@click.argument("user", required=False, callback=_principal)
+@with_resources
+@remote
+async def list_(session: Session, user: str | None, resources: list[Named]) -> None:
+    """List all ACLs, or those that apply to a user or a resource: also by a wildcard or a prefix."""
+    from kbroker.cli.client import acls
+
+    filters = [
+        AclFilter(kind, name, MATCH if pattern is Pattern.LITERAL else pattern)
+        for kind, name, pattern in resources
+    ]
+    async with session.cluster() as cluster:
+        found = await acls.describe(cluster, filters or [AclFilter()])
+    _show(session, [each for each in found if user is None or each.principal in (user, EVERYBODY)])
+
+
+@acl.command()
+@click.argument("user", callback=_principal)
+@click.argument("operations", nargs=-1, callback=_operations)
+@with_resources
+@host_option
+@click.option("--deny", is_flag=True, help="Remove ACLs that deny, in place of those that allow.")
+@click.option("--if-exists", is_flag=True, help="It is no failure when no ACL matches.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask on a terminal.")
+@remote
+async def remove(
+    session: Session,
+    user: str,
+    operations: list[Operation],
+    resources: list[Named],
+    hosts: tuple[str, ...],
+    deny: bool,
+    if_exists: bool,
+    yes: bool,
+) -> None:
+    """Remove the ACLs that allow a user something: all, or those with exactly these operations and resources."""
+    from kbroker.cli.client import acls
+
+    permission = Permission.DENY if deny else Permission.ALLOW
+    patterns: Sequence[tuple[int, str | None, int]] = resources or [(ANY, None, ANY)]
+    spellings = {*hosts, *(_address(host) for host in hosts if ":" in host)}
+    async with session.cluster() as cluster:
+        found = await acls.describe(
+            cluster, [AclFilter(*named, user, permission=permission) for named in patterns]
+        )
+        found = [
+            each
+            for each in found
+            if (not operations or each.operation in operations) and (not hosts or each.host in spellings)
+        ]
+        if not found and not if_exists:
+            raise Failure(
+                f"no {permission.name} ACL of {printable(user)} matches: kbroker acl list shows them all"
+            )
+        if found:
+            if not yes and sys.stdin.isatty() and sys.stdout.isatty():
+                ask(f"remove {len(found)} ACL{'s' * (len(found) != 1)} of {printable(user)}?")
+            await acls.delete(cluster, found)
+    _show(session, found)
+
+
+def _show(session: Session, acls: list[Acl]) -> None:
+    rows = [each.in_words() for each in acls]
+    if session.json:
+        session.document(rows)
+    else:
+        table(COLUMNS, [tuple(row.values()) for row in rows])

@@ -1,0 +1,83 @@
+"""`kbroker acl`, and the other verbs as a user with few permissions."""
+
+import pytest
+
+from kbroker.testing import Broker
+from tests.support.acls import AUTHORIZER, PASSWORD
+
+ANNE = ("--sasl-user", "anne")
+
+
+@pytest.fixture(scope="module")
+def broker():
+    options = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+        "kbroker.sasl.users": f"admin={PASSWORD},anne={PASSWORD}",
+        "super.users": "User:admin",
+        "kbroker.audit.log": "off",
+    }
+    with Broker(config=AUTHORIZER | options) as running:
+        yield running
+
+
+@pytest.fixture
+def acl(cli, monkeypatch):
+    monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
+    return lambda words, **expected: cli("acl", *words.split(" "), "--sasl-user", "admin", **expected)
+
+
+def test_a_user_produces_and_consumes_only_while_allowed(cli, acl, topic):
+    assert "kbroker acl allow" in cli("produce", topic, *ANNE, stdin=b"early\n", code=1).err
+
+    assert 3 == len(acl(f"allow anne produce consume --topic {topic} --group readers").rows)
+    cli("produce", topic, *ANNE, stdin=b"allowed\n")
+    assert "allowed\n" == cli("consume", topic, "--group", "readers", "--stop-at-end", *ANNE).out
+    assert 3 == len(cli("topic", "describe", topic, *ANNE).rows)
+    assert (
+        "CLUSTER_AUTHORIZATION_FAILED" in cli("acl", "allow", "anne", "all", "--cluster", *ANNE, code=1).err
+    )
+
+    assert 1 == len(acl("remove anne produce").rows)
+    assert "AUTHORIZATION_FAILED" in cli("produce", topic, *ANNE, stdin=b"late\n", code=1).err
+
+
+def test_a_list_shows_the_acls_that_apply_by_prefix_and_to_everybody(acl):
+    acl("allow User:bob DescribeConfigs --topic shop. --prefixed --host ::1")
+    acl("deny * all --topic shop.orders")
+    acl("allow bob read --topic other")
+
+    assert [
+        ["User:bob", "0:0:0:0:0:0:0:1", "ALLOW", "DESCRIBE_CONFIGS", "TOPIC", "PREFIXED", "shop."],
+        ["User:*", "*", "DENY", "ALL", "TOPIC", "LITERAL", "shop.orders"],
+    ] == acl("list bob --topic shop.orders").rows
+    assert ["shop."] == [each["resource"] for each in acl("remove bob --host ::1 --output json").json]
+
+
+def test_removing_what_a_user_may_do_keeps_the_denials(acl):
+    acl("allow carl read,write --topic *")
+    acl("deny carl read --topic secret")
+
+    assert ["ALLOW", "ALLOW"] == [row[2] for row in acl("remove carl").rows]
+    assert "no ALLOW ACL" in acl("remove carl", code=1).err
+    assert "" == acl("remove carl --if-exists").out
+    assert ["DENY"] == [row[2] for row in acl("remove carl --deny").rows]
+
+
+@pytest.mark.parametrize(
+    ("words", "cure"),
+    [
+        ("dora read", "name a resource"),
+        ("dora reed --topic t", "did you mean read"),
+        ("dora , --topic t", "no operation"),
+        ("dora write --group g", "the operations of a group"),
+        ("dora read write --group g", "leave it out"),
+        ("dora read --topic shop.*", "--prefixed"),
+        ("dora read --topic * --prefixed", "without --prefixed"),
+        ("dora read --topic a,b", "an option of its own"),
+        ("dora read --topic t --host 127.0.0.0/8", "single IP addresses"),
+        ("dora\r read --topic t", "invisible"),
+    ],
+)
+def test_an_acl_that_would_never_apply_is_refused(acl, words, cure):
+    assert cure in acl(f"deny {words}", code=2).err

@@ -1,0 +1,327 @@
+"""ACLs on open connections, the ACL APIs, quotas by user and the audit log. tests/compat has the matrix of all APIs."""
+
+import json
+from contextlib import ExitStack
+from types import SimpleNamespace
+
+import pytest
+
+from kbroker.errors import ErrorCode, StartError
+from kbroker.protocol.messages import configs, groups, quotas, security
+from kbroker.protocol.messages.fetch import FetchRequest
+from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from kbroker.security.acls import ANY, MATCH, Pattern
+from kbroker.server.apis import APIS
+from kbroker.server.authorization import authorizer
+from kbroker.server.authorization.changes import CHANGES
+from kbroker.server.handlers.acls import ACLS_PER_REQUEST_MAX
+from kbroker.testing import Broker
+from tests.compat import acl_probes, group_requests
+from tests.support.acls import (
+    AUTHORIZER,
+    JAAS,
+    PASSWORD,
+    allow,
+    creating,
+    deleting,
+    deny,
+    listed,
+    logged_in,
+    set_acls,
+)
+from tests.support.batches import three
+from tests.support.prometheus import eventually
+from tests.support.raw import error_codes
+from tests.support.raw_client import RawClient, address_of, fetch_request, produce_request, stored
+
+DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+OPTIONS = AUTHORIZER | {
+    "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+    "sasl.enabled.mechanisms": "PLAIN",
+    "listener.name.sasl_plaintext.plain.sasl.jaas.config": JAAS,
+    "super.users": " User:CN=root,O=shop ; User:bob;",
+}
+
+
+@pytest.fixture
+def stage(tmp_path):
+    """A broker in this process with the topic t, and connections of the super user bob and of anne."""
+    path = tmp_path / "audit.log"
+    with ExitStack() as stack:
+        broker = stack.enter_context(Broker(config=OPTIONS | {"kbroker.audit.log": str(path)}))
+        broker.call(lambda node: None)
+        broker.create_topic("t")
+        address = address_of(broker.bootstrap_servers)
+        anne, admin = (stack.enter_context(logged_in(address, user)) for user in ("anne", "bob"))
+        yield SimpleNamespace(
+            broker=broker, address=address, anne=anne, admin=admin, audit=lambda: lines_of(path)
+        )
+
+
+def lines_of(path):
+    return [json.loads(line) for line in path.read_text().splitlines()]
+
+
+def errors(response):
+    return [code for code in error_codes(response) if code]
+
+
+def asking_for(*names):
+    return MetadataRequest(topics=[MetadataRequestTopic(name=name) for name in names])
+
+
+# -- ACLs change under open connections
+
+
+@pytest.mark.parametrize(
+    "change", [deleting(), creating(deny("WRITE", "TOPIC", "*"))], ids=["removed", "denied"]
+)
+def test_a_producer_on_the_fast_path_is_denied_at_once(stage, change):
+    set_acls(stage.admin, allow("WRITE", "TOPIC", "t"))
+    for _ in range(2):
+        assert [] == errors(stage.anne.ask(produce_request("t", three()), 9))
+    assert stage.broker.call(lambda node: any(each.context.fast_path for each in node.connections._open))
+
+    stage.admin.ask(change, 3)
+
+    for _ in range(2):  # a denied request opens no fast path
+        assert [DENIED] == errors(stage.anne.ask(produce_request("t", three()), 9))
+    stage.anne.send(produce_request("t", three(), acks=0), 9)
+    assert stage.anne.closed()
+    assert 6 == len(stored(stage.admin, "t"))
+
+
+def test_each_topic_of_a_produce_is_decided_by_itself(stage):
+    stage.admin.create("other")
+    set_acls(stage.admin, allow("WRITE", "TOPIC", "t"))
+    request = produce_request("t", three())
+    request.topic_data += produce_request("other", three()).topic_data
+
+    assert [0, DENIED] == error_codes(stage.anne.ask(request, 9))
+    assert [3, 0] == [len(stored(stage.admin, name)) for name in ("t", "other")]
+
+
+@pytest.mark.parametrize("session_epoch", [-1, 0], ids=["without a session", "in a session"])
+def test_a_parked_fetch_gets_no_record_after_its_acl_is_removed(stage, session_epoch):
+    set_acls(stage.admin, allow("READ", "TOPIC", "t"))
+    stage.anne.send(fetch_request("t", max_wait_ms=60_000, session_epoch=session_epoch), 12)
+    eventually(lambda: stage.broker.call(lambda node: node.partitions.get("t", 0)._watchers), "the fetch")
+
+    set_acls(stage.admin)
+    stage.admin.ask(produce_request("t", three()), 9)
+
+    [told] = stage.anne.receive().responses[0].partitions
+    assert (DENIED, 0, -1) == (told.error_code, len(told.records), told.high_watermark)
+
+
+def test_a_session_of_a_quiet_partition_is_denied_and_allowed_again(stage):
+    set_acls(stage.admin, allow("READ", "TOPIC", "t"))
+    session = stage.anne.ask(fetch_request("t", session_epoch=0), 12).session_id
+
+    set_acls(stage.admin)
+    denied = stage.anne.ask(FetchRequest(session_id=session, session_epoch=1), 12)
+    stage.admin.ask(produce_request("t", three()), 9)
+    set_acls(stage.admin, allow("READ", "TOPIC", "t"))
+    allowed = stage.anne.ask(FetchRequest(session_id=session, session_epoch=2), 12)
+
+    assert [DENIED] == errors(denied)
+    assert allowed.responses[0].partitions[0].records
+
+
+def test_a_session_serves_only_the_principal_that_opened_it(stage):
+    session = stage.admin.ask(fetch_request("t", session_epoch=0), 12).session_id
+    going_on = FetchRequest(session_id=session, session_epoch=1)
+
+    assert [ErrorCode.FETCH_SESSION_ID_NOT_FOUND] == errors(stage.anne.ask(going_on, 12))
+    stage.anne.ask(FetchRequest(session_id=session, session_epoch=-1), 12)
+
+    with logged_in(stage.address, "bob") as again:
+        assert [] == errors(again.ask(going_on, 12))
+
+
+@pytest.mark.parametrize("version", [1, 7, 10])
+def test_the_offset_of_a_denied_topic_is_not_shown(stage, version):
+    at = SimpleNamespace(name=acl_probes.NAME, id=stage.admin.create(acl_probes.NAME), ask=stage.admin.ask)
+    group_requests.committed(at)
+    set_acls(stage.admin, allow("ALL", "GROUP", "*"))
+
+    answer = stage.anne.ask(acl_probes.fetching_offsets(version, at), version)
+
+    [told] = (answer.topics or answer.groups[0].topics)[0].partitions
+    assert (DENIED, -1, "") == (told.error_code, told.committed_offset, told.metadata)
+
+
+def test_the_memory_of_allowed_names_is_bounded(stage, monkeypatch):
+    monkeypatch.setattr(authorizer, "REMEMBERED_BYTES_MAX", 10_000)
+    set_acls(stage.admin, allow("DESCRIBE", "GROUP", "*"))
+
+    assert [] == errors(
+        stage.anne.ask(groups.FindCoordinatorRequest(coordinator_keys=[f"{n:1000}" for n in range(95)]), 4)
+    )
+
+    assert 0 < stage.broker.call(lambda node: sum(map(len, node.services.authorizer._remembered))) <= 10
+
+
+def test_acls_hold_after_a_crash(stage):
+    set_acls(stage.admin, allow("ALL", "TOPIC", "*"), deny("ALL", "TOPIC", "secret"))
+
+    stage.broker.kill()
+    stage.broker.start()
+
+    with logged_in(address_of(stage.broker.bootstrap_servers), "anne") as anne:
+        assert [0, DENIED] == [each.error_code for each in anne.ask(asking_for("t", "secret"), 12).topics]
+
+
+def test_a_quota_of_a_user_throttles_that_user_alone(stage):
+    set_acls(stage.admin, allow("WRITE", "TOPIC", "t"))
+    entry = quotas.AlterClientQuotasEntryData(
+        entity=[quotas.EntityData(entity_type="user", entity_name="anne")],
+        ops=[quotas.OpData(key="producer_byte_rate", value=1)],
+    )
+    stage.admin.ask(quotas.AlterClientQuotasRequest(entries=[entry]), 1)
+
+    assert stage.anne.ask(produce_request("t", three()), 9).throttle_time_ms > 0
+    assert 0 == stage.admin.ask(produce_request("t", three()), 9).throttle_time_ms
+
+
+# -- the ACL APIs
+
+
+def test_filters_choose_by_exact_name_or_by_what_applies(stage):
+    exact, prefix, star = (
+        allow("READ", "TOPIC", "ab"),
+        allow("READ", "TOPIC", "a", prefixed=True),
+        deny("READ", "TOPIC", "*"),
+    )
+    other = allow("READ", "TOPIC", "a", user="*")
+    set_acls(stage.admin, exact, prefix, star, other)
+
+    assert {prefix, other} == listed(stage.admin, resource_name_filter="a")
+    assert {prefix} == listed(stage.admin, pattern_type_filter=Pattern.PREFIXED)
+    assert {other} == listed(stage.admin, principal_filter="User:*")
+    [result] = stage.admin.ask(
+        deleting(resource_name_filter="ab", pattern_type_filter=MATCH), 3
+    ).filter_results
+    assert (3, {other}) == (len(result.matching_acls), listed(stage.admin))
+
+
+def test_invalid_acls_are_refused_one_by_one(stage):
+    good = allow("READ", "TOPIC", "t")
+    faults = [
+        {"resource": ANY},
+        {"resource": 4},
+        {"pattern": MATCH},
+        {"operation": 99},
+        {"permission": 0},
+        {"name": ""},
+        {"principal": "anne"},
+    ]
+
+    answer = stage.admin.ask(creating(good, *(good._replace(**fault) for fault in faults), good), 3)
+
+    assert [0, *[ErrorCode.INVALID_REQUEST] * len(faults), 0] == error_codes(answer)
+    assert [ErrorCode.INVALID_REQUEST] == errors(stage.admin.ask(deleting(operation=99), 3))
+    assert {good} == listed(stage.admin)
+
+
+def test_a_request_creates_and_deletes_ten_thousand_acls_at_most(stage):
+    acls = [allow("READ", "TOPIC", f"t{number}") for number in range(ACLS_PER_REQUEST_MAX + 1)]
+
+    assert {ErrorCode.POLICY_VIOLATION} == set(error_codes(stage.admin.ask(creating(*acls), 3)))
+    for some in acls[:1], acls[1:]:
+        assert [] == errors(stage.admin.ask(creating(*some), 3))
+    assert [ErrorCode.INVALID_REQUEST] == errors(stage.admin.ask(deleting(), 3))
+    assert set(acls) == listed(stage.admin)
+
+
+# -- audit
+
+
+def test_every_api_that_is_declared_as_audited_lists_its_changes():
+    assert {key for key, api in APIS.items() if api.needs.audited} == set(CHANGES)
+
+
+def test_a_denial_is_one_line_and_is_counted_but_a_listing_is_none(stage):
+    stage.anne.ask(MetadataRequest(topics=None), 12)
+    stage.anne.ask(produce_request("t", three()), 9)
+
+    [line] = stage.audit()
+    assert {
+        "time": line["time"],
+        "audit": "denied",
+        "broker": 0,
+        "principal": "User:anne",
+        "host": "127.0.0.1",
+        "listener": "SASL_PLAINTEXT",
+        "client_id": "raw",
+        "api": "Produce",
+        "operation": "WRITE",
+        "resource_type": "TOPIC",
+        "resource": "t",
+        "allowed": False,
+    } == line
+    assert {("topic",): 1} == stage.broker.call(lambda node: +node.services.authorizer.denials)
+
+
+def test_changes_and_failed_logins_are_audited_without_secrets(stage):
+    secret = PASSWORD.encode()
+    new = security.ScramCredentialUpsertion(
+        name="carl", mechanism=2, iterations=4096, salt=secret, salted_password=secret
+    )
+    stage.admin.ask(security.AlterUserScramCredentialsRequest(upsertions=[new]), 0)
+    for kind, name in (4, "0"), (2, "t"):
+        change = configs.IncrementalAlterableConfig(
+            name="listener.name.sasl_plaintext.ssl.key.password", value=PASSWORD
+        )
+        resource = configs.IncrementalAlterConfigsResource(
+            resource_type=kind, resource_name=name, configs=[change]
+        )
+        for validate_only in True, False:
+            stage.admin.ask(
+                configs.IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only), 1
+            )
+    stage.admin.ask(asking_for("automatic"), 12)
+    stage.admin.ask(creating(allow("READ", "GROUP", "g")), 3)
+    with RawClient(stage.address) as client:
+        client.ask(security.SaslHandshakeRequest(mechanism="PLAIN"), 1)
+        client.ask(security.SaslAuthenticateRequest(auth_bytes=b"\0anne\0" + secret + b"!"), 2)
+
+    assert [
+        ("changed", "carl"),
+        ("changed", "0"),
+        ("not changed", "t"),
+        ("changed", "automatic"),
+        ("changed", "g"),
+        ("login failed", "anne"),
+    ] == [(each["audit"], each.get("resource") or each["user"]) for each in stage.audit()]
+    assert PASSWORD not in str(stage.audit())
+
+
+# -- options
+
+
+def test_an_audit_log_needs_no_authorizer(tmp_path):
+    with (
+        Broker(config={"kbroker.audit.log": str(tmp_path / "audit")}) as broker,
+        RawClient(address_of(broker.bootstrap_servers)) as client,
+    ):
+        client.create("t")
+        assert [ErrorCode.SECURITY_DISABLED] == errors(client.ask(deleting(), 3))
+
+    assert ["changed", "not changed"] == [each["audit"] for each in lines_of(tmp_path / "audit")]
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "cure"),
+    [
+        ("authorizer.class.name", "com.example.Authorizer", "StandardAuthorizer"),
+        ("principal.builder.class", "com.example.Builder", "ssl.principal.mapping.rules"),
+        ("super.users", "admin", "User:anne;User:bob"),
+        ("super.users", "User:a,User:b", "semicolons"),
+        ("kbroker.audit.log", "true", "absolute path"),
+        ("kbroker.audit.log", "{folder}/missing/audit", "may write"),
+    ],
+)
+def test_an_option_that_would_not_be_obeyed_stops_the_start(tmp_path, name, value, cure):
+    with pytest.raises(StartError, match=cure):
+        Broker(config=AUTHORIZER | {name: value.format(folder=tmp_path)}).start()
