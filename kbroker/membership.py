@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 from uuid import UUID
@@ -19,7 +19,7 @@ from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Broker, Change
 from kbroker.config import Settings
 from kbroker.errors import ErrorCode, KafkaError, StartError
-from kbroker.model import Endpoint
+from kbroker.model import Endpoint, TopicPartition
 from kbroker.observe import logs
 from kbroker.peers.links import Links
 from kbroker.seams import Clock, Disk, Net, Random, Threads
@@ -148,7 +148,18 @@ class Membership:
             )
             self._directory.renew_id()
         self._directory.begin_writing()
-        await self._register(clean=opened.clean_epoch != UNKNOWN_EPOCH)
+        lost = self._replicated(opened.lost)
+        named = {(topic_id, tp.partition) for tp, topic_id in lost.items()}
+        await self._register(clean=opened.clean_epoch != UNKNOWN_EPOCH, lost=named | opened.missing)
+        self._directory.forget_lost(lost, opened.missing)
+
+    async def give_up(self, damaged: Mapping[TopicPartition, UUID]) -> None:
+        """Leave the in-sync sets of damaged logs, and put their folders aside: they are fetched anew."""
+        await self._register(clean=False, lost=[(topic_id, tp.partition) for tp, topic_id in damaged.items()])
+        for tp in damaged:
+            self._directory.put_aside(
+                tp, "it lacks records that were flushed, and is fetched from its leader"
+            )
 
     async def unfence(self, floors: Sequence[c.EpochFloor]) -> None:
         """Begin to lead, in epochs above those of the recovered logs."""
@@ -176,7 +187,20 @@ class Membership:
             return False
         return opened.clean_epoch not in (UNKNOWN_EPOCH, before.epoch) or self.log.restored
 
-    async def _register(self, *, clean: bool) -> None:
+    def _replicated(self, named: Iterable[TopicPartition]) -> dict[TopicPartition, UUID]:
+        """Return those of the partitions that have several replicas, each with its topic's id."""
+        found = {}
+        for tp in sorted(named):
+            topic = self.log.state.topics.get(tp.topic)
+            if (
+                topic
+                and tp.partition < len(topic.partitions)
+                and len(topic.partitions[tp.partition].replicas) > 1
+            ):
+                found[tp] = topic.id
+        return found
+
+    async def _register(self, *, clean: bool, lost: Iterable[tuple[UUID, int]]) -> None:
         settings = self._settings
         self._directory.registered(UNKNOWN_EPOCH)  # a stop may come before the outcome is known
         await self._propose(
@@ -189,6 +213,8 @@ class Membership:
                 feature_level=features.LEVEL,
                 fenced=True,
                 clean=clean,
+                lost=sorted(lost),
+                min_insync_replicas=settings.static_min_insync_replicas,
             )
         )
         self._directory.registered(self._epoch())

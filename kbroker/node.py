@@ -367,6 +367,9 @@ class Node:
         self._held_changes = []
         self.cluster.on_change(self._changed)
         self._load_configs()
+        if damaged := await startup.damaged_replicas(services, opened.partitions):
+            await self._flushed(inf)
+            await membership.give_up(damaged)
         await startup.open_partitions(services, opened.partitions)
         await self._flushed(inf)
         held, self._held_changes = self._held_changes, None

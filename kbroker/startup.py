@@ -18,7 +18,7 @@ from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.cooperative import breathe
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import Endpoint, TopicPartition
+from kbroker.model import NO_BROKER, Endpoint, TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk
 from kbroker.server.services import Services
@@ -102,7 +102,9 @@ async def _open_directory(directory: LogDirectory, settings: Settings, disk: Dis
         logger.error(
             "partition lost: a checkpoint names it, its folder is gone",
             partition=str(tp),
-            cure="stop, put the folder back and start again, or go on without its records",
+            cure="stop, put the folder back and start again, or go on without its records"
+            if settings.cluster is None
+            else "none is needed if it has other replicas: it is fetched from them",
         )
     return opened
 
@@ -177,6 +179,31 @@ async def skip_producer_ids(services: Services) -> None:
     await services.propose(AllocateProducerIds(services.node_id, seen + PRODUCER_IDS_SKIPPED))
 
 
+async def damaged_replicas(
+    services: Services, folders: dict[TopicPartition, UUID]
+) -> dict[TopicPartition, UUID]:
+    """Recover the logs that other replicas have too, and return those that lack records which were once flushed."""
+    state, directory = services.cluster.state, services.directory
+    progress = Progress(services.clock, services.settings.log_dir, len(folders))
+    damaged = {}
+    for number, (tp, topic_id) in enumerate(folders.items()):
+        topic = state.topics.get(tp.topic)
+        if topic is None or topic.id != topic_id or tp.partition >= len(topic.partitions):
+            continue
+        view = topic.partitions[tp.partition]
+        if services.node_id not in view.replicas or set(view.isr) <= {services.node_id}:
+            continue  # the last member of an in-sync set goes on with what it has
+        point = directory.checkpoints.recovery.get(tp, 0)
+        for size in directory.opening(
+            tp, topic_id, services.settings.topic_config(state.topic_config(tp.topic))
+        ):
+            await progress.at(number, size)
+        if directory.logs[tp].lost or directory.logs[tp].end < point:
+            damaged[tp] = topic_id
+        await progress.at(number)
+    return damaged
+
+
 async def open_partitions(services: Services, folders: dict[TopicPartition, UUID]) -> None:
     """Recover the logs of the cluster's topics. Folders of deleted topics are removed, unknown ones put aside."""
     state, directory, partitions = services.cluster.state, services.directory, services.partitions
@@ -184,6 +211,10 @@ async def open_partitions(services: Services, folders: dict[TopicPartition, UUID
     for number, (tp, topic_id) in enumerate(folders.items()):
         topic = state.topics.get(tp.topic)
         if topic is not None and topic.id == topic_id and tp.partition < len(topic.partitions):
+            if services.node_id not in topic.partitions[tp.partition].replicas:
+                logger.info("folder of a replica that was moved away removed", partition=str(tp))
+                directory.delete(tp)
+                continue
             await progress.at(number)
             for size in partitions.opening(tp.topic, tp.partition):
                 await progress.at(number, size)
@@ -207,11 +238,17 @@ def advertised(settings: Settings, bound: Iterable[Endpoint]) -> list[Endpoint]:
 
 
 def epoch_floors(services: Services) -> list[EpochFloor]:
-    """Return the partitions whose leader epoch is not above all that their logs hold."""
+    """Return the partitions whose leader epoch is not above all that their logs hold.
+
+    A follower's log may hold the present epoch, whose leader goes on in it.
+    """
+    topics = services.cluster.state.topics_by_id
     return [
         EpochFloor(partition.topic_id, partition.tp.partition, partition.log.epochs.last + 1)
         for partition in services.partitions
         if partition.log.epochs.last >= partition.leader_epoch
+        and topics[partition.topic_id].partitions[partition.tp.partition].leader
+        in (NO_BROKER, services.node_id)
     ]
 
 
@@ -227,6 +264,7 @@ async def register(services: Services, bound: Iterable[Endpoint]) -> None:
         rack=settings.broker_rack,
         floors=epoch_floors(services),
         feature_level=features.LEVEL,
+        min_insync_replicas=settings.static_min_insync_replicas,
     )
     directory.registered(await services.propose(registration))
 

@@ -194,6 +194,47 @@ class AdoptTopics(msgspec.Struct, frozen=True, array_like=True, tag="adopt"):
     topics: Sequence[AdoptedTopic]
 
 
+class InSyncChange(msgspec.Struct, frozen=True, array_like=True):
+    """A partition's new in-sync set, and the version of the partition that it was made on."""
+
+    topic_id: UUID
+    partition: int
+    version: int
+    isr: tuple[int, ...]
+    joining: tuple[tuple[int, int], ...] = ()  # each new member, with the broker epoch that its Fetch named
+
+
+class AlterInSync(msgspec.Struct, frozen=True, array_like=True, tag="in-sync"):
+    """A leader's changes to in-sync sets. Result: per change None or a KafkaError.
+
+    A version that fits always moves on, also where the set is refused or is the same.
+    """
+
+    leader: int
+    changes: Sequence[InSyncChange]
+
+
+class ElectLeaders(msgspec.Struct, frozen=True, array_like=True, tag="elect"):
+    """Elect preferred leaders; if `unclean`, any replica where there is no leader. Result: None or a KafkaError each."""
+
+    partitions: Sequence[tuple[UUID, int]]
+    unclean: bool = False
+
+
+class NewReplicas(msgspec.Struct, frozen=True, array_like=True):
+    """The brokers that a partition is to move to; None cancels its move."""
+
+    topic_id: UUID
+    partition: int
+    replicas: tuple[int, ...] | None
+
+
+class Reassign(msgspec.Struct, frozen=True, array_like=True, tag="reassign"):
+    """Move replicas. Each move ends when its new replicas are in sync. Result: per move None or a KafkaError."""
+
+    moves: Sequence[NewReplicas]
+
+
 Command = (
     FormCluster
     | RegisterBroker
@@ -207,6 +248,9 @@ Command = (
     | AllocateProducerIds
     | RaiseEpochs
     | AdoptTopics
+    | AlterInSync
+    | ElectLeaders
+    | Reassign
     | FenceBroker
     | UnfenceBroker
     | UnregisterBroker

@@ -15,9 +15,10 @@ from kbroker.cluster.state import Broker, ClusterState
 class Decision(NamedTuple):
     """A command to propose, with the words of its log line."""
 
-    command: c.Command
+    command: c.Command | None  # None: only the line
     event: str
     facts: dict[str, object]
+    warning: bool = False
 
 
 class Controller:
@@ -60,7 +61,7 @@ class Controller:
             why = self._why_absent(broker, ended)
             if why is not None and not broker.fenced:
                 facts = {"broker": broker.id, "why": why}
-                return Decision(c.FenceBroker(broker.id, broker.epoch), "broker fenced", facts)
+                return Decision(c.FenceBroker(broker.id, broker.epoch), "broker fenced", facts, warning=True)
             if why is None and broker.fenced and not broker.stopping and broker.epoch in self._ready:
                 return Decision(
                     c.UnfenceBroker(broker.id, broker.epoch), "broker is back", {"broker": broker.id}

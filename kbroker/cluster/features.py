@@ -14,10 +14,14 @@ from kbroker.errors import ErrorCode, KafkaError
 CLUSTER = 1  # several brokers; each partition has one replica
 REPLICATION = 2  # followers, in-sync sets, reassignments
 
-LEVEL = CLUSTER  # the highest that this version knows
+LEVEL = REPLICATION  # the highest that this version knows
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
-_LEVELS: dict[type, int] = {}
+_LEVELS: dict[type, int] = {
+    c.AlterInSync: REPLICATION,
+    c.ElectLeaders: REPLICATION,
+    c.Reassign: REPLICATION,
+}
 
 
 def check(command: c.Command, brokers: Iterable[Broker]) -> None:

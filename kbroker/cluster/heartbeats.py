@@ -12,6 +12,8 @@ import msgspec
 from kbroker.cluster.controller import Controller, Decision
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.peers import Channel, Peers
+from kbroker.cluster.state import Change
+from kbroker.cluster.upkeep import Upkeep
 from kbroker.config import Settings
 from kbroker.errors import ProtocolError
 from kbroker.model import NO_BROKER, BrokerId
@@ -70,8 +72,10 @@ class Heartbeats:
         # Kept on every broker: the one that ended may have been the controller, and its successor must know.
         self._ended: dict[int, int] = {}
         self._controller: Controller | None = None
+        self._upkeep: Upkeep | None = None
         self._proposing = False
         self._timer: Timer = clock.call_at(clock.monotonic() + self._tick_seconds, self._tick)
+        log.on_change(self._changed)
         peers.on_message(Channel.CONTROL, self._received)
         peers.on_connected(self._connected)
         peers.on_gone(self._gone)
@@ -88,7 +92,7 @@ class Heartbeats:
 
     def leader_changed(self) -> None:
         """Begin or cease to be the controller, and greet the new one."""
-        self._controller = None
+        self._controller = self._upkeep = None
         if self._log.leader == self._peers.node_id:
             self._controller = Controller(
                 self._log.state,
@@ -96,13 +100,16 @@ class Heartbeats:
                 tick_seconds=self._tick_seconds,
                 now=self._clock.monotonic(),
             )
+            self._upkeep = Upkeep(
+                self._log.state, self._settings, voters=len(self._peers.voters), now=self._clock.monotonic()
+            )
         self._beat()
         self._decide()
 
     def stop(self) -> None:
         """Send and decide no more."""
         self._timer.cancel()
-        self._controller = self._epoch = None
+        self._controller = self._upkeep = self._epoch = None
 
     def _tick(self) -> None:
         now = self._clock.monotonic()
@@ -112,6 +119,8 @@ class Heartbeats:
         if now >= self._beat_at or not self.leased:
             self._beat()
         self._decide()
+        if self._upkeep is not None and self._ready and not self._proposing:
+            self._carry_out(self._upkeep.decide(now))
 
     # -- every broker
 
@@ -168,17 +177,26 @@ class Heartbeats:
 
     # -- the controller
 
+    def _changed(self, change: Change) -> None:
+        if self._upkeep is not None:
+            self._upkeep.state_changed()
+
     def _decide(self) -> None:
         """Propose the controller's next command. One at a time: each is decided on the result of the one before."""
-        if self._controller is None or self._proposing:
+        if self._controller is not None and not self._proposing:
+            self._carry_out(self._controller.decide(self._ended))
+
+    def _carry_out(self, decision: Decision | None) -> None:
+        if decision is None:
             return
-        decision = self._controller.decide(self._ended)
-        if decision is not None:
+        if decision.command is None:
+            self._decided(decision, None, None)
+        else:
             self._proposing = True
             self._log.propose_as_leader(decision.command, partial(self._decided, decision))
 
     def _decided(self, decision: Decision, result: Any, error: BaseException | None) -> None:
         self._proposing = False
         if error is None:  # else the next tick decides anew
-            logger.info(decision.event, **decision.facts)
+            (logger.warning if decision.warning else logger.info)(decision.event, **decision.facts)
             self._decide()

@@ -1,29 +1,201 @@
-"""Leaders and in-sync sets: what a command does to one partition. Pure, and called by `ClusterState.apply` alone.
+"""`Leadership`: what one command does to leaders, in-sync sets and replicas. A part of `ClusterState.apply`.
 
-Each function says whether it changed the partition. The numbers are those of the rules of replication.
+Every member of an in-sync set holds all committed records, and only a member is elected. The numbers are those of the
+rules of replication (docs/guarantees.md).
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable, Iterator
+from typing import TYPE_CHECKING
+from uuid import UUID
 
-from kbroker.cluster.entities import PartitionState
+from kbroker.cluster import commands as c
+from kbroker.cluster.entities import Change, PartitionState, Reassignment, Topic
+from kbroker.cluster.placement import check_assignment
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, LeaderEpoch
 
-
-def keep_led(partition: PartitionState, unfenced: Container[int]) -> bool:
-    """Elect a leader unless the present one can go on. Only a member of the in-sync set is elected (rule 8)."""
-    if partition.leader in unfenced and partition.leader in partition.isr:
-        return False
-    able = (replica for replica in partition.replicas if replica in unfenced and replica in partition.isr)
-    leader = next(able, NO_BROKER)
-    if leader == partition.leader:
-        return False
-    begin_epoch(partition, leader)
-    return True
+if TYPE_CHECKING:
+    from kbroker.cluster.state import ClusterState
 
 
-def begin_epoch(partition: PartitionState, leader: int) -> None:
-    """Give the partition a leader, or NO_BROKER, in a new leader epoch."""
+class Leadership:
+    """Changes the partitions of a state, and names them in the `Change` of the command."""
+
+    def __init__(self, state: ClusterState, change: Change) -> None:
+        self._state = state
+        self._change = change
+
+    # -- brokers come and go
+
+    def registered(self, command: c.RegisterBroker, *, new_directory: bool) -> None:
+        """Take a restarted broker out of the sets whose records it may lack, and end the epochs that it led."""
+        broker, lost = command.broker, set(command.lost)
+        for topic, index, partition in self._changing(broker):
+            if new_directory or (topic.id, index) in lost:
+                if len(partition.replicas) > 1:  # rule 7a. An only replica goes on with what it has.
+                    self._shrink(partition, (broker,), floor=0)
+            elif not command.clean:
+                self._shrink(partition, (broker,), floor=partition.majority)
+            if not self._keep_led(partition) and partition.leader == broker:  # rule 9
+                _begin_epoch(partition, broker)
+
+    def fenced(self, broker: int) -> None:
+        """Elect other leaders, and take the broker out of every set that stays large enough (rule 4a)."""
+        for topic, _, partition in self._changing(broker):
+            self._shrink(partition, (broker,), floor=self._state.in_sync_floor(topic.name, partition))
+            self._keep_led(partition)
+
+    def unfenced(self, broker: int) -> None:
+        """Let the broker lead its partitions that have no leader."""
+        for topic, _, partition in self._changing(broker):
+            self._finish_reassignment(topic, partition)
+            self._keep_led(partition)
+
+    def _changing(self, broker: int) -> Iterator[tuple[Topic, int, PartitionState]]:
+        """Yield the partitions whose set has this broker. Each is named; its version moves if the caller changes it."""
+        for topic, index, partition in self._state.partitions():
+            if broker in partition.isr:
+                before = partition.leader_epoch, partition.isr, partition.reassignment
+                yield topic, index, partition
+                if before != (partition.leader_epoch, partition.isr, partition.reassignment):
+                    partition.version += 1
+                self._change.partitions_changed.append((topic, index))
+
+    # -- a leader's proposal
+
+    def alter_in_sync(self, leader: int, wanted: c.InSyncChange) -> None:
+        """Replace an in-sync set, or raise KafkaError."""
+        topic, partition = self._find(wanted.topic_id, wanted.partition)
+        if wanted.version != partition.version:  # rule 6
+            raise KafkaError(ErrorCode.INVALID_UPDATE_VERSION)
+        # Rule 21: the version moves on a refusal too, so that the leader knows that no copy of it can be applied later.
+        self._changed(topic, wanted.partition)
+        state, members = self._state, set(wanted.isr)
+        if leader != partition.leader or leader not in members or not members <= set(partition.replicas):
+            raise KafkaError(ErrorCode.INVALID_REQUEST, "An in-sync set has its leader, and replicas only.")
+        for joiner in members.difference(partition.isr):
+            if not self._may_join(joiner, wanted):
+                raise KafkaError(
+                    ErrorCode.INELIGIBLE_REPLICA, f"Broker {joiner} is fenced, or has restarted."
+                )
+        floor = state.in_sync_floor(topic.name, partition)
+        if len(members) < floor and not members.issuperset(partition.isr):  # rule 4a
+            raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
+        self._set_members(partition, members)
+        self._shrink(partition, state.eligible(partition), floor=floor)
+        self._finish_reassignment(topic, partition)
+
+    def _may_join(self, joiner: int, wanted: c.InSyncChange) -> bool:
+        """Tell whether the leader has judged the joiner's present registration, and so its present disk (rule 7b)."""
+        broker = self._state.unfenced.get(joiner)
+        return broker is not None and (joiner, broker.epoch) in wanted.joining
+
+    # -- elections on request
+
+    def elect_preferred(self, named: tuple[UUID, int]) -> None:
+        """Let a partition's first replica lead, or raise KafkaError."""
+        topic, partition = self._find(*named)
+        preferred = partition.replicas[0]
+        if partition.leader == preferred:
+            raise KafkaError(ErrorCode.ELECTION_NOT_NEEDED)
+        if preferred not in self._state.shown_isr(partition):
+            raise KafkaError(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
+        _begin_epoch(partition, preferred)
+        self._changed(topic, named[1])
+
+    def elect_unclean(self, named: tuple[UUID, int]) -> None:
+        """Give a partition without a leader one from outside its set, or raise KafkaError. Records may be lost."""
+        topic, partition = self._find(*named)
+        if partition.leader != NO_BROKER:
+            raise KafkaError(ErrorCode.ELECTION_NOT_NEEDED)
+        alive = [replica for replica in partition.replicas if replica in self._state.unfenced]
+        if not alive:
+            raise KafkaError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE)
+        self._set_members(partition, alive[:1])
+        self._keep_led(partition)
+        self._finish_reassignment(topic, partition)
+        self._changed(topic, named[1])
+
+    # -- reassignments
+
+    def reassign(self, wanted: c.NewReplicas) -> None:
+        """Begin, redirect or cancel a move of replicas, or raise KafkaError. A cancellation is a move back."""
+        topic, partition = self._find(wanted.topic_id, wanted.partition)
+        move = partition.reassignment
+        original = partition.replicas if move is None else move.original
+        if wanted.replicas is not None:
+            check_assignment(wanted.replicas, self._state.brokers)
+        elif move is None:
+            raise KafkaError(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
+        target = tuple(wanted.replicas or original)
+        if target == (original if move is None else move.target):
+            return
+        partition.reassignment = Reassignment(original, target)
+        self._set_replicas(partition, dict.fromkeys((*target, *original, *partition.isr)))
+        self._finish_reassignment(topic, partition)
+        self._changed(topic, wanted.partition)
+
+    def _finish_reassignment(self, topic: Topic, partition: PartitionState) -> None:
+        """Drop the old replicas once all new ones are in sync, enough members stay, and one of those can lead."""
+        move, state = partition.reassignment, self._state
+        if move is None or any(replica not in partition.isr for replica in partition.adding):
+            return
+        staying = [member for member in partition.isr if member in move.target]
+        majority = len(move.target) // 2 + 1
+        floor = min(majority, state.configured_min_insync(topic.name) or majority)
+        if len(staying) < floor or (partition.removing and state.unfenced.keys().isdisjoint(staying)):
+            return
+        partition.reassignment = None
+        self._set_replicas(partition, move.target)
+
+    def _set_replicas(self, partition: PartitionState, replicas: Iterable[int]) -> None:
+        before, partition.replicas = partition.replicas, self._state.shared(tuple(replicas))
+        self._set_members(partition, partition.isr)
+        if not self._keep_led(partition) and not set(before) <= set(partition.replicas):
+            # A removed replica deletes its log: should it be added again, its earlier fetches must not count.
+            _begin_epoch(partition, partition.leader)
+
+    # -- one partition
+
+    def _find(self, topic_id: UUID, index: int) -> tuple[Topic, PartitionState]:
+        topic = self._state.topics_by_id.get(topic_id)
+        if topic is None or not 0 <= index < len(topic.partitions):
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        return topic, topic.partitions[index]
+
+    def _changed(self, topic: Topic, index: int) -> None:
+        topic.partitions[index].version += 1
+        self._change.partitions_changed.append((topic, index))
+
+    def new_partition(self, replicas: Iterable[int]) -> PartitionState:
+        """Return a partition without records. Fenced replicas are in its set only as far as a majority needs them."""
+        state = self._state
+        members = state.shared(tuple(replicas))
+        fenced = [each for each in members if each in state.brokers and each not in state.unfenced]
+        leader = next((each for each in members if each not in fenced), NO_BROKER)
+        partition = PartitionState(BrokerId(leader), LeaderEpoch(0), members, members)
+        self._shrink(partition, fenced, floor=partition.majority)
+        return partition
+
+    def _shrink(self, partition: PartitionState, leaving: Iterable[int], *, floor: int) -> None:
+        for broker in leaving:
+            if len(partition.isr) > floor:
+                self._set_members(partition, set(partition.isr) - {broker})
+
+    def _set_members(self, partition: PartitionState, members: Container[int]) -> None:
+        partition.isr = self._state.shared(tuple(each for each in partition.replicas if each in members))
+
+    def _keep_led(self, partition: PartitionState) -> bool:
+        """Elect a member of the set (rule 8), unless the leader can go on. Return whether the leader changed."""
+        able = self._state.shown_isr(partition) or (NO_BROKER,)
+        if partition.leader in able:
+            return False
+        _begin_epoch(partition, able[0])
+        return True
+
+
+def _begin_epoch(partition: PartitionState, leader: int) -> None:
     partition.leader = BrokerId(leader)
     partition.leader_epoch = LeaderEpoch(partition.leader_epoch + 1)

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from kbroker.cluster import features
-from kbroker.cluster.state import Broker, ClusterState
+from kbroker.cluster.entities import Broker
 from kbroker.errors import ErrorCode, KafkaError
+
+if TYPE_CHECKING:
+    from kbroker.cluster.state import ClusterState
 
 
 def place_in(
@@ -34,8 +38,8 @@ def check_replication_factor(state: ClusterState, factor: int) -> None:
     if factor > replicas_max(state, factor):
         raise KafkaError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"Unable to replicate the partition {factor} time(s): this version of kbroker keeps one replica of "
-            "each partition. Use a replication factor of 1.",
+            f"Unable to replicate the partition {factor} time(s): a broker runs a version of kbroker that keeps "
+            "one replica of each partition. Upgrade all brokers, or use a replication factor of 1.",
         )
 
 
@@ -67,6 +71,21 @@ def place(
             )
         )
     return placed
+
+
+def extended(replicas: Sequence[int], brokers: Iterable[Broker], factor: int, number: int) -> tuple[int, ...]:
+    """Return `factor` replicas for the partition `number`: its present ones that are among `brokers`, and new ones.
+
+    New ones come from the racks that have the fewest. The first replica changes with `number`, to spread the leaders.
+    """
+    racks = {broker.id: broker.rack for broker in brokers}
+    ids = sorted(racks)
+    ring = ids[number % len(ids) :] + ids[: number % len(ids)]
+    chosen = [replica for replica in replicas if replica in racks]
+    while len(chosen) < factor:
+        free = (id for id in ring if id not in chosen)
+        chosen.append(min(free, key=lambda id: sum(racks[each] == racks[id] for each in chosen)))
+    return tuple(sorted(chosen, key=ring.index))
 
 
 def check_assignment(replicas: Sequence[int], brokers: Iterable[int]) -> None:

@@ -6,21 +6,23 @@ all brokers are equal at an equal index. Knows no clock, no disk, and not who le
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any
 from uuid import UUID
 
 from msgspec.structs import replace
 
 from kbroker.cluster import commands as c
-from kbroker.cluster import features, leadership, snapshot
+from kbroker.cluster import features, snapshot
 from kbroker.cluster.entities import Broker, Change, PartitionState, Topic
+from kbroker.cluster.leadership import Leadership
 from kbroker.cluster.names import GROUPS_TOPIC, collision_key
 from kbroker.cluster.snapshot import Row, Snapshot
 from kbroker.config.alter import altered
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import NO_BROKER, BrokerId, LeaderEpoch
+from kbroker.model import BrokerId, LeaderEpoch
 from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
@@ -82,6 +84,33 @@ class ClusterState:
         """Return a topic's overrides, which the caller must not change."""
         return self.configs.get((ResourceType.TOPIC, name), _NO_CONFIG)
 
+    def shown_isr(self, partition: PartitionState) -> tuple[int, ...]:
+        """Return the unfenced members of a partition's in-sync set: Kafka's ISR."""
+        return tuple(filter(self.unfenced.__contains__, partition.isr))
+
+    def eligible(self, partition: PartitionState) -> tuple[int, ...]:
+        """Return the other members, which may lead when they are back: Kafka's eligible leader replicas."""
+        return tuple(member for member in partition.isr if member not in self.unfenced)
+
+    def min_insync_replicas(self, topic: str, partition: PartitionState) -> int:
+        """Return a partition's `min.insync.replicas`: a majority of its replicas where it is not set."""
+        return self.configured_min_insync(topic) or partition.majority
+
+    def in_sync_floor(self, topic: str, partition: PartitionState) -> int:
+        """Return the size below which an in-sync set is not shrunk, and commits nothing (rules 4a and 4b)."""
+        return min(partition.majority, self.min_insync_replicas(topic, partition))
+
+    def configured_min_insync(self, topic: str) -> int | None:
+        """Return the `min.insync.replicas` of a topic, else the highest that is set for a broker, else None."""
+        if own := self.topic_config(topic).get(_MIN_INSYNC):
+            return int(own)
+        shared = self.config(ResourceType.BROKER, "").get(_MIN_INSYNC)
+        values = [
+            self.config(ResourceType.BROKER, str(id)).get(_MIN_INSYNC) or shared or broker.min_insync_replicas
+            for id, broker in self.brokers.items()
+        ]
+        return max((int(value) for value in values if value), default=None)
+
     def colliding(self, name: str) -> str | None:
         """Return another topic with which a topic of this name would collide in metrics; None without one."""
         key = collision_key(name)
@@ -103,6 +132,7 @@ class ClusterState:
         return self.cluster_id
 
     def _register_broker(self, command: c.RegisterBroker, change: Change) -> int:
+        before = self.brokers.get(command.broker)
         broker = Broker(
             command.broker,
             self.next_broker_epoch,
@@ -116,12 +146,8 @@ class ClusterState:
         )
         self.next_broker_epoch += 1
         self._set_brokers(self.brokers | {broker.id: broker}, change)
-        for topic, index, partition in self.partitions():
-            if broker.id in partition.replicas and leadership.keep_led(partition, self.unfenced):
-                self._changed(topic, index, change)
-            elif partition.leader == broker.id:  # rule 9
-                leadership.begin_epoch(partition, broker.id)
-                self._changed(topic, index, change)
+        new_directory = before is None or before.directory != broker.directory
+        Leadership(self, change).registered(command, new_directory=new_directory)
         named = {(topic.id, index) for topic, index in change.partitions_changed}
         self._raise_to_floors(command.floors, change, named)
         if not command.feature_level and GROUPS_TOPIC in self.topics:  # that version counted at each start
@@ -133,13 +159,13 @@ class ClusterState:
         if broker is not None and broker.epoch == command.epoch:
             fenced = replace(broker, fenced=True, stopping=broker.stopping or command.stopping)
             self._set_brokers(self.brokers | {broker.id: fenced}, change)
-            self._keep_all_led(change)
+            Leadership(self, change).fenced(broker.id)
 
     def _unfence_broker(self, command: c.UnfenceBroker, change: Change) -> None:
         broker = self.brokers.get(command.broker)
         if broker is not None and broker.epoch == command.epoch and not broker.stopping:
             self._set_brokers(self.brokers | {broker.id: replace(broker, fenced=False)}, change)
-            self._keep_all_led(change)
+            Leadership(self, change).unfenced(broker.id)
 
     def _unregister_broker(self, command: c.UnregisterBroker, change: Change) -> KafkaError | None:
         gone = command.broker
@@ -157,14 +183,16 @@ class ClusterState:
         self.brokers = dict(sorted(brokers.items()))
         self.unfenced = {id: broker for id, broker in self.brokers.items() if not broker.fenced}
 
-    def _keep_all_led(self, change: Change) -> None:
-        for topic, index, partition in self.partitions():
-            if leadership.keep_led(partition, self.unfenced):
-                self._changed(topic, index, change)
+    def _alter_in_sync(self, command: c.AlterInSync, change: Change) -> list[KafkaError | None]:
+        return _outcomes(partial(Leadership(self, change).alter_in_sync, command.leader), command.changes)
 
-    def _changed(self, topic: Topic, index: int, change: Change) -> None:
-        topic.partitions[index].version += 1
-        change.partitions_changed.append((topic, index))
+    def _elect_leaders(self, command: c.ElectLeaders, change: Change) -> list[KafkaError | None]:
+        leadership = Leadership(self, change)
+        elect = leadership.elect_unclean if command.unclean else leadership.elect_preferred
+        return _outcomes(elect, command.partitions)
+
+    def _reassign(self, command: c.Reassign, change: Change) -> list[KafkaError | None]:
+        return _outcomes(Leadership(self, change).reassign, command.moves)
 
     def _raise_epochs(self, command: c.RaiseEpochs, change: Change) -> None:
         self._raise_to_floors(command.floors, change, set())
@@ -193,7 +221,7 @@ class ClusterState:
         refusal = self._name_refusal(new.name, new.id)
         if refusal is not None:
             return refusal
-        topic = Topic(new.name, new.id, [self._new_partition(replicas) for replicas in new.replicas])
+        topic = Topic(new.name, new.id, list(map(Leadership(self, change).new_partition, new.replicas)))
         self._add(topic, new.configs, change)
         return topic
 
@@ -203,7 +231,7 @@ class ClusterState:
     def _adopt(self, found: c.AdoptedTopic, broker: int, change: Change) -> TopicResult:
         if found.name in self.topics or found.id in self.topics_by_id:
             return KafkaError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{found.name}' already exists.")
-        alone = self._shared((broker,))
+        alone = self.shared((broker,))
         topic = Topic(
             found.name,
             found.id,
@@ -244,13 +272,7 @@ class ClusterState:
             if not self._collisions[key]:
                 del self._collisions[key]
 
-    def _new_partition(self, replicas: Sequence[int]) -> PartitionState:
-        """Return a new partition: led by its first replica that is not fenced. All are in sync: it has no records."""
-        members = self._shared(tuple(replicas))
-        able = (each for each in members if each not in self.brokers or each in self.unfenced)
-        return PartitionState(BrokerId(next(able, NO_BROKER)), LeaderEpoch(0), members, members)
-
-    def _shared(self, members: tuple[int, ...]) -> tuple[int, ...]:
+    def shared(self, members: tuple[int, ...]) -> tuple[int, ...]:
         """Return one object for equal tuples, to save memory."""
         return self._shared_tuples.setdefault(members, members)
 
@@ -286,7 +308,7 @@ class ClusterState:
             )
         for replicas in more.replicas:
             change.partitions_changed.append((topic, len(topic.partitions)))
-            topic.partitions.append(self._new_partition(replicas))
+            topic.partitions.append(Leadership(self, change).new_partition(replicas))
         return topic
 
     def _alter_configs(self, command: c.AlterConfigs, change: Change) -> list[KafkaError | None]:
@@ -428,16 +450,19 @@ class ClusterState:
                 if index == len(topic.partitions) or snapshot.row_of(topic.partitions[index]) != row:
                     topic.partitions[index : index + 1] = [self._partition(row)]
                     change.partitions_changed.append((topic, index))
+                elif any(member in change.brokers_changed for member in topic.partitions[index].isr):
+                    change.partitions_changed.append((topic, index))
         for topic_id, index, reassignment in saved.reassignments:
             self.topics_by_id[topic_id].partitions[index].reassignment = reassignment
 
     def _partition(self, row: Row) -> PartitionState:
         leader, epoch, version, replicas, isr = row
-        replicas = self._shared(replicas)
-        members = replicas if isr is None else self._shared(isr)
+        replicas = self.shared(replicas)
+        members = replicas if isr is None else self.shared(isr)
         return PartitionState(BrokerId(leader), LeaderEpoch(epoch), replicas, members, version)
 
 
+_MIN_INSYNC = "min.insync.replicas"
 _NO_CONFIG: dict[str, str] = {}
 _NO_QUOTA: dict[str, float] = {}
 
@@ -454,10 +479,26 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.AllocateProducerIds: ClusterState._allocate_producer_ids,
     c.RaiseEpochs: ClusterState._raise_epochs,
     c.AdoptTopics: ClusterState._adopt_topics,
+    c.AlterInSync: ClusterState._alter_in_sync,
+    c.ElectLeaders: ClusterState._elect_leaders,
+    c.Reassign: ClusterState._reassign,
     c.FenceBroker: ClusterState._fence_broker,
     c.UnfenceBroker: ClusterState._unfence_broker,
     c.UnregisterBroker: ClusterState._unregister_broker,
 }
+
+
+def _outcomes(apply: Callable[[Any], None], items: Iterable[Any]) -> list[KafkaError | None]:
+    """Apply each item of a command, and return None or its refusal."""
+    outcomes: list[KafkaError | None] = []
+    for item in items:
+        try:
+            apply(item)
+        except KafkaError as refusal:
+            outcomes.append(refusal.with_traceback(None))
+        else:
+            outcomes.append(None)
+    return outcomes
 
 
 def _differing(before: dict[Any, Any], after: dict[Any, Any]) -> list[Any]:

@@ -109,6 +109,14 @@ class BrokerOptions:
         doc="DNS names or common names whose certificates count as brokers', for an authority that cannot put the URI "
         "urn:kbroker:broker into them. Compared literally.",
     )  # fmt: skip
+    auto_leader_rebalance_enable: bool = option(
+        "auto.leader.rebalance.enable", BOOLEAN, True,
+        doc="Whether the controller gives partitions back to their first replica once that is in sync.",
+    )  # fmt: skip
+    leader_imbalance_check_interval_seconds: int = option(
+        "leader.imbalance.check.interval.seconds", LONG, 300, at_least=1,
+        doc="Time between two elections of auto.leader.rebalance.enable.",
+    )  # fmt: skip
     broker_heartbeat_interval_ms: int = option(
         "broker.heartbeat.interval.ms", INT, 2000,
         doc="Time between a broker's heartbeats to the controller; at most a quarter of the session is used.",
@@ -193,11 +201,11 @@ class BrokerOptions:
     )
     min_insync_replicas: int = option(
         "min.insync.replicas", INT, 1, at_least=1, dynamic=CLUSTER_WIDE,
-        doc="Members the in-sync set must have for a produce with acks=all to be taken.",
+        doc="In-sync replicas that a produce with acks=all needs. Where not set, a majority of the replicas.",
     )  # fmt: skip
     unclean_leader_election_enable: bool = option(
         "unclean.leader.election.enable", BOOLEAN, False, dynamic=CLUSTER_WIDE,
-        inert=True, doc="Whether a replica outside the in-sync set may lead. Has no effect here: it never may.",
+        doc="Whether a replica outside the in-sync set leads when no member can. That may lose acknowledged records.",
     )  # fmt: skip
     message_max_bytes: int = option(
         "message.max.bytes", INT, (1 << 20) + 12, at_least=0, dynamic=CLUSTER_WIDE,

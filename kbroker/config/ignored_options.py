@@ -165,8 +165,6 @@ num.replica.fetchers|int|1|1..|c
 fetch.purgatory.purge.interval.requests|int|1000
 producer.purgatory.purge.interval.requests|int|1000
 delete.records.purgatory.purge.interval.requests|int|1
-auto.leader.rebalance.enable|boolean|true
-leader.imbalance.check.interval.seconds|long|300|1..
 unclean.leader.election.interval.ms|long|300000|1..|i
 replica.selector.class|string|null
 follower.fetch.last.tiered.offset.enable|boolean|false||c

@@ -117,6 +117,12 @@ class Settings(BrokerOptions):
             raise KeyError(name)
         return self.found(name, row)
 
+    @property
+    def static_min_insync_replicas(self) -> int | None:
+        """The `min.insync.replicas` that the broker was started with; None if it was not given."""
+        text = self.static.get("min.insync.replicas")
+        return None if text is None else int(text)
+
     def option(self, name: str) -> Option | None:
         """The row of a broker option, whether it has an effect here or not; None: nobody knows it."""
         return BROKER_OPTIONS.get(name) or _inert(name)

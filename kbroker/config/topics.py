@@ -119,11 +119,11 @@ class TopicConfig:
     unclean_leader_election_enable: bool = option(
         "unclean.leader.election.enable", BOOLEAN, False,
         falls_back_to=[("unclean.leader.election.enable", 1)],
-        doc="Whether a replica outside the in-sync set may lead. Here it never may: it would lose acknowledged records.",
+        doc="Whether a replica outside the in-sync set leads when no member can. That may lose acknowledged records.",
     )  # fmt: skip
     min_insync_replicas: int = option(
         "min.insync.replicas", INT, 1, at_least=1, falls_back_to=[("min.insync.replicas", 1)],
-        doc="Members the in-sync set must have for a produce with acks=all to be taken.",
+        doc="In-sync replicas that a produce with acks=all needs. Where not set, a majority of the replicas.",
     )  # fmt: skip
     compression_type: str = option(
         "compression.type", STRING, "producer", choices=CODECS, falls_back_to=[("compression.type", 1)],

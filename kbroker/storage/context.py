@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from kbroker.storage.health import DirectoryHealth
     from kbroker.storage.indexes import IndexCache
     from kbroker.storage.offset_checkpoints import OffsetCheckpoints
+    from kbroker.storage.roster import Roster
     from kbroker.storage.write_back import WriteBack
     from kbroker.storage.write_threads import WriteThreads
     from kbroker.turn import Turn
@@ -41,3 +42,4 @@ class LogContext:
     checkpoints: OffsetCheckpoints
     compacted: CompactedOffsets
     producer_expiration_ms: Callable[[], int]  # idle producers are forgotten after this time; it may change
+    roster: Roster | None = None  # of a broker in a cluster

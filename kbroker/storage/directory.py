@@ -6,7 +6,7 @@ Knows folders and files by Kafka's names; knows nothing of leaders, replicas or 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -37,6 +37,7 @@ from kbroker.storage.locks import NO_LOCKS
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.recovery_progress import RecoveryProgress
+from kbroker.storage.roster import Roster
 from kbroker.storage.saver import Saver
 from kbroker.storage.segment import OFFSET_MAX
 from kbroker.storage.write_back import WriteBack
@@ -68,6 +69,9 @@ class Opened:
     partitions: dict[TopicPartition, UUID]  # folders with data and their topic's id
     lost: frozenset[TopicPartition]  # once flushed, folder missing: this directory lost data
     clean_epoch: int  # the broker's epoch at the last stop; UNKNOWN_EPOCH unless that was clean
+    missing: frozenset[
+        tuple[UUID, int]
+    ]  # lost too, by topic id and number: in the roster, and without a folder
 
 
 class LogDirectory:
@@ -121,6 +125,7 @@ class LogDirectory:
             checkpoints=self.checkpoints,
             compacted=self.checkpoints.compacted,
             producer_expiration_ms=producer_expiration_ms,
+            roster=None if alone else Roster(disk, path),
         )
         self._lock: Lock | None = None
         self._alone = alone
@@ -218,7 +223,16 @@ class LogDirectory:
         for name in gone:
             self._remove_folder(name)
         _tell_of_strays(path, [name for name in names if name.endswith("-stray")])
-        return Opened(self.identity, self._clean, partitions, frozenset(self._lost), self._broker_epoch)
+        missing = set() if self.context.roster is None else self.context.roster.open()
+        missing.difference_update((topic_id, tp.partition) for tp, topic_id in partitions.items())
+        return Opened(
+            self.identity,
+            self._clean,
+            partitions,
+            frozenset(self._lost),
+            self._broker_epoch,
+            frozenset(missing),
+        )
 
     def begin_writing(self) -> None:
         """Remove the mark of a clean stop, before anything is written that this stop did not see.
@@ -246,6 +260,19 @@ class LogDirectory:
     def registered(self, broker_epoch: int) -> None:
         """Take note of the epoch that the mark of a clean stop is to carry."""
         self._broker_epoch = broker_epoch
+
+    def forget_lost(self, lost: Iterable[TopicPartition], missing: Iterable[tuple[UUID, int]]) -> None:
+        """Forget lost partitions that the cluster knows of: their logs begin empty, and are fetched anew."""
+        for tp in lost:
+            self._lost.discard(tp)
+            self.checkpoints.remove(tp)
+        self.checkpoints.write_without_deleted()
+        for topic_id, index in missing:
+            self._strike(topic_id, index)
+
+    def _strike(self, topic_id: UUID, index: int) -> None:
+        if self.context.roster is not None:
+            self.context.roster.remove(topic_id, index)
 
     def _partitions(self, names: list[str]) -> Work[dict[TopicPartition, UUID]]:
         found = {}
@@ -363,6 +390,9 @@ class LogDirectory:
 
     def put_aside(self, tp: TopicPartition, why: str) -> None:
         """Rename a partition's folder of unknown origin to `-stray`, as Kafka does: its data is kept, and not served."""
+        damaged = self.logs.pop(tp, None)  # recovered and flushed, and not in use yet
+        if damaged is not None:
+            damaged.release()
         self._rename_aside(tp, why)
         self.checkpoints.remove(tp)
         self.checkpoints.write_without_deleted()  # who is named and has no folder is taken for lost
@@ -454,6 +484,7 @@ class LogDirectory:
         delay_ms = 0
         if gone is not None:
             gone.delete()
+            self._strike(gone.topic_id, tp.partition)
             delay_ms = gone.config.file_delete_delay_ms
         self.checkpoints.remove(tp)
         self._unchecked.done(tp)

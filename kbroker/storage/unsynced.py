@@ -164,6 +164,8 @@ class Unsynced:
         if self._folder_new:
             self._folder_new = False
             calls.append(partial(self._context.disk.sync_dir, self._context.path))
+            if self._context.roster is not None:
+                calls.append(partial(self._context.roster.add, folder))
         return calls
 
     def others(self) -> list[File]:

@@ -1,0 +1,131 @@
+"""`Upkeep`: the controller's care for partitions: preferred leaders, unclean elections, replicas of the groups' topic.
+
+Pure, like the `Controller`. It looks at the partitions only after the state has changed, or when a rebalance is due.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.cluster.controller import Decision
+from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS
+from kbroker.cluster.placement import extended
+from kbroker.cluster.state import ClusterState
+from kbroker.config import Settings
+from kbroker.model import NO_BROKER
+
+NAMES_MAX = 10  # in one log line
+
+
+class Upkeep:
+    """Finds the next thing to do or to warn of."""
+
+    def __init__(self, state: ClusterState, settings: Settings, *, voters: int, now: float) -> None:
+        self._state = state
+        self._settings = settings
+        self._voters = voters
+        self._rebalanced_at = now
+        self._stale = True
+        self._told_of_single_replicas = False
+        self._weak_topics: set[str] = set()  # that a warning has named
+
+    def state_changed(self) -> None:
+        """Look at the partitions again."""
+        self._stale = True
+
+    def decide(self, now: float) -> Decision | None:
+        """Return the next command or warning, if one is due."""
+        if self._state.feature_level < features.REPLICATION:
+            return None
+        if self._stale:
+            decision = (
+                self._unclean_elections()
+                or self._replicas_for_groups()
+                or self._single_replicas()
+                or self._weakened_topics()
+            )
+            if decision is not None:
+                return decision
+            self._stale = False
+        return self._preferred_leaders(now)
+
+    def _preferred_leaders(self, now: float) -> Decision | None:
+        state, settings = self._state, self._settings
+        due = now >= self._rebalanced_at + settings.leader_imbalance_check_interval_seconds
+        if not (due and settings.auto_leader_rebalance_enable):
+            return None
+        self._rebalanced_at = now
+        found = [
+            (topic.id, index)
+            for topic, index, each in state.partitions()
+            if each.leader != each.replicas[0] and each.replicas[0] in state.shown_isr(each)
+        ]
+        if not found:
+            return None
+        return Decision(c.ElectLeaders(found), "preferred leaders elected", {"partitions": len(found)})
+
+    def _unclean_elections(self) -> Decision | None:
+        state = self._state
+        found = {
+            f"{topic.name}-{index}": (topic.id, index)
+            for topic, index, each in state.partitions()
+            if each.leader == NO_BROKER
+            and not state.unfenced.keys().isdisjoint(each.replicas)
+            and self._settings.topic_config(state.topic_config(topic.name)).unclean_leader_election_enable
+        }
+        if not found:
+            return None
+        return Decision(
+            c.ElectLeaders(list(found.values()), unclean=True),
+            "unclean leader election: acknowledged records may be lost",
+            {"partitions": _some(list(found))},
+            warning=True,
+        )
+
+    def _replicas_for_groups(self) -> Decision | None:
+        state = self._state
+        topic = state.topics.get(GROUPS_TOPIC)
+        factor = min(self._settings.offsets_topic_replication_factor, max(self._voters, len(state.brokers)))
+        if topic is None or len(state.unfenced) < factor:
+            return None
+        moves = [
+            c.NewReplicas(topic.id, index, extended(each.replicas, state.unfenced.values(), factor, index))
+            for index, each in enumerate(topic.partitions)
+            if len(each.replicas) < factor and each.reassignment is None and each.leader != NO_BROKER
+        ]
+        if not moves:
+            return None
+        return Decision(c.Reassign(moves), "replicas are added", {"topic": GROUPS_TOPIC, "replicas": factor})
+
+    def _single_replicas(self) -> Decision | None:
+        if self._told_of_single_replicas:
+            return None
+        self._told_of_single_replicas = True
+        found = {topic.name for topic, _, each in self._state.partitions() if len(each.replicas) == 1}
+        names = sorted(found - INTERNAL_TOPICS)
+        if not names:
+            return None
+        cure = f"kbroker topic alter NAME --replication-factor {min(self._voters, 3)}"
+        event = "topics with one replica do not survive the loss of a broker"
+        return Decision(None, event, {"topics": _some(names), "cure": cure}, warning=True)
+
+    def _weakened_topics(self) -> Decision | None:
+        state, before = self._state, self._weak_topics
+        self._weak_topics = {
+            name
+            for name, topic in state.topics.items()
+            if (least := state.configured_min_insync(name))
+            and any(least < each.majority for each in topic.partitions)
+        }
+        names = sorted(self._weak_topics - before)
+        if not names:
+            return None
+        event = "min.insync.replicas is below a majority: one lost disk can lose acknowledged records"
+        return Decision(None, event, {"topics": _some(names), "cure": "leave it unset"}, warning=True)
+
+
+def _some(names: Sequence[str]) -> str:
+    more = len(names) - NAMES_MAX
+    return ",".join(names[:NAMES_MAX]) + (f" and {more} more" if more > 0 else "")

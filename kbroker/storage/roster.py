@@ -1,0 +1,53 @@
+"""`Roster`: the partitions that have a folder in a log directory, as one empty file each. Kept in a cluster only.
+
+Folders are made on first use, and checkpoints name them up to a minute later. Without the roster a replica whose folder was
+removed after a crash would pass for one that never had records, and could be elected.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from uuid import UUID
+
+from kbroker.seams import Disk
+from kbroker.storage.checkpoints import read_partition_metadata
+
+FOLDER = "replicas"
+_NAME = re.compile(r"([0-9a-f]{32})-(\d+)")
+
+
+class Roster:
+    """The files `replicas/TOPIC_ID-PARTITION`."""
+
+    def __init__(self, disk: Disk, directory: str) -> None:
+        self._disk = disk
+        self._directory = directory
+        self._path = f"{directory}/{FOLDER}"
+
+    def open(self) -> set[tuple[UUID, int]]:
+        """Return the topic id and number of each partition in it."""
+        if not self._disk.exists(self._path):
+            self._disk.mkdir(self._path)
+            self._disk.sync_dir(self._directory)
+        names = map(_NAME.fullmatch, self._disk.list(self._path))
+        return {(UUID(name[1]), int(name[2])) for name in names if name}
+
+    def add(self, folder: str) -> None:
+        """Enter a partition's folder, durably. A thread calls this once the folder is synced, before its records count.
+
+        An earlier entry could outlive the folder in a power cut, and all replicas would report a loss.
+        """
+        number = folder.rpartition("-")[2]
+        topic_id = read_partition_metadata(self._disk, folder)
+        if topic_id is None or not number.isdigit():  # deleted meanwhile
+            return
+        path = f"{self._path}/{topic_id.hex}-{number}"
+        if not self._disk.exists(path):
+            self._disk.open(path, create=True).close()
+        self._disk.sync_dir(self._path)
+
+    def remove(self, topic_id: UUID, partition: int) -> None:
+        """Remove a partition. An entry that stays is removed by the next start."""
+        with suppress(OSError):
+            self._disk.remove(f"{self._path}/{topic_id.hex}-{partition}")
