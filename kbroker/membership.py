@@ -1,6 +1,7 @@
 """`Membership`: a broker's place in a cluster of several: its links, its Raft log, its registration, its heartbeats.
 
-`Node` calls the steps in order: `open_log`, `join`, `unfence`, `leave`, `close`. A single broker never imports this.
+`Node` calls the steps in order: `open_log`, `replicate`, `join`, `unfence`, `leave`, `close`.
+A single broker never imports this.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import Endpoint, TopicPartition
 from kbroker.observe import logs
 from kbroker.peers.links import Links
+from kbroker.replication.replicas import Replicas
+from kbroker.replication.replicator import Replicator
 from kbroker.seams import Clock, Disk, Net, Random, Threads
 from kbroker.storage.directory import LogDirectory, Opened
 from kbroker.storage.identity import UNKNOWN_EPOCH
@@ -61,6 +64,7 @@ class Membership:
         self._settings = settings
         self._directory = directory
         self._endpoints = endpoints
+        self._turn = turn
         self._clock = clock
         self._threads = threads
         self._disk = disk
@@ -68,6 +72,7 @@ class Membership:
         self._on_expelled = on_expelled
         self._incarnation = UUID(int=random.getrandbits(128))
         self._registered = False
+        self._replicator: Replicator | None = None
         self._ready = False
         self._refusal: BaseException | None = None  # ends the start
         self._event = asyncio.Event()  # something that a start or a stop may wait for has happened
@@ -134,6 +139,12 @@ class Membership:
         self.log.on_change(self._changed)
         return self.log
 
+    def replicate(self, partitions: Replicas) -> None:
+        """Have the partitions replicated from `unfence` on. None of them is open yet."""
+        self._replicator = Replicator(
+            partitions, self.log, self.links, settings=self._settings, turn=self._turn, clock=self._clock
+        )
+
     async def join(self, opened: Opened) -> None:
         """Catch up with the cluster's log and register, fenced. Waits for a majority for as long as it takes."""
         await self._insist(self.log.barrier)
@@ -166,6 +177,8 @@ class Membership:
         if floors:
             await self._propose(c.RaiseEpochs(floors))
         epoch = self._epoch()
+        if self._replicator is not None:
+            self._replicator.start(epoch)
         await self._propose(c.UnfenceBroker(self._settings.node_id, epoch))
         self._ready = True
         self._heartbeats.registered(epoch, ready=True)
@@ -332,7 +345,9 @@ class Membership:
         return 2 * there > len(links.voters)
 
     def close(self) -> None:
-        """Close the log and the links."""
+        """Stop replication, and close the log and the links."""
+        if self._replicator is not None:
+            self._replicator.stop()
         self._heartbeats.stop()
         self.log.close()
         self.links.close()

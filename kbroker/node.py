@@ -57,6 +57,8 @@ if TYPE_CHECKING:
 GOODBYE_SECONDS = 0.2
 # Time that appended records get to be flushed and answered at a stop; a disk that hangs must not prevent it.
 STOP_FLUSH_SECONDS = 10.0
+# Time that they get to be committed before their partitions move: a producer may send them twice otherwise.
+COMMIT_SECONDS = 2.0
 # Longest time that the start waits for groups to be loaded; the rest is loaded while clients are served.
 GROUPS_READ_SECONDS = 1.0
 POLL_SECONDS = 0.002  # between two polls of what a start or a stop waits for
@@ -362,6 +364,7 @@ class Node:
         self.health.depend_on(membership.why_not_ready)
         self._listeners.serve_peers(membership.links)
         membership.links.start()
+        membership.replicate(services.partitions)
         await membership.join(opened)
         # Rule 10: earlier changes are history. An old deletion would take the folders of a newer topic of its name.
         self._held_changes = []
@@ -456,9 +459,6 @@ class Node:
         if len(self.connections) and any(True for _ in self._tasks):
             await asyncio.wait(set(self._tasks), timeout=GOODBYE_SECONDS)
         await self._answer_what_is_written()
-        if self.membership is not None:
-            await self.membership.leave()
-            self.membership.close()
         self.monitoring.unwatch()
         self.groups.stop()
         self._turn.run()
@@ -472,14 +472,21 @@ class Node:
         self.monitoring.close()
 
     async def _answer_what_is_written(self) -> None:
-        """Flush all that was appended, and send its responses.
+        """Flush all that was appended, send its responses, and leave the cluster.
 
         A producer without a response sends its records again; one that got an error for records that are in the log
         would take them for lost. Requests that still wait after that get no response.
         """
         self.connections.pause_all()
         await self._until(lambda: not self._tasks, GOODBYE_SECONDS)  # a large Produce may be half appended
+        if self.membership is not None:  # before the last flush: a follower's logs grow until it has left
+            await self._until(self._all_committed, COMMIT_SECONDS)
+            await self.membership.leave()
+            self.membership.close()
         await self._flushed(STOP_FLUSH_SECONDS if self.failure is None else GOODBYE_SECONDS)
+
+    def _all_committed(self) -> bool:
+        return all(each.high_watermark >= each.log.end for each in self.partitions if each.is_leader)
 
     async def _flushed(self, seconds_max: float) -> None:
         """Wait until all that was appended is on the disk, the disk has failed, or the time is over."""

@@ -331,7 +331,7 @@ async def test_a_start_raises_the_leader_epoch_above_one_that_only_the_log_knows
     first = lives()
     node = await first.start()
     await create(node, "orders")
-    node.partitions.get("orders", 0).lead(1, 40, (1,), 1)
+    node.partitions.get("orders", 0).lead(1, 40)
     await produce(node, "orders", b"a")
     await first.stop()
 

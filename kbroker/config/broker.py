@@ -203,6 +203,26 @@ class BrokerOptions:
         "min.insync.replicas", INT, 1, at_least=1, dynamic=CLUSTER_WIDE,
         doc="In-sync replicas that a produce with acks=all needs. Where not set, a majority of the replicas.",
     )  # fmt: skip
+    replica_lag_time_max_ms: int = option(
+        "replica.lag.time.max.ms", LONG, 30_000,
+        doc="A follower that is so long behind its leader leaves the in-sync set, if enough members stay.",
+    )  # fmt: skip
+    kbroker_replica_slow_ms: int = option(
+        "kbroker.replica.slow.ms", LONG, 500, at_least=100, dynamic=CLUSTER_WIDE,
+        doc="A follower leaves the in-sync set early when it holds up records for so long that a majority has flushed.",
+    )  # fmt: skip
+    replica_selector_class: str | None = option(
+        "replica.selector.class", STRING, None,
+        doc="A name that ends in LeaderSelector keeps consumers with client.rack at the leader. No class is loaded.",
+    )  # fmt: skip
+    leader_replication_throttled_rate: int = option(
+        "leader.replication.throttled.rate", LONG, 2**63 - 1, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Bytes per second to followers that catch up, for a topic's leader.replication.throttled.replicas.",
+    )  # fmt: skip
+    follower_replication_throttled_rate: int = option(
+        "follower.replication.throttled.rate", LONG, 2**63 - 1, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Bytes per second from leaders while catching up, for a topic's follower.replication.throttled.replicas.",
+    )  # fmt: skip
     unclean_leader_election_enable: bool = option(
         "unclean.leader.election.enable", BOOLEAN, False, dynamic=CLUSTER_WIDE,
         doc="Whether a replica outside the in-sync set leads when no member can. That may lose acknowledged records.",

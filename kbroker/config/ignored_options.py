@@ -153,7 +153,6 @@ max.connection.creation.rate|int|2147483647|0..|c
 queued.max.requests|int|500|1..
 num.network.threads|int|3|1..|c
 controller.socket.timeout.ms|int|30000
-replica.lag.time.max.ms|long|30000
 replica.socket.timeout.ms|int|30000
 replica.socket.receive.buffer.bytes|int|65536
 replica.fetch.max.bytes|int|1048576|0..
@@ -166,7 +165,6 @@ fetch.purgatory.purge.interval.requests|int|1000
 producer.purgatory.purge.interval.requests|int|1000
 delete.records.purgatory.purge.interval.requests|int|1
 unclean.leader.election.interval.ms|long|300000|1..|i
-replica.selector.class|string|null
 follower.fetch.last.tiered.offset.enable|boolean|false||c
 group.coordinator.rebalance.protocols|list|classic,consumer,streams|consumer,classic,share,streams
 group.coordinator.threads|int|4|1..

@@ -223,7 +223,7 @@ class GroupShard:
         self._loaded_groups: dict[str, _LoadedGroup] = {}
         self._unreadable: dict[str, int] = {}  # reason -> number of records
         self._deleted_while_loading: set[str] = set()  # names of topics
-        # groups with offsets of topics that were deleted and created again, with the names of these topics
+        # groups with offsets of deleted topics, with the names of these topics
         self._outdated: list[tuple[HostedGroup, set[str]]] = []
         self._deleting: list[frozenset[str]] = []  # deleted topics whose offsets are being removed
         self._last_removal_failed = False

@@ -83,6 +83,7 @@ class LogMaintenance:
         self._schedule(
             "checkpoint", self._settings.log_flush_offset_checkpoint_interval_ms * 0.001, self._checkpoint
         )
+        self._partitions.note_watermarks()
         self._directory.checkpoint()
 
     def _check_files(self) -> None:

@@ -1,4 +1,4 @@
-"""`Partition`: one partition's role, leader epoch, in-sync set and high watermark, and the waits for them.
+"""`Partition`: one partition's role, leader epoch and high watermark, and the waits for them.
 
 Decides when a record counts; its `PartitionLog` stores it. Knows no sockets: waiters and watchers are plain callables
 and objects. high_watermark <= log.flushed <= log.written <= log.end.
@@ -33,6 +33,7 @@ from kbroker.storage.region import Region
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
+    from kbroker.replication.roles import FollowerRole, LeaderRole
     from kbroker.storage.aborted import AbortedTxn
 
 # What an answer to Produce waits for: the leader's file, or the disks of the in-sync set.
@@ -104,16 +105,16 @@ class Partition:
         "_watchers",
         "_written_waiters",
         "config",
+        "following",
         "gone",
         "has_deadlines",
         "high_watermark",
         "internal",
         "is_leader",
-        "isr",
         "leader",
         "leader_epoch",
+        "leading",
         "log",
-        "replicas",
         "topic_id",
         "tp",
         "traffic",
@@ -131,6 +132,8 @@ class Partition:
         clock: Clock,
         on_waiting: Callable[[Partition], None],
         traffic: TopicTraffic,
+        committed: int
+        | None = None,  # an earlier high watermark; None: no other replica had to confirm the records
     ) -> None:
         self.tp = tp
         self.topic_id = topic_id
@@ -156,11 +159,15 @@ class Partition:
         self.is_leader = False
         self.leader: BrokerId = NO_BROKER
         self.leader_epoch: int = NO_EPOCH
-        self.isr: tuple[int, ...] = ()
-        self.replicas = 0  # how many there are, in sync or not
-        self.high_watermark = log.flushed  # every in-sync replica has flushed up to here
+        # One of the two is set where the partition has other replicas.
+        self.leading: LeaderRole | None = None
+        self.following: FollowerRole | None = None
+        # every in-sync replica has flushed up to here
+        self.high_watermark = (
+            log.flushed if committed is None else max(log.start, min(committed, log.flushed))
+        )
         if log.transactions is not None:
-            log.transactions.note_watermark(log.flushed)
+            log.transactions.note_watermark(self.high_watermark)
         log.observe(self)
 
     def configure(self, config: TopicConfig) -> None:
@@ -170,40 +177,73 @@ class Partition:
 
     # -- role
 
-    def lead(self, leader: BrokerId, epoch: int, isr: tuple[int, ...], replicas: int) -> None:
-        """Serve as the leader of `epoch`. Waiters of an older epoch are answered NOT_LEADER_OR_FOLLOWER."""
-        self._take_role(leader, epoch, isr, replicas, leads=True)
+    def lead(self, leader: BrokerId, epoch: int, leading: LeaderRole | None = None) -> None:
+        """Serve as the leader of `epoch`; without `leading`, as the only replica."""
+        self._take_role(leader, epoch, leading, None, leads=True)
 
-    def follow(self, leader: BrokerId, epoch: int, isr: tuple[int, ...], replicas: int) -> None:
-        """Stop leading: `leader` leads in `epoch`, or no broker does. Waiters are answered NOT_LEADER_OR_FOLLOWER."""
-        self._take_role(leader, epoch, isr, replicas, leads=False)
+    def follow(self, leader: BrokerId, epoch: int, following: FollowerRole | None = None) -> None:
+        """Stop leading: `leader` leads in `epoch`, or no broker does."""
+        self._take_role(leader, epoch, None, following, leads=False)
 
     def _take_role(
-        self, leader: BrokerId, epoch: int, isr: tuple[int, ...], replicas: int, *, leads: bool
+        self,
+        leader: BrokerId,
+        epoch: int,
+        leading: LeaderRole | None,
+        following: FollowerRole | None,
+        *,
+        leads: bool,
     ) -> None:
         if self.gone is not None:
             return
         before, led = self.leader_epoch, self.is_leader
         assert epoch >= before, f"{self.tp}: leader epoch {epoch} after {before}"
-        self.leader, self.leader_epoch, self.isr, self.is_leader = leader, epoch, isr, leads
-        self.replicas = replicas
-        if epoch != before or leads != led:
+        self.leader, self.leader_epoch, self.is_leader = leader, epoch, leads
+        self._replace_roles(leading, following)
+        if epoch != before or leads != led:  # rule 18: other records may take the offsets that are waited for
             self._fail_waiters(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-            self._call_watchers()
+            self.call_watchers()
         self.log_moved()
+
+    def _replace_roles(self, leading: LeaderRole | None, following: FollowerRole | None) -> None:
+        led, followed = self.leading, self.following
+        self.leading, self.following = leading, following
+        if led is not None and led is not leading:
+            led.end()
+        if followed is not None and followed is not following:
+            followed.end()
 
     def drop(self, why: ErrorCode) -> None:
         """Stop hosting this partition, and tell waiters and watchers why."""
         self.gone = why
         self.is_leader = False
+        self._replace_roles(None, None)
         self._fail_waiters(why)
-        self._call_watchers()
+        self.call_watchers()
 
-    def check_epoch(self, asked: int) -> None:
-        """Raise KafkaError unless `asked` is this partition's leader epoch (KIP-320) or -1, which asks for none."""
+    @property
+    def is_replicated(self) -> bool:
+        """Whether the partition has other replicas."""
+        return self.leading is not None or self.following is not None
+
+    @property
+    def is_watermark_current(self) -> bool:
+        """Whether the high watermark is at least that of every earlier leader (rule 20)."""
+        return self.leading is None or self.high_watermark >= self.leading.epoch_start
+
+    @property
+    def lag(self) -> int:
+        """The committed records that a follower lacks, as far as its leader has told it."""
+        return 0 if self.following is None else max(0, self.following.leader_watermark - self.log.end)
+
+    def check_epoch(self, asked: int, *, or_follower: bool = False) -> None:
+        """Raise KafkaError unless `asked` is this partition's leader epoch (KIP-320) or -1, which asks for none.
+
+        Only the leader passes; with `or_follower` an in-sync follower too.
+        """
         if self.gone is not None:
             raise KafkaError(self.gone)
-        if not self.is_leader:
+        if not self.is_leader and not (or_follower and self.following is not None and self.following.in_sync):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if asked >= 0 and asked != self.leader_epoch:
             older = asked < self.leader_epoch
@@ -215,10 +255,10 @@ class Partition:
         """Check a producer's batch, stamp it in place and append it. Raises KafkaError; nothing is kept then.
 
         A batch that is already in the log (idempotent producer) is not appended again: its first place is returned,
-        and the caller waits for that like for a new one.
+        and the caller waits for that like for a new one (rule 19b).
         """
         config = self.config
-        if not self.is_leader or config.min_insync_replicas > 1:
+        if not self.is_leader or self.leading is not None:
             config = self._check_may_append(acks)
         now_ms = self._wall_ms()
         decompressed_max, walk = self._limits
@@ -293,12 +333,9 @@ class Partition:
     def _check_may_append(self, acks: int) -> TopicConfig:
         if not self.is_leader:
             raise KafkaError(self.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        config = self.config
-        in_sync = len(self.isr)
-        # KIP-966: nobody can ask for more in-sync replicas than there are replicas
-        if acks == COMMITTED and in_sync < config.min_insync_replicas and in_sync < self.replicas:
-            raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
-        return config
+        if acks == COMMITTED and self.leading is not None and self.leading.shortage is not None:
+            raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, self.leading.shortage)
+        return self.config
 
     def _append_checked(
         self, batch: RecordBatch, config: TopicConfig, now_ms: int, *, own: bool = False
@@ -354,35 +391,50 @@ class Partition:
         end = self.log.end
         self.when(Appended(self._history, end, end, -1), COMMITTED, timeout_ms, waiter)
 
-    def delete_records(self, offset: int, done: Callable[[int, KafkaError | None], None]) -> None:
+    def delete_records(
+        self, offset: int, done: Callable[[int, KafkaError | None], None], timeout_ms: int = 30_000
+    ) -> None:
         """Move the log start to `offset` (exclusive; -1: the high watermark).
 
-        Readers see it at once; `done(low watermark, None)` once it is on the disk, or `done(-1, error)`.
+        Readers see it at once; `done(low watermark, None)` once it is on the disks of the in-sync set, or
+        `done(-1, error)`. `timeout_ms` limits the wait for followers.
         """
         if not self.is_leader:
             raise KafkaError(self.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if not self.is_watermark_current and not 0 <= offset <= self.high_watermark:
+            raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE)
         target = self.high_watermark if offset == -1 else offset
         if target < 0 or target > self.high_watermark:
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
         log = self.log
-        if target <= log.saved_start:
-            return done(log.start, None)
-        before = log.start
+        before, deadline = log.start, self._monotonic() + timeout_ms * 0.001
 
-        def moved(error: BaseException | None) -> None:
+        def answer(error: ErrorCode) -> None:
+            done(-1 if error else log.start, KafkaError(error) if error else None)
+
+        def saved(error: BaseException | None) -> None:
             if error is not None:
-                return done(-1, KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)))
-            done(log.start, None)
+                done(-1, KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)))
+            elif self.leading is not None:
+                self.leading.when_deleted(target, deadline, answer)
+            else:
+                answer(ErrorCode.NONE if self.is_leader else self.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
+        if target <= log.saved_start:
+            return saved(None)
         # Even if an earlier request asked for the same: its write may be in progress, or have failed.
-        log.delete_before(target, moved)
+        log.delete_before(target, saved)
         if log.start != before:
-            self._call_watchers()
+            self.call_watchers()
 
     def retain(self, now_ms: int) -> None:
-        """Delete old segments as the topic's config says, and the state of producers that have expired."""
-        if self.log.retain(now_ms, self.high_watermark):
-            self._call_watchers()
+        """Delete old segments as the topic's config says, and the state of producers that have expired.
+
+        A follower deletes only what its leader has deleted: all replicas keep the same records, whatever their clocks say.
+        """
+        if self.log.retain(now_ms, self.high_watermark if self.following is None else self.log.start):
+            self.log_moved()
+            self.call_watchers()
 
     # -- read
 
@@ -396,7 +448,9 @@ class Partition:
         """
         log = self.log
         if offset < log.start or offset > log.end:
-            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
+            # only the leader knows the end: a consumer must not reset its position by a follower's
+            behind = self.following is not None and offset > log.end
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE if behind else ErrorCode.OFFSET_OUT_OF_RANGE)
         up_to = self.last_stable_offset if decided else self.high_watermark
         if offset >= up_to:
             return None
@@ -463,22 +517,35 @@ class Partition:
 
     def log_cut(self, end: int, error: BaseException) -> None:
         """End the waits for records from `end` on: a failed write took them back."""
-        del error  # the log has said it in the broker's log
+        if self.leading is not None:
+            self.leading.log_cut(end)
+        if self.following is not None:
+            self.following.log_cut(error)
         self._end_history(ErrorCode.KAFKA_STORAGE_ERROR)
         self._end_waits(lambda entry: entry[0] > end, ErrorCode.KAFKA_STORAGE_ERROR)
         self.log_moved()
-        self._call_watchers()
+        self.call_watchers()
+
+    def truncated(self) -> None:
+        """Keep a follower's watermark within its log, which was cut or has begun anew."""
+        self.high_watermark = max(self.log.start, min(self.high_watermark, self.log.flushed))
+        self.call_watchers()
 
     def settle(self) -> None:
         """Raise the high watermark, and call the waiters that this frees. The only place where a watermark rises."""
         self._settle_requested = False
         log = self.log
-        flushed = log.flushed
-        moved = flushed > self.high_watermark
+        if self.leading is not None:
+            committed = self.leading.settle()
+        elif self.following is not None:
+            committed = self.following.settle()
+        else:
+            committed = log.flushed if self.gone is None else 0
+        moved = committed > self.high_watermark
         if moved:
-            self.high_watermark = flushed
+            self.high_watermark = committed
             if log.transactions is not None:
-                log.transactions.note_watermark(flushed)
+                log.transactions.note_watermark(committed)
         waiters = self._written_waiters
         if waiters:
             written = log.written
@@ -490,15 +557,12 @@ class Partition:
             while waiters and waiters[0][0] <= watermark:
                 waiters.popleft()[2](ErrorCode.NONE)
         if moved and self._watchers is not None:
-            self._call_watchers()
+            self.call_watchers()
 
     def failed(self, error: BaseException) -> None:
         """Stop this partition after an error of our own in `settle`; the others go on."""
-        self.is_leader = False
-        self.gone = ErrorCode.KAFKA_STORAGE_ERROR
         logger.error("partition stopped", partition=str(self.tp), exc_info=error)
-        self._fail_waiters(ErrorCode.KAFKA_STORAGE_ERROR)
-        self._call_watchers()
+        self.drop(ErrorCode.KAFKA_STORAGE_ERROR)
 
     def expire(self, now: float) -> bool:
         """Answer waiters whose time is over with REQUEST_TIMED_OUT: the outcome stays open.
@@ -538,7 +602,8 @@ class Partition:
             while waiters:
                 _call_waiter(waiters.popleft()[2], error)
 
-    def _call_watchers(self) -> None:
+    def call_watchers(self) -> None:
+        """Have all watchers look at the partition again."""
         watchers, self._watchers = self._watchers, None
         if watchers is not None:
             for watcher in watchers:

@@ -7,6 +7,7 @@ created, on first use: an unused partition costs nothing but its entry in the cl
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
 from kbroker.cluster.state import Change, ClusterState, PartitionState, Topic
@@ -22,10 +23,23 @@ from kbroker.seams import Clock, Timer
 from kbroker.storage.directory import LogDirectory
 from kbroker.turn import Turn
 
+if TYPE_CHECKING:
+    from kbroker.replication.roles import ReplicationCounters
+
 logger = logs.get_logger("replication")
 
 # How often the deadlines of waiting requests are checked. Producers' timeouts are 30 s by default.
 DEADLINES_SECONDS = 0.5
+
+
+class Replicating(Protocol):
+    """The `Replicator` of a broker in a cluster."""
+
+    counters: ReplicationCounters
+
+    def take_role(self, partition: Partition, topic: Topic) -> None: ...
+
+    def apply(self, change: Change) -> None: ...
 
 
 class Replicas:
@@ -56,6 +70,11 @@ class Replicas:
         self._with_deadlines: dict[Partition, None] = {}
         self._deadline_timer: Timer | None = None
         self.traffic: dict[str, TopicTraffic] = {}  # of the topics that have an open partition
+        self.replicator: Replicating | None = None  # None: the broker runs alone
+
+    def replicate_with(self, replicator: Replicating) -> None:
+        """Let `replicator` give the partitions with several replicas their roles."""
+        self.replicator = replicator
 
     # -- look up
 
@@ -153,16 +172,22 @@ class Replicas:
             clock=self._clock,
             on_waiting=self._watch_deadlines,
             traffic=self.traffic.setdefault(topic.name, TopicTraffic()),
+            committed=self._directory.checkpoints.watermarks.get(tp, 0) if len(view.replicas) > 1 else None,
         )
         self._by_name[tp] = self._by_id[topic.id.bytes, index] = partition
-        self._take_role(partition, view)
+        self._take_role(partition, topic)
         return partition
 
-    def _take_role(self, partition: Partition, view: PartitionState) -> None:
-        if view.leader == self._node_id:
-            partition.lead(view.leader, view.leader_epoch, view.isr, len(view.replicas))
+    def _take_role(self, partition: Partition, topic: Topic) -> None:
+        if partition.gone is not None:
+            return
+        view = topic.partitions[partition.tp.partition]
+        if len(view.replicas) > 1 and self.replicator is not None:
+            self.replicator.take_role(partition, topic)
+        elif view.leader == self._node_id:
+            partition.lead(view.leader, view.leader_epoch)
         else:
-            partition.follow(view.leader, view.leader_epoch, view.isr, len(view.replicas))
+            partition.follow(view.leader, view.leader_epoch)
 
     # -- changes
 
@@ -172,13 +197,20 @@ class Replicas:
             self._drop(topic)
         for topic, index in change.partitions_changed:
             partition = self._by_name.get((topic.name, index))
-            if partition is not None:
-                self._take_role(partition, topic.partitions[index])
+            if partition is None or partition.topic_id != topic.id:
+                continue
+            if self._node_id in topic.partitions[index].replicas:
+                self._take_role(partition, topic)
+            else:
+                logger.info("replica removed: it has moved to other brokers", partition=str(partition.tp))
+                self._remove(topic, index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         for kind, name in change.configs_changed:
             if kind == ResourceType.TOPIC:
                 self._reconfigure(name)
             elif kind == ResourceType.BROKER:
                 self.reconfigure_all()
+        if self.replicator is not None:
+            self.replicator.apply(change)
 
     def reconfigure_all(self) -> None:
         """Apply their topics' configs to all open partitions, after a change of a broker-wide default."""
@@ -194,21 +226,33 @@ class Replicas:
             partition = self._by_name.get((name, index))
             if partition is not None:
                 partition.configure(config)
+                if partition.leading is not None:  # min.insync.replicas
+                    self._take_role(partition, topic)
 
     def _drop(self, topic: Topic) -> None:
         self.traffic.pop(topic.name, None)
         for index in range(len(topic.partitions)):
-            tp = TopicPartition(topic.name, index)
-            self._logged_as_broken.discard(tp)
-            partition = self._by_name.pop(tp, None)
-            self._by_id.pop((topic.id.bytes, index), None)
-            if partition is not None:
-                self._with_deadlines.pop(partition, None)
-                partition.drop(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-            try:
-                self._directory.delete(tp)
-            except OSError as error:  # its name leads nowhere any more; the next start, or a topic of the name, tries again
-                logger.error("folder of a deleted topic not removed", partition=str(tp), error=str(error))
+            self._remove(topic, index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+
+    def _remove(self, topic: Topic, index: int, why: ErrorCode) -> None:
+        tp = TopicPartition(topic.name, index)
+        self._logged_as_broken.discard(tp)
+        partition = self._by_name.pop(tp, None)
+        self._by_id.pop((topic.id.bytes, index), None)
+        if partition is not None:
+            self._with_deadlines.pop(partition, None)
+            partition.drop(why)
+        try:
+            self._directory.delete(tp)
+        except OSError as error:  # the next start, or a topic of the name, tries again
+            logger.error("folder of a deleted topic not removed", partition=str(tp), error=str(error))
+
+    def note_watermarks(self) -> None:
+        """Put the high watermarks of replicated partitions into the next checkpoint: consumers read on after a restart."""
+        if self.replicator is not None:
+            self._directory.checkpoints.set_watermarks(
+                {each.tp: each.high_watermark for each in self if each.is_replicated and each.high_watermark}
+            )
 
     # -- deadlines
 
@@ -237,5 +281,6 @@ class Replicas:
         if self._deadline_timer is not None:
             self._deadline_timer.cancel()
             self._deadline_timer = None
+        self.note_watermarks()
         for partition in self:
             partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER)

@@ -1,4 +1,4 @@
-"""Fetch sessions (KIP-227): the partitions that a consumer or follower reads, and which of them may have new records.
+"""Fetch sessions (KIP-227): the partitions that a consumer reads, and which of them may have new records.
 
 A session reads only its *ready* partitions. One that had nothing is watched, and becomes ready when it moves, so that a
 poll costs nothing for it. A request without a session is a session of one request. Knows no wire layouts.
@@ -119,11 +119,14 @@ class SessionPartition:
                 self.partition = None
                 partition = self.partition = partitions.hosted(self.topic, self.index)
             log = partition.log
-            partition.check_epoch(self.epoch)
-            if self.last_fetched_epoch >= 0:
+            rack = self.session.rack
+            partition.check_epoch(self.epoch, or_follower=bool(rack))
+            if self.last_fetched_epoch >= 0 and partition.is_leader:
                 diverging = self._diverging_epoch(partition)
                 if diverging is not None:
                     return diverging
+            if rack and (elsewhere := self._nearer_replica(partition, rack)) is not None:
+                return elsewhere
             decided = self.session.decided_only
             region = partition.read(
                 self.offset, min(room, self.max_bytes), at_least_one=at_least_one, decided=decided
@@ -140,6 +143,22 @@ class SessionPartition:
             log_start_offset=log.start,
             aborted_transactions=aborted,
             records=b"" if region is None else region,
+        )
+
+    def _nearer_replica(self, partition: Partition, rack: str) -> PartitionData | None:
+        """Return the answer that sends the consumer to a follower in its rack (KIP-392); None: it reads here."""
+        if partition.following is not None:
+            partition.following.note_reader()
+        replica = -1 if partition.leading is None else partition.leading.read_replica(rack, self.offset)
+        if replica < 0:
+            return None
+        return PartitionData(
+            partition_index=self.index,
+            high_watermark=partition.high_watermark,
+            last_stable_offset=partition.last_stable_offset,
+            log_start_offset=partition.log.start,
+            preferred_read_replica=replica,
+            records=b"",
         )
 
     def _diverging_epoch(self, partition: Partition) -> PartitionData | None:
@@ -181,11 +200,13 @@ class ReadResult:
     def __init__(self) -> None:
         self.answers: list[tuple[SessionPartition, PartitionData]] = []
         self.size = 0  # bytes of records
-        self.failed = False  # a partition has an error or a diverging epoch: answer without waiting
+        self.failed = (
+            False  # a partition has an error, a diverging epoch or a nearer replica: answer without waiting
+        )
 
 
 class FetchSession:
-    """The partitions that one consumer or follower reads, in the order in which it named them."""
+    """The partitions that one consumer reads, in the order in which it named them."""
 
     __slots__ = (
         "access",
@@ -194,6 +215,7 @@ class FetchSession:
         "epoch",
         "id",
         "on_ready",
+        "rack",
         "ready",
         "unsent_changes",
         "used",
@@ -202,6 +224,7 @@ class FetchSession:
     def __init__(self, session_id: int = NO_SESSION, access: Access | None = None) -> None:
         self.access = access  # of the connection of the latest request; asked at every read
         self.id = session_id
+        self.rack = ""  # the consumer's client.rack
         self.epoch = 1  # the epoch that the next incremental request names
         self.used = 0.0  # monotonic seconds of the last request
         self.decided_only = False  # read_committed: up to the last stable offset, not the high watermark
@@ -222,6 +245,10 @@ class FetchSession:
     def detach(self) -> None:
         """Take the session's id away: no later request can use it."""
         self.id = NO_SESSION
+
+    def set_rack(self, rack: str) -> None:
+        """Set the rack that the next request names."""
+        self.rack = rack
 
     def set_isolation(self, *, decided_only: bool) -> None:
         """Set the isolation level of the next request. All partitions become ready if it has changed."""
@@ -275,7 +302,7 @@ class FetchSession:
                 del ready[entry]  # to the end: the next read begins with the others
                 ready[entry] = None
                 found.answers.append((entry, data))
-            elif data.error_code or data.diverging_epoch is not None:
+            elif data.error_code or data.diverging_epoch is not None or data.preferred_read_replica >= 0:
                 found.failed = True
                 found.answers.append((entry, data))
             else:

@@ -42,6 +42,20 @@ class CompactedOffsets:
         self._read().offsets[tp] = offset
         self._write()
 
+    def note_gaps(self, tp: TopicPartition, *, durable: bool) -> None:
+        """Name a log that copies compacted records, so that recovery does not take a gap for a torn tail. OSError."""
+        offsets = self._read().offsets
+        if tp in offsets:
+            return
+        offsets[tp] = 0
+        if not durable:
+            return self._write()
+        try:
+            self._file.write_now()
+        except OSError:
+            del offsets[tp]
+            raise
+
     def lower(self, tp: TopicPartition, offset: int) -> None:
         """Let the offset be at most `offset`, where the log ends."""
         offsets = self._read().offsets

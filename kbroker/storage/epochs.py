@@ -1,4 +1,4 @@
-"""The leader epochs of one partition and their file: a cache of what the batch headers say."""
+"""The leader epochs of one partition and their file: a cache of what the batch headers say (rule 16)."""
 
 from __future__ import annotations
 

@@ -17,12 +17,13 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.protocol.records import TRANSACTIONAL
+from kbroker.seams import NotOpened
 from kbroker.storage import lookup, retention, scan
 from kbroker.storage.epochs import EpochCache, load_epochs, recover_epochs
 from kbroker.storage.folder import LogFolder
 from kbroker.storage.log_start import LogStart
 from kbroker.storage.producers import ProducerStates
-from kbroker.storage.region import Region, find_region, offset_after
+from kbroker.storage.region import Region, base_offset_at, find_region, offset_after
 from kbroker.storage.segment import INT32_MAX, OFFSET_MAX, Segment
 from kbroker.storage.segments import Segments, has_room
 from kbroker.storage.snapshots import Snapshots, took_batch
@@ -243,10 +244,12 @@ class PartitionLog:
         if not context.fsync:
             self.flushed = self.end
         elif self.flushed < self.end:
-            # what is there may have survived in the page cache only: it counts when it has been synced
+            # rule 17: what is there may have survived in the page cache only: it counts when it has been synced
             self.unsynced.add_recovered(found.checked, [*found.written, self._folder.metadata])
             self.queued = True
             context.flusher.add(self)
+        elif found.checked and context.roster is not None:
+            self.flush_cut()  # in a cluster, the process may have ended between a truncation and its flush
 
     def _load_transactions(self, found: RecoveredLog, trusted: int) -> Work[Transactions | None]:
         """Load the transactions. Most logs have none: then no more is read than the newest producer snapshot."""
@@ -311,6 +314,11 @@ class PartitionLog:
             raise KafkaError(
                 ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp}: offset {base} comes after {self.end}"
             )
+        if base > self.end:
+            try:
+                self.context.compacted.note_gaps(self.tp, durable=not self.config.compacted)
+            except OSError as error:
+                raise self.write_failed(error) from error
         self._add(batch, base, batch.epoch)
 
     def check_sequence(self, batch: RecordBatch) -> int | None:
@@ -392,9 +400,22 @@ class PartitionLog:
         if not self.segments:
             return None
         segment = self.segments[-1]
+        if self.unsynced.has_cut:
+            self._sync_cut(segment)
         segment.load()
         self._active = segment
         return segment
+
+    def _sync_cut(self, segment: Segment) -> None:
+        """Sync a truncation before anything is written behind it (rule 15a). A follower waits for the flush instead."""
+        try:
+            segment.file.sync()
+        except OSError as error:
+            if not isinstance(error, NotOpened):
+                self.health.fsync_failed(error)
+            raise
+        self.unsynced.cut_synced(by_flush=False)
+        self.observer.log_moved()
 
     def roll(self) -> None:
         """Go on in a new segment, unless the last one is empty."""
@@ -576,10 +597,12 @@ class PartitionLog:
     def flush_ended(self) -> bool:
         """Take note that the flush went well. True when there is more to flush."""
         self.unsynced.end()
-        if self._flushing > self.flushed:  # lowered by a truncation meanwhile: the fsync vouches for no more
+        if self._flushing > self.flushed:  # rule 15b: a truncation meanwhile has lowered it
             self.flushed = self._flushing
             self.observer.log_moved()
-        self.queued = self.flushed < self.written or self.unsynced.names_new
+        if self.unsynced.cut_synced(by_flush=True):
+            self.observer.log_moved()
+        self.queued = self.flushed < self.written or self.unsynced.names_new or self.unsynced.has_cut
         return self.queued
 
     def flush_again(self) -> bool:
@@ -590,7 +613,7 @@ class PartitionLog:
             return False
         for number, segment in enumerate(self.segments, 1):
             end = self.segments[number].base if number < len(self.segments) else self.written
-            if end > self.flushed:
+            if end > self.flushed or (unsynced.has_cut and number == len(self.segments)):
                 unsynced.add_segment(segment)
         unsynced.begin_again()
         return True
@@ -633,10 +656,11 @@ class PartitionLog:
 
     # -- cutting
 
-    def truncate_to(self, offset: int) -> int:
-        """Remove all records from `offset` on; durable when this returns. Returns the new log end.
+    def truncate_to(self, offset: int, *, producers: ProducerStates | None = None, sync: bool = True) -> int:
+        """Remove all records from `offset` on. Returns the new log end.
 
-        A batch that begins below `offset` and ends beyond it is removed whole.
+        A batch that begins below `offset` and ends beyond it is removed whole. `producers`: their state at `offset`, if
+        the caller has it. With `sync` the cut is durable when this returns; else the caller calls `flush_cut` at once.
         """
         if offset >= self.end:
             return self.end
@@ -653,7 +677,7 @@ class PartitionLog:
             if end < self.start:  # it starts in the middle of the batch that goes
                 self.restart_at(offset)
                 return self.end
-            self._cut(last, end, position)
+            self._cut(last, min(end, offset), position, producers if end >= offset else None, sync=sync)
         except scan.Damaged as error:
             raise self.damaged(error) from error
         except OSError as error:
@@ -661,18 +685,31 @@ class PartitionLog:
         self.observer.log_moved()
         return self.end
 
-    def _cut(self, last: Segment, end: int, position: int) -> None:
+    def flush_cut(self) -> None:
+        """Have the next flush make a truncation or a restart durable. `unsynced.has_cut` holds until then."""
+        if self.context.fsync and self.segments and self.written == self.end:
+            self.unsynced.add_cut(self.segments[-1])
+            self._active = None  # the next append passes `activate`
+            if not self.queued:
+                self.queued = True
+                self.context.flusher.add(self)
+
+    def _cut(
+        self, last: Segment, end: int, position: int, producers: ProducerStates | None, *, sync: bool
+    ) -> None:
         """Truncate the log to offset `end`, which is at file position `position` of segment `last`."""
         # before anything is taken out: until the new end is on the disk, recovery must look at it
         self.context.checkpoints.lower(self.tp, end)
         self.context.compacted.lower(self.tp, end)
         self.snapshots.truncate_to(end)
-        self._segments.truncate(self.folder, last, end, position)
+        self._segments.truncate(self.folder, last, end, position, sync=sync)
         self._active = last
         self._end_at(end)
         self.epochs.truncate_to(end)
         self._last_epoch = self.epochs.last
-        if self._producers is not None and self._producers.producers:
+        if producers is not None:  # rule 19a
+            self._producers = producers
+        elif self._producers is not None and self._producers.producers:
             self._producers = run_now(self.snapshots.load(self.segments, end))
         if self.transactions is not None:
             self.transactions.cut(end)
@@ -961,6 +998,17 @@ class PartitionLog:
             )
         except scan.Damaged as error:
             raise self.damaged(error) from error
+        except OSError as error:
+            raise self._unreadable(error) from error
+
+    def first_batch_offset(self) -> int:
+        """Return where a copy of this log begins: at its start, or at the batch that holds the start."""
+        start = self.start
+        region = self.read(start, up_to=self.end, max_bytes=0) if start else None
+        if region is None:
+            return start
+        try:
+            return min(start, base_offset_at(region.file, region.at))
         except OSError as error:
             raise self._unreadable(error) from error
 

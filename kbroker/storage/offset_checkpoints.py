@@ -55,6 +55,11 @@ class OffsetCheckpoints:
         """The log start offsets."""
         return self._starts.offsets
 
+    @property
+    def watermarks(self) -> Mapping[TopicPartition, int]:
+        """High watermarks that partitions with several replicas had reached."""
+        return self._watermarks.offsets
+
     def read(self) -> None:
         """Read the files. Raises ValueError when the log starts are damaged: deleted records would come back."""
         self._starts.read()
@@ -97,6 +102,14 @@ class OffsetCheckpoints:
         if self.recovery.get(tp, 0) > offset:
             self._recovery.offsets[tp] = offset
             self._recovery.write_now()
+
+    def lower_in_background(self, tp: TopicPartition, offset: int, done: Done) -> None:
+        """Lower a recovery point as `lower` does; call `done` once it is on the disk. Many logs share one write."""
+        if tp not in self.recovery:
+            return done(None)
+        # written even if it is low enough in memory: the write of an earlier call may not have ended, or have failed
+        self._recovery.offsets[tp] = min(self.recovery[tp], offset)
+        self._recovery.write_in_background(done)
 
     # -- log start offsets
 

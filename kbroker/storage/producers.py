@@ -57,7 +57,7 @@ class ProducerStates:
         # likewise, for the batches that a thread is writing
         self._before_write: dict[int, Producer | None] | None = None
 
-    def recall_with(self, recall: Callable[[ProducerStates], None]) -> None:
+    def recall_with(self, recall: Callable[[ProducerStates], None] | None) -> None:
         """Read earlier batches with `recall` when they are needed."""
         self.recall = recall
 
@@ -168,6 +168,21 @@ class ProducerStates:
                 self.producers[producer_id] = before
         self._before.clear()
         self._before_write = None
+
+    def before(self, end: int) -> ProducerStates | None:
+        """Return the state without the batches from `end` on, for a log without transactions.
+
+        None if no batch of some producer would be left: only the log tells whether it had earlier ones. Fewer than five
+        may be left, since a producer repeats nothing older than five before its newest.
+        """
+        states = ProducerStates()
+        states.recall_with(self.recall)
+        for producer_id, known in self.producers.items():
+            kept = tuple(sent for sent in known.sent if sent.last_offset < end)
+            if not kept:
+                return None
+            states.producers[producer_id] = known._replace(sent=kept, timestamp=kept[-1].timestamp)
+        return states
 
     def expire(self, before_ms: int) -> None:
         """Forget producers whose last batch or marker is older than `before_ms`, but for those in a transaction."""

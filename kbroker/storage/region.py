@@ -63,7 +63,7 @@ def find_region(
     """
     at = len(segments) - 1
     if offset < segments[at].base:
-        at = bisect_right(segments, offset, key=_base_of) - 1
+        at = max(bisect_right(segments, offset, key=_base_of) - 1, 0)
     while at < len(segments):
         segment = segments[at]
         at += 1
@@ -94,7 +94,12 @@ def offset_after(region: Region, segments: list[Segment], offset: int, written: 
     while segments[at].file is not region.file:
         at += 1
     if after < min(segments[at].size, region.file.size):
-        base = bytearray(8)  # the next batch begins with it
-        region.file.read_into(memoryview(base), after)
-        return int.from_bytes(base, "big")
+        return base_offset_at(region.file, after)
     return segments[at + 1].base if at + 1 < len(segments) else written
+
+
+def base_offset_at(file: File, position: int) -> int:
+    """Return the base offset of the batch at a file position."""
+    base = bytearray(8)
+    file.read_into(memoryview(base), position)
+    return int.from_bytes(base, "big")

@@ -88,12 +88,12 @@ class Segments:
 
     # -- shrinking
 
-    def truncate(self, folder: str, last: Segment, end: int, position: int) -> None:
-        """End in segment `last`, at offset `end` and file position `position`. On the disk when this returns."""
+    def truncate(self, folder: str, last: Segment, end: int, position: int, *, sync: bool) -> None:
+        """End in segment `last`, at offset `end` and file position `position`. With `sync`, durably."""
         self.remove_from(folder, self.all.index(last) + 1)
         if position < last.size:
             # synced: new bytes behind an old length would show, after a crash, as a longer old log
-            last.truncate(position, fsync=self._context.fsync)
+            last.truncate(position, fsync=sync and self._context.fsync)
             last.cut(end)
         self._context.indexes.forget(last)  # it takes batches again
 

@@ -138,13 +138,21 @@ class Snapshots:
         What is written behind `end` is another history, and a power cut must not bring back a snapshot of the former
         one.
         """
+        self.remove_beyond(end)
+        if self._went and self._fsync:
+            self._disk.sync_dir(self._folder)
+            self.removals_synced()
+
+    def remove_beyond(self, end: int) -> None:
+        """Remove the snapshots beyond `end`. The folder must be synced before the log is cut there."""
         while self.offsets and self.offsets[-1] > end:
             self._disk.remove(self._path(self.offsets[-1]))
             self.offsets.pop()
             self._went = True
-        if self._went and self._fsync:
-            self._disk.sync_dir(self._folder)
-            self._went = False
+
+    def removals_synced(self) -> None:
+        """Take note that the folder was synced."""
+        self._went = False
 
     def _path(self, offset: int) -> str:
         return f"{self._folder}/{segment_name(offset)}{SNAPSHOT}"

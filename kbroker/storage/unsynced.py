@@ -19,12 +19,18 @@ if TYPE_CHECKING:
 # Without fsync the write-back learns of written bytes in steps of this size, so that a small write costs no call.
 WRITE_BACK_STEP_BYTES: Final = 64 << 10
 
+# States of a truncation that a flush is to sync.
+_NO_CUT: Final = 0
+_CUT_WAITS: Final = 1
+_CUT_IN_FLIGHT: Final = 2
+
 
 class Unsynced:
     """Segments, other files and names to sync, and those that the flush in progress syncs."""
 
     __slots__ = (
         "_context",
+        "_cut",
         "_folder_new",
         "_in_flight",
         "_others",
@@ -44,6 +50,12 @@ class Unsynced:
         self.names_new = False  # the folder has names that are not synced
         self._folder_new = False  # the folder's own name is not synced
         self.files_removed = False  # since the flush in progress began, by the log itself
+        self._cut = _NO_CUT
+
+    @property
+    def has_cut(self) -> bool:
+        """Whether the log was truncated, and the disk may still have the old end."""
+        return self._cut != _NO_CUT
 
     @property
     def flushing(self) -> bool:
@@ -67,6 +79,18 @@ class Unsynced:
             self._segments = [segment]
         elif segments[-1] is not segment and segment not in segments:
             segments.append(segment)
+
+    def add_cut(self, segment: Segment) -> None:
+        """Sync a truncated segment with the next flush."""
+        self.add_segment(segment)
+        self._cut = _CUT_WAITS
+
+    def cut_synced(self, *, by_flush: bool) -> bool:
+        """Take note that the last segment was synced just now, or by the flush that ends. Return whether a cut was."""
+        if self._cut == _CUT_IN_FLIGHT or (self._cut == _CUT_WAITS and not by_flush):
+            self._cut = _NO_CUT
+            return True
+        return False
 
     def add_files(self, files: Iterable[File]) -> None:
         """Sync these files, which are not `.log`s, with the next flush."""
@@ -105,6 +129,8 @@ class Unsynced:
         """Begin a flush: return the calls for a thread. Their order matters."""
         files = self.take()
         self._in_flight = files
+        if self._cut:
+            self._cut = _CUT_IN_FLIGHT
         self.size = 0
         self.files_removed = False
         return [*(file.sync for file in files), *self.take_names(folder)]

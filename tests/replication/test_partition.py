@@ -8,7 +8,6 @@ import random
 import pytest
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import BrokerId
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
 from kbroker.replication.partition import COMMITTED, WRITTEN, Appended, Partition
@@ -330,7 +329,7 @@ def test_a_partition_that_fails_an_assertion_stays_stopped(stand):
     stand.partition.failed(AssertionError("a promise"))
 
     assert ({"a": STORAGE}, 1) == (stand.answers, bell.rings)
-    stand.partition.lead(NODE, 9, (NODE,), 1)
+    stand.partition.lead(NODE, 9)
     assert STORAGE == refused(stand.send, "b")
     assert STORAGE == refused(stand.partition.check_epoch, -1)
 
@@ -343,7 +342,7 @@ def test_waiters_and_watchers_of_an_ended_epoch_are_told(stand):
     stand.send("all")
     stand.send("one", acks=WRITTEN)
     stand.partition.watch(bell)
-    stand.partition.lead(NODE, 1, (NODE,), 1)
+    stand.partition.lead(NODE, 1)
 
     assert {"all": NOT_LEADER, "one": NOT_LEADER} == stand.answers
     assert 1 == bell.rings
@@ -353,7 +352,7 @@ def test_waiters_and_watchers_of_an_ended_epoch_are_told(stand):
 
 def test_leading_the_same_epoch_again_ends_no_wait(stand):
     stand.send("all")
-    stand.partition.lead(NODE, 0, (NODE, BrokerId(2)), 2)
+    stand.partition.lead(NODE, 0)
     assert {} == stand.answers
 
     stand.settle()
@@ -363,16 +362,16 @@ def test_leading_the_same_epoch_again_ends_no_wait(stand):
 
 def test_a_wait_for_a_batch_of_an_ended_epoch_fails_at_once(stand):
     appended = stand.send("a", acks=0)
-    stand.partition.lead(NODE, 1, (NODE,), 1)
+    stand.partition.lead(NODE, 1)
     stand.wait("late", appended)
 
     assert {"late": NOT_LEADER} == stand.answers
 
 
 def test_an_epoch_never_falls(stand):
-    stand.partition.lead(NODE, 3, (NODE,), 1)
+    stand.partition.lead(NODE, 3)
     with pytest.raises(AssertionError, match="leader epoch 2 after 3"):
-        stand.partition.lead(NODE, 2, (NODE,), 1)
+        stand.partition.lead(NODE, 2)
 
 
 def test_a_dropped_partition_tells_its_waiters_and_watchers(stand):
@@ -395,7 +394,7 @@ def test_a_dropped_partition_tells_its_waiters_and_watchers(stand):
 
 def test_the_leader_epoch_is_in_the_batch_headers(stand):
     stand.send("a")
-    stand.partition.lead(NODE, 4, (NODE,), 1)
+    stand.partition.lead(NODE, 4)
     stand.send("b")
     stand.settle()
 
@@ -407,7 +406,7 @@ def test_the_next_record_will_be_of_the_current_epoch(stand):
     assert 0 == stand.partition.epoch_at(0)
     stand.send("a")
     stand.settle()
-    stand.partition.lead(NODE, 3, (NODE,), 1)
+    stand.partition.lead(NODE, 3)
 
     assert (0, 3) == (stand.partition.epoch_at(0), stand.partition.epoch_at(1))
 
@@ -437,7 +436,7 @@ def ends(partition: Partition, *asked: int) -> list[tuple[int, int]]:
 def test_the_end_of_an_epoch_as_kafka_answers_it(stand):
     partition = stand.partition
     for epoch, count in ((2, 3), (5, 4)):
-        partition.lead(NODE, epoch, (NODE,), 1)
+        partition.lead(NODE, epoch)
         for number in range(count):
             stand.send(f"{epoch} {number}")
     stand.settle()
@@ -449,31 +448,20 @@ def test_the_end_of_an_epoch_as_kafka_answers_it(stand):
 
 
 def test_an_epoch_that_left_no_records_ends_where_the_current_one_begins_even_before_its_first_record(stand):
-    stand.partition.lead(NODE, 2, (NODE,), 1)
+    stand.partition.lead(NODE, 2)
     stand.send("a")
-    stand.partition.lead(NODE, 7, (NODE,), 1)
+    stand.partition.lead(NODE, 7)
 
     assert [(2, 1), (2, 1), (7, 1), (-1, -1)] == ends(stand.partition, 2, 5, 7, 8)
 
 
 def test_the_end_of_an_epoch_in_an_empty_log(stand):
-    stand.partition.lead(NODE, 3, (NODE,), 1)
+    stand.partition.lead(NODE, 3)
 
     assert [(1, 0), (3, 0), (-1, -1)] == ends(stand.partition, 1, 3, 4)
 
 
 # -- what an append looks at
-
-
-def test_fewer_in_sync_replicas_than_asked_for_refuse_acks_all_alone(stand):
-    stand.partition.config = config(min_insync_replicas=2)
-    stand.partition.lead(NODE, 0, (NODE,), 3)
-
-    assert ErrorCode.NOT_ENOUGH_REPLICAS == refused(stand.send, "all")
-    assert 0 == stand.log.end
-    stand.send("one", acks=WRITTEN)
-    stand.settle()
-    assert {"one": NONE} == stand.answers
 
 
 def test_min_insync_replicas_is_capped_at_the_number_of_replicas(stand):
@@ -794,7 +782,7 @@ def test_a_watcher_that_fails_does_not_keep_the_others_from_hearing(three, how):
     elif how == "deletion":
         three.partition.delete_records(1, lambda low, error: None)
     elif how == "epoch":
-        three.partition.lead(NODE, 1, (NODE,), 1)
+        three.partition.lead(NODE, 1)
     else:
         three.partition.drop(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     three.settle()

@@ -69,7 +69,7 @@ from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestT
 from kbroker.protocol.messages.topics import DeleteTopicsRequest, DeleteTopicState
 from kbroker.protocol.records import build_batch, record, split_batches
 from tests.support.inside import Broker
-from tests.support.raw_client import RawClient, address_of, fetch_request, produce_request, stored
+from tests.support.raw_client import RawClient, address_of, fetch_request, produce_request
 
 
 def batch(*values: bytes, **options) -> bytes:
@@ -269,18 +269,6 @@ def test_q30_min_insync_replicas_is_capped_at_the_number_of_replicas(client, top
     client.create(topic, min_insync_replicas=2)
 
     assert 0 == produced(client, topic, batch(b"a")).error_code
-
-
-@pytest.mark.parametrize(("acks", "code"), [(-1, ErrorCode.NOT_ENOUGH_REPLICAS), (1, 0)])
-def test_q30_too_few_replicas_in_sync_refuse_before_anything_is_stored(acks, code):
-    with Broker() as broker, RawClient(address_of(broker.bootstrap_servers)) as client:
-        client.create("orders", min_insync_replicas=2)
-        broker.call(lambda node: setattr(node.partitions.get("orders", 0), "replicas", 3))
-
-        answer = client.ask(produce_request("orders", batch(b"a"), acks=acks), 9)
-
-        assert code == answer.responses[0].partition_responses[0].error_code
-        assert (acks == 1) == bool(stored(client, "orders"))
 
 
 # -- restarts

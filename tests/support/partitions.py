@@ -50,7 +50,7 @@ class Stand:
             traffic=TopicTraffic(),
             on_waiting=self.waiting.append,
         )
-        self.partition.lead(NODE, epoch, (NODE,), 1)
+        self.partition.lead(NODE, epoch)
         self.answers: dict[str, ErrorCode] = {}  # who was answered, in which order and what
 
     def batch(self, *values: bytes, **fields: Any) -> memoryview:

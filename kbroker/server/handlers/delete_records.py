@@ -30,8 +30,8 @@ def handle_delete_records(
 
     Records before an offset go (-1: all below the high watermark); the low watermark is the log's start afterwards.
     What the log holds now is waited for until it is below the high watermark: records that were answered before can be
-    deleted. Answered when every new start is on the disk. Not those of a topic that is only compacted, nor of an internal
-    one.
+    deleted. Answered when every new start is on the disks of its in-sync set. Not those of a topic that is only
+    compacted, nor of an internal one.
     v2 flexible
     """
     return in_slices(call, _deleting(services, call, request))
@@ -40,7 +40,7 @@ def handle_delete_records(
 def _deleting(services: Services, call: Call, request: DeleteRecordsRequest) -> Work[DeleteRecordsResponse]:
     pace = Pace()
     ended: Awaited[DeleteRecordsResponse | BaseException] = Awaited()
-    answer = _PendingDeletion(ended)
+    answer = _PendingDeletion(ended, request.timeout_ms)
     for topic in request.topics:
         results: list[DeleteRecordsPartitionResult] = []
         answer.response.topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=results))
@@ -60,7 +60,8 @@ def _deleting(services: Services, call: Call, request: DeleteRecordsRequest) -> 
 class _PendingDeletion:
     """A DeleteRecords response while partitions are being cut. Calls `to` with the response, or with an error."""
 
-    def __init__(self, to: Callable[[DeleteRecordsResponse | BaseException], None]) -> None:
+    def __init__(self, to: Callable[[DeleteRecordsResponse | BaseException], None], timeout_ms: int) -> None:
+        self._timeout_ms = timeout_ms
         self.response = DeleteRecordsResponse()
         self._to = to
         self._left = 1  # for the list of partitions, which must be whole too
@@ -79,7 +80,7 @@ class _PendingDeletion:
 
         def delete() -> None:
             try:
-                _partition_to_cut(services, topic, asked).delete_records(asked.offset, done)
+                _partition_to_cut(services, topic, asked).delete_records(asked.offset, done, self._timeout_ms)
             except KafkaError as error:
                 done(-1, error)
 

@@ -54,7 +54,7 @@ def handle_fetch(services: Services, call: Call, request: FetchRequest) -> Answe
     after `max_wait_ms`, a minute at most. The first batch goes out even if it is larger than the limits (KIP-74).
     A client beyond its quota gets an empty answer with the time to wait, and the same records afterwards (KIP-219).
     read_committed: up to the last stable offset, with the aborted transactions in what is sent.
-    v7 sessions (KIP-227) · v9 leader epochs (KIP-320) · v11 rack (this broker is the only replica) · v12 flexible,
+    v7 sessions (KIP-227) · v9 leader epochs (KIP-320) · v11 reads at followers (KIP-392) · v12 flexible,
     divergence (KIP-595) · v13 topic ids (KIP-516) · v15 replica state · v16 node endpoints (KIP-951)
     """
     try:
@@ -137,6 +137,7 @@ class _Fetch:
         self._by_id = call.version >= FIRST_WITH_TOPIC_IDS
         self._wait_ms = min(request.max_wait_ms, WAIT_MS_MAX)
         self._incremental = request.session_epoch > INITIAL_EPOCH
+        session.set_rack(request.rack_id)
         session.set_isolation(decided_only=request.isolation_level == READ_COMMITTED)
         self._slot: Slot | None = None
         self._timer: Timer | None = None

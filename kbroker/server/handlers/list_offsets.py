@@ -30,6 +30,7 @@ EARLIEST_PENDING_UPLOAD = -6  # v11, KIP-1023
 FIRST_VERSION_WITH = {MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST_PENDING_UPLOAD: 11}
 
 FIRST_WITH_EPOCHS = 4
+FIRST_WITH_OFFSET_NOT_AVAILABLE = 5
 READ_COMMITTED = 1
 
 UNKNOWN = -1
@@ -125,6 +126,9 @@ def _find(
     """Return offset, timestamp and leader epoch for `timestamp`; None if there is no such record."""
     if timestamp < EARLIEST and version < FIRST_VERSION_WITH.get(timestamp, 1 << 15):
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
+    if timestamp not in NOT_OF_THE_END and not partition.is_watermark_current:  # rule 20, KIP-207
+        known = version >= FIRST_WITH_OFFSET_NOT_AVAILABLE
+        raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE if known else ErrorCode.LEADER_NOT_AVAILABLE)
     log = partition.log
     end = partition.last_stable_offset if decided else partition.high_watermark
     if timestamp == LATEST:

@@ -80,6 +80,8 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     aborted: list[AbortedTxn]
     buffer_bytes: int  # for the keys of the first pass
     decompressed_max: int
+    # Rule 30: the first batch of each leader epoch stays, if only as a header. Followers learn the epochs from batches.
+    keeps_epochs: bool = False
 
 
 class Cleaned(msgspec.Struct, frozen=True, tag="cleaned"):
@@ -149,6 +151,7 @@ class _Round:
         self._open: set[int] = set()  # producers with data since their last marker
         self._decompressed_max = max(job.decompressed_max, DECOMPRESSED_BYTES_MAX)
         self._lasts = array("q")  # offsets of the last records of the dirty keys, rising
+        self._epoch = -1  # of the last batch of the second pass
         self._at = 0  # how far in these
         self.end = job.first_dirty
         self.bytes_read = 0
@@ -231,6 +234,7 @@ class _Round:
 
     def _copy(self, base: int, size: int, output: _Output) -> None:
         for batch in self._read(base, size):
+            begins_epoch, self._epoch = batch.epoch != self._epoch, batch.epoch
             if batch.base_offset >= self.end:
                 output.copy(batch)
                 continue
@@ -239,7 +243,7 @@ class _Round:
                 output.copy(batch)
             elif kept:
                 output.write(batch, kept)
-            elif self._must_stay(batch):
+            elif self._must_stay(batch) or (begins_epoch and self._job.keeps_epochs):
                 if batch.is_emptied:
                     output.copy(batch)
                 else:

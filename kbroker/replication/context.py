@@ -1,0 +1,33 @@
+"""`ReplicationContext`: what the leader's and the follower's side of one broker share."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from kbroker.cluster.state import ClusterState
+    from kbroker.config import Settings
+    from kbroker.cooperative import RoundRobin
+    from kbroker.model import BrokerId
+    from kbroker.replication.replicas import Replicas
+    from kbroker.replication.roles import ReplicationCounters
+    from kbroker.replication.throttle import Throttle
+    from kbroker.seams import Clock
+    from kbroker.turn import Turn
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicationContext:
+    """The parts of the broker that replication works with."""
+
+    node_id: BrokerId
+    state: ClusterState
+    replicas: Replicas
+    settings: Settings
+    turn: Turn
+    clock: Clock
+    counters: ReplicationCounters
+    leader_throttle: Throttle
+    follower_throttle: Throttle
+    truncations: RoundRobin

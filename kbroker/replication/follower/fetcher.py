@@ -1,0 +1,273 @@
+"""`Fetcher`: the connection to one leader, and the fetches of all partitions that this broker follows there."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+from uuid import UUID
+
+from kbroker.cluster.peers import PeerConnections
+from kbroker.errors import KafkaError, ProtocolError
+from kbroker.model import BrokerId
+from kbroker.net.connection import Connection
+from kbroker.net.streams import LOUD_BYTES_MIN
+from kbroker.replication.context import ReplicationContext
+from kbroker.replication.follower.leader_link import LeaderLink
+from kbroker.replication.follower.role import Following
+from kbroker.replication.frames import (
+    ANSWER,
+    ANSWERS_IN_FLIGHT_MAX,
+    DIVERGED,
+    ENTRIES_MAX,
+    FORGET,
+    INVITATION,
+    PART,
+    REQUEST,
+    RESTART,
+    THROTTLED_RECORDS,
+    VERSION,
+    frame_of,
+)
+from kbroker.replication.throttle import PORTION_SECONDS
+from kbroker.storage.log import PartitionLog
+
+# Ticks of the link between two tries of a partition whose records could not be appended.
+RETRY_TICKS: Final = 2
+
+
+class Fetcher:
+    """Fetches the open partitions that one broker leads, and opens those that it has records of."""
+
+    def __init__(self, leader: BrokerId, context: ReplicationContext, connections: PeerConnections) -> None:
+        self._context = context
+        self._link = LeaderLink(leader, self, connections=connections, clock=context.clock)
+        self._connection: Connection | None = None
+        self._broker_epoch = -1
+        self._next_number = 0
+        self._fetching: dict[int, Following] = {}  # by number
+        self._to_fetch: dict[Following, None] = {}
+        self._to_report: dict[Following, None] = {}
+        self._to_forget: list[int] = []
+        self._to_retry: dict[Following, None] = {}
+        self._invited: dict[
+            tuple[bytes, int], int
+        ] = {}  # leader epochs of partitions that could not be opened yet
+        self._congested: list[PartitionLog] = []  # no answer is confirmed while their writes are behind
+        self._taken = 0  # answers with records that are not confirmed yet
+        self._portion = 0  # of the throttle, as the leader is told
+        self._ticks = 0
+        self._request_due = self._ping_due = self._settle_asked = self._portion_timer_set = False
+
+    def start(self, broker_epoch: int) -> None:
+        """Connect as the registration `broker_epoch`, and again whenever the connection ends."""
+        self._broker_epoch = broker_epoch
+        self._link.start()
+
+    def stop(self) -> None:
+        """Close the connection for good."""
+        self._link.stop()
+
+    # -- calls from roles
+
+    def fetch(self, following: Following) -> None:
+        """Begin a fetch with the next request."""
+        self._to_fetch[following] = None
+        self._ask_turn()
+
+    def fetch_later(self, following: Following) -> None:
+        """Begin a fetch within RETRY_TICKS."""
+        self._to_retry[following] = None
+
+    def report(self, following: Following) -> None:
+        """Report a partition's progress with the next request."""
+        self._to_report[following] = None
+        self._ask_turn()
+
+    def forget(self, following: Following) -> None:
+        """End a fetch. Answers to it that are on their way are dropped, since its number is never used again."""
+        self._to_fetch.pop(following, None)
+        self._to_report.pop(following, None)
+        self._to_retry.pop(following, None)
+        if self._fetching.pop(following.number, None) is not None and self._connection is not None:
+            self._to_forget.append(following.number)
+            self._ask_turn()
+
+    def log_moved(self) -> None:
+        """Confirm the answers that waited for writes, if these have ended."""
+        if self._congested:
+            self._ask_turn()
+
+    # -- calls from the link
+
+    def connected(self, connection: Connection) -> None:
+        """Open a session."""
+        self._connection = connection
+        self._ping_due = True
+        self._renew_portion()
+
+    def disconnected(self) -> None:
+        """Begin all fetches anew in the next session."""
+        self._connection = None
+        self._taken = 0
+        self._to_forget, self._invited, self._congested = [], {}, []
+        for following in list(self._fetching.values()):
+            following.fetch_again()
+
+    def tick(self, *, silent: bool) -> None:
+        """Try again what has failed, and ask a silent leader for a sign of life."""
+        self._ticks += 1
+        if self._ticks % RETRY_TICKS == 0:
+            self._to_fetch.update(self._to_retry)
+            self._to_retry.clear()
+            self.open_invited()
+        self._ping_due = silent
+        self._ask_turn()
+
+    def handle(self, frame: memoryview, at: int, end: int) -> None:
+        """Take an answer of the leader."""
+        version, invitations, parts = ANSWER.unpack_from(frame, at)
+        at += ANSWER.size
+        if version != VERSION or at + invitations * INVITATION.size + parts * PART.size > end:
+            raise ProtocolError(f"a leader's answer of version {version} cannot be read")
+        for _ in range(invitations):
+            topic_id, index, epoch = INVITATION.unpack_from(frame, at)
+            at += INVITATION.size
+            self._open(topic_id, index, epoch)
+        turn = self._context.turn
+        if turn.borrowers is not None:
+            return self._take_parts(frame, at, end, parts)
+        turn.lend()  # the batches of a partition are written with one call
+        try:
+            self._take_parts(frame, at, end, parts)
+        finally:
+            turn.take_back()
+
+    def _take_parts(self, frame: memoryview, at: int, end: int, parts: int) -> None:
+        total = throttled = 0
+        for _ in range(parts):
+            number, kind, epoch, offset, watermark, start, size = PART.unpack_from(frame, at)
+            at += PART.size + size
+            if size < 0 or at > end:
+                raise ProtocolError("a leader's answer ends within its records")
+            total += size
+            if kind == THROTTLED_RECORDS:
+                throttled += size
+            following = self._fetching.get(number)
+            if following is None:  # rule 14: the epoch or the log has changed since that fetch
+                continue
+            if kind == DIVERGED:
+                following.diverged(epoch, offset)
+            elif kind == RESTART:
+                following.restart(offset)
+            else:
+                following.take(frame[at - size : at], offset, watermark, start)
+                if following.partition.log.is_congested(0):
+                    self._congested.append(following.partition.log)
+        if total:
+            self._count(total, throttled)
+
+    def _count(self, size: int, throttled: int) -> None:
+        """Confirm an answer now if the leader may be waiting for that; else the report of its flush does it."""
+        context = self._context
+        context.counters.received(size)
+        self._taken += 1
+        if throttled:
+            context.follower_throttle.take(throttled, context.clock.monotonic())
+            self._renew_portion()
+        if self._taken >= ANSWERS_IN_FLIGHT_MAX or size >= LOUD_BYTES_MIN:
+            self._request_due = True
+            self._ask_turn()
+
+    # -- invitations and the throttle
+
+    def open_invited(self) -> None:
+        """Open the partitions whose invitations came before this broker knew of them."""
+        invited, self._invited = self._invited, {}
+        for (topic_id, index), epoch in invited.items():
+            self._open(topic_id, index, epoch)
+
+    def _open(self, topic_id: bytes, index: int, epoch: int) -> None:
+        """Open a partition; its role then fetches."""
+        context = self._context
+        view = context.replicas.view_of(topic_id, index)
+        outdated = (
+            UUID(bytes=topic_id) in context.state.deleted if view is None else view.leader_epoch > epoch
+        )
+        try:
+            known = view is not None and view.leader_epoch == epoch
+            if outdated or (known and context.replicas.by_id(topic_id, index) is not None):
+                return
+        except KafkaError:  # the broker's log says why
+            pass
+        self._invited[topic_id, index] = epoch
+
+    def throttle_changed(self) -> None:
+        """Tell the leader of a new rate."""
+        self._renew_portion()
+
+    def _renew_portion(self) -> None:
+        clock = self._context.clock
+        self._portion = self._context.follower_throttle.portion(clock.monotonic())
+        self._request_due = True
+        self._ask_turn()
+        if not self._portion and not self._portion_timer_set and self._connection is not None:
+            self._portion_timer_set = True
+            clock.call_at(clock.monotonic() + PORTION_SECONDS, self._on_portion_timer)
+
+    def _on_portion_timer(self) -> None:
+        self._portion_timer_set = False
+        self._renew_portion()
+
+    # -- requests
+
+    def _ask_turn(self) -> None:
+        if not self._settle_asked:
+            self._settle_asked = True
+            self._context.turn.settle(self)
+
+    def settle(self) -> None:
+        """Send requests, once all partitions have settled in this turn."""
+        self._settle_asked = False
+        connection = self._connection
+        if connection is None:
+            return
+        if self._congested:
+            self._congested = [log for log in self._congested if log.is_congested(0)]
+            self._request_due = not self._congested
+        while self._request_due or self._ping_due or self._to_report or self._to_fetch or self._to_forget:
+            connection.responses.put(self._request())
+
+    def _request(self) -> bytes:
+        pieces = [b""]
+        forgets = len(self._to_forget)
+        if forgets:
+            pieces += [FORGET.pack(number) for number in self._to_forget]
+            self._to_forget = []
+        fetches = self._add_fetches(pieces) if self._to_fetch else 0
+        reports = len(self._to_report)
+        for following in self._to_report:
+            pieces.append(following.progress())
+        self._to_report.clear()
+        taken = 0 if self._congested else self._taken
+        self._taken -= taken
+        pieces[0] = REQUEST.pack(
+            VERSION, self._broker_epoch, taken, self._portion, self._ping_due, forgets, fetches, reports
+        )
+        self._request_due = self._ping_due = False
+        return frame_of(pieces)
+
+    def _add_fetches(self, pieces: list[bytes]) -> int:
+        before = len(pieces)
+        for following in list(islice(self._to_fetch, ENTRIES_MAX)):
+            self._next_number += 1
+            entry = following.begin_fetch(self._next_number)
+            del self._to_fetch[following]
+            if entry is not None:
+                self._fetching[self._next_number] = following
+                pieces.append(entry)
+        return len(pieces) - before
+
+    def failed(self, error: BaseException) -> None:
+        """Begin a new session after an error in `settle`."""
+        if self._connection is not None:
+            self._connection.close(error)

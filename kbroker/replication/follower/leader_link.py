@@ -1,0 +1,107 @@
+"""`LeaderLink`: keeps one connection to a leader open. Knows nothing of what is in its frames."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from kbroker.cluster.peers import PeerConnections
+from kbroker.errors import ProtocolError
+from kbroker.model import BrokerId
+from kbroker.net.connection import Connection
+from kbroker.observe import logs
+from kbroker.seams import Clock, Timer
+
+logger = logs.get_logger("replication")
+
+TICK_SECONDS = 1.0
+# Ticks without a whole frame of the leader, after which the connection is given up and opened anew.
+SILENT_TICKS_MAX = 10
+# The pause before a new connection doubles between these bounds. The broker's log names the cause at the upper one.
+BACKOFF_SECONDS_MIN = 0.02
+BACKOFF_SECONDS_MAX = 1.0
+
+
+class LinkUser(Protocol):
+    """The fetcher, as its link calls it."""
+
+    def connected(self, connection: Connection) -> None: ...
+
+    def disconnected(self) -> None: ...
+
+    def tick(self, *, silent: bool) -> None: ...
+
+    def handle(self, frame: memoryview, at: int, end: int) -> None: ...
+
+
+class LeaderLink:
+    """The connection to one leader, between `start` and `stop`."""
+
+    def __init__(
+        self, leader: BrokerId, user: LinkUser, *, connections: PeerConnections, clock: Clock
+    ) -> None:
+        self._leader = leader
+        self._user = user
+        self._connections = connections
+        self._clock = clock
+        self._connection: Connection | None = None
+        self._timer: Timer | None = None  # of the next tick, or of the next try
+        self._backoff = BACKOFF_SECONDS_MIN
+        self._silent_ticks = 0
+        self._stopped = self._logged = False
+
+    def start(self) -> None:
+        """Try to connect."""
+        self._connections.open_connection(self._leader, self._on_open, self._on_frame, self._on_close)
+
+    def stop(self) -> None:
+        """Close the connection, and open no other."""
+        self._stopped = True
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._connection is not None:
+            self._connection.close()
+
+    def _on_open(self, connection: Connection | None, why: str) -> None:
+        if connection is None:
+            return self._try_again(why)
+        if self._stopped:
+            return connection.close()
+        self._connection, self._silent_ticks = connection, 0
+        self._call_in(TICK_SECONDS, self._tick)
+        self._user.connected(connection)
+
+    def _on_frame(self, connection: Connection, buffer: memoryview, start: int, end: int) -> None:
+        self._silent_ticks = 0
+        self._user.handle(buffer, start, end)
+
+    def _tick(self) -> None:
+        assert self._connection is not None
+        if not self._silent_ticks:
+            self._backoff, self._logged = BACKOFF_SECONDS_MIN, False
+        self._silent_ticks += 1
+        if self._silent_ticks > SILENT_TICKS_MAX:
+            return self._connection.close(TimeoutError("the leader does not answer"))
+        self._call_in(TICK_SECONDS, self._tick)
+        self._user.tick(silent=self._silent_ticks > 1)
+
+    def _on_close(self, connection: Connection, error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, (OSError, ProtocolError)):
+            logger.exception("fetching failed", error, leader=self._leader)
+        self._connection = None
+        self._user.disconnected()
+        self._try_again(str(error or "it has closed the connection"))
+
+    def _try_again(self, why: str) -> None:
+        if self._stopped:
+            return
+        if self._backoff == BACKOFF_SECONDS_MAX and not self._logged:
+            self._logged = True
+            logger.warning("cannot fetch from a leader", leader=self._leader, why=why)
+        self._call_in(self._backoff, self.start)
+        self._backoff = min(2 * self._backoff, BACKOFF_SECONDS_MAX)
+
+    def _call_in(self, seconds: float, call: Callable[[], None]) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._clock.call_at(self._clock.monotonic() + seconds, call)

@@ -1,0 +1,259 @@
+"""`Following`: the role of a partition that another broker leads. Appends, truncates and deletes as that leader says."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
+
+from kbroker.errors import KafkaError, ProtocolError
+from kbroker.observe import logs
+from kbroker.protocol.records import split_batches
+from kbroker.replication.context import ReplicationContext
+from kbroker.replication.frames import FETCH, PROGRESS
+from kbroker.storage.truncation import Truncation
+
+if TYPE_CHECKING:
+    from kbroker.replication.partition import Partition
+
+logger = logs.get_logger("replication")
+
+NO_FETCH: Final = -1
+# A log start that could not be saved, on a full disk mostly, is saved again after this time.
+SAVE_AGAIN_SECONDS: Final = 5.0
+
+
+class Fetching(Protocol):
+    """A `Fetcher`, as the roles of its partitions call it."""
+
+    def fetch(self, following: Following) -> None: ...
+
+    def fetch_later(self, following: Following) -> None: ...
+
+    def report(self, following: Following) -> None: ...
+
+    def forget(self, following: Following) -> None: ...
+
+    def log_moved(self) -> None: ...
+
+
+class Following:
+    """One leader epoch of a follower. Without a fetcher the partition has no leader."""
+
+    __slots__ = (
+        "_context",
+        "_end",
+        "_failing",
+        "_fetcher",
+        "_has_readers",
+        "_leader_start",
+        "_reported",
+        "_saved_start",
+        "_truncation",
+        "_waits_for_sync",
+        "in_sync",
+        "leader_watermark",
+        "number",
+        "partition",
+    )
+
+    def __init__(self, partition: Partition, fetcher: Fetching | None, context: ReplicationContext) -> None:
+        self.partition = partition
+        self._fetcher = fetcher
+        self._context = context
+        self.in_sync = False  # a member of the set on an unfenced broker: consumers may read here
+        self.number = NO_FETCH
+        self._end = 0  # of the log, as the leader knows it
+        self._reported = 0  # the flushed end, likewise
+        self._saved_start = partition.log.start
+        # Both are known only once the leader has found that this log agrees with its own.
+        self.leader_watermark = self._leader_start = 0
+        self._truncation: Truncation | None = None
+        self._waits_for_sync = False  # of a truncation
+        self._has_readers = False
+        self._failing = False  # the broker's log has said so
+        if fetcher is not None:
+            fetcher.fetch(self)
+
+    def update(self, *, in_sync: bool) -> bool:
+        """Follow the cluster state within the epoch. Return whether anything has changed."""
+        before, self.in_sync = self.in_sync, in_sync
+        return before != in_sync
+
+    def end(self) -> None:
+        """End the role with its epoch: no answer of its leader is applied any more (rule 14)."""
+        if self._truncation is not None:
+            self._truncation.cancel()
+        self._end_fetch()
+        self._fetcher, self._leader_start = None, 0
+
+    def note_reader(self) -> None:
+        """Ask the leader for each new watermark at once: a consumer reads here."""
+        if not self._has_readers:
+            self._has_readers = True
+            self._report()
+
+    # -- requests
+
+    def begin_fetch(self, number: int) -> bytes | None:
+        """Return the FETCH entry for the log as it is now; None while a truncation is not on the disk."""
+        partition = self.partition
+        log = partition.log
+        if log.unsynced.has_cut:
+            self._waits_for_sync = True
+            return None
+        last_epoch = log.epochs.epoch_at(log.end - 1) if log.end > log.start else -1
+        self.number, self._end, self._reported = number, log.end, log.flushed
+        return FETCH.pack(
+            number,
+            partition.topic_id.bytes,
+            partition.tp.partition,
+            partition.leader_epoch,
+            log.end,
+            last_epoch,
+            log.flushed,
+            self._saved_start,
+        )
+
+    def progress(self) -> bytes:
+        """Return the PROGRESS entry: the flushed end, never the appended one (rule 1a)."""
+        self._reported = self.partition.log.flushed
+        return PROGRESS.pack(self.number, self._reported, self._saved_start, self._has_readers)
+
+    def _report(self) -> None:
+        if self._fetcher is not None and self.number != NO_FETCH:
+            self._fetcher.report(self)
+
+    def fetch_again(self) -> None:
+        """End the fetch, and begin a new one."""
+        self._end_fetch()
+        if self._fetcher is not None:
+            self._fetcher.fetch(self)
+
+    def _end_fetch(self) -> None:
+        if self._fetcher is not None:
+            self._fetcher.forget(self)
+        self.number = NO_FETCH
+
+    def _fail(self, error: BaseException) -> None:
+        """End the fetch, and try again after a while. The leader takes this replica out of the set meanwhile."""
+        if not self._failing:
+            self._failing = True
+            partition = self.partition
+            logger.error(
+                "records of the leader not copied",
+                partition=str(partition.tp),
+                leader=partition.leader,
+                why=str(error),
+            )
+        self._end_fetch()
+        if self._fetcher is not None:
+            self._fetcher.fetch_later(self)
+
+    # -- answers
+
+    def take(self, records: memoryview, below: int, watermark: int, start: int) -> None:
+        """Append the leader's batches, which lie below offset `below`, and take its watermark and log start."""
+        partition = self.partition
+        if partition.log.end != self._end:  # rule 14: the answer was made for another end
+            return self.fetch_again()
+        self.leader_watermark, self._leader_start = watermark, start
+        partition.log_moved()
+        if len(records):
+            try:
+                self._append(records, below)
+            except (KafkaError, ProtocolError) as error:
+                self._fail(error)
+
+    def _append(self, records: memoryview, below: int) -> None:
+        log, leader_epoch = self.partition.log, self.partition.leader_epoch
+        epoch = log.epochs.last
+        for batch in split_batches(records):
+            if not batch.crc_ok:
+                raise ProtocolError(f"the batch at offset {batch.base_offset} has a wrong CRC")
+            if (
+                batch.next_offset > below or not epoch <= batch.epoch <= leader_epoch
+            ):  # the CRC covers neither
+                raise ProtocolError(f"the batch after offset {log.end} has a wrong offset or epoch")
+            epoch = batch.epoch
+            log.append_fetched(batch)
+        self._end = log.end
+
+    def diverged(self, epoch: int, leader_end: int) -> None:
+        """Truncate to where `epoch` ends in both logs: to the point that the leader names, and to no other (rule 13)."""
+        log = self.partition.log
+        own_end = log.epochs.end_of(epoch, log.end)[1]
+        self._context.counters.truncated()
+        self._cut(min(leader_end, own_end), restart=False)
+
+    def restart(self, offset: int) -> None:
+        """Drop the log, and copy the leader's from its first batch at `offset`."""
+        self._cut(offset, restart=True)
+
+    def _cut(self, offset: int, *, restart: bool) -> None:
+        partition = self.partition
+        log = partition.log
+        self._end_fetch()
+        self.leader_watermark = self._leader_start = 0
+        if log.size:
+            event = (
+                "log dropped: it is copied anew" if restart else "log truncated to agree with the leader's"
+            )
+            tell = logger.warning if offset < partition.high_watermark else logger.info
+            tell(
+                event,
+                partition=str(partition.tp),
+                leader=partition.leader,
+                offset=offset,
+                end=log.end,
+                high_watermark=partition.high_watermark,
+            )
+        self._truncation = Truncation(
+            log, offset, restart=restart, steps=self._context.truncations, done=self._was_cut
+        )
+        self._truncation.begin()
+
+    def _was_cut(self, error: BaseException | None) -> None:
+        self._truncation = None
+        self._saved_start = self.partition.log.start
+        self.partition.truncated()
+        if error is None:
+            self.fetch_again()
+        else:
+            self._fail(error)
+
+    # -- calls from the partition
+
+    def settle(self) -> int:
+        """Report what is flushed, and follow the leader's log start. Return the offset that consumers may read to."""
+        log, fetcher = self.partition.log, self._fetcher
+        if self.number != NO_FETCH:
+            if log.flushed > self._reported:
+                self._failing = False
+                self._report()
+        elif self._waits_for_sync and not log.unsynced.has_cut:
+            self._waits_for_sync = False
+            self.fetch_again()
+        if fetcher is not None:
+            fetcher.log_moved()
+        start = min(self._leader_start, log.flushed)
+        if start > log.start:
+            log.delete_before(start, partial(self._start_saved, start))
+        return min(self.leader_watermark, log.flushed)  # rule 23
+
+    def _start_saved(self, start: int, error: BaseException | None) -> None:
+        if error is None:
+            self._saved_start = min(start, self.partition.log.start)
+            self._report()
+        else:  # the log has said why
+            clock = self._context.clock
+            clock.call_at(clock.monotonic() + SAVE_AGAIN_SECONDS, self._save_start_again)
+
+    def _save_start_again(self) -> None:
+        log = self.partition.log
+        if self._fetcher is not None and self._saved_start < log.start:
+            log.delete_before(log.start, partial(self._start_saved, log.start))
+
+    def log_cut(self, error: BaseException) -> None:
+        """Fetch again what a failed write took back."""
+        if self.number != NO_FETCH:
+            self._fail(error)

@@ -1,0 +1,50 @@
+"""The frames between a follower and a leader. Fixed layouts, since each acknowledged write passes four of them.
+
+A follower gives each fetch of a partition a number, and uses it until the leader epoch changes or its log is cut. A
+frame of the follower is REQUEST, then its FORGET, FETCH and PROGRESS entries. A frame of the leader is ANSWER, then its
+INVITATION entries, then its PART entries, each followed by its record batches.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Final
+
+VERSION: Final = 1
+
+SIZE: Final = Struct(">i")
+
+# version, broker epoch, answers with records taken since the last request, bytes of throttled partitions that the next
+# answer may have, whether an answer is wanted as a sign of life, and the counts of the three kinds of entries
+REQUEST: Final = Struct(">hqii?iii")
+# number
+FORGET: Final = Struct(">q")
+# number, topic id, partition, leader epoch, log end, epoch of the last record, flushed end, log start
+FETCH: Final = Struct(">q16siiqiqq")
+# number, flushed end, log start on the disk, whether consumers read from this replica
+PROGRESS: Final = Struct(">qqq?")
+
+# version, and the counts of the two kinds of entries
+ANSWER: Final = Struct(">hii")
+# topic id, partition, leader epoch: the partition has records, and the follower does not fetch it
+INVITATION: Final = Struct(">16sii")
+# number, kind, epoch, offset, high watermark, log start, bytes of batches
+PART: Final = Struct(">qbiqqqi")
+
+# Kinds of a PART. The last two end the fetch.
+RECORDS: Final = 0  # batches below `offset`, or none
+THROTTLED_RECORDS: Final = 1  # the same, and they count against follower.replication.throttled.rate
+DIVERGED: Final = 2  # `epoch` ends at `offset` in the leader's log
+RESTART: Final = 3  # drop the log and begin at `offset`
+
+# Answers with records that a follower has not confirmed. While it works on one, the next is on its way; what is written
+# meanwhile goes into one answer.
+ANSWERS_IN_FLIGHT_MAX: Final = 2
+# Entries of one kind in a frame. A first batch makes its follower create a folder: 200 take some ten milliseconds.
+ENTRIES_MAX: Final = 200
+
+
+def frame_of(pieces: list[bytes]) -> bytes:
+    """Join the pieces, and put their size in front."""
+    body = b"".join(pieces)
+    return SIZE.pack(len(body)) + body

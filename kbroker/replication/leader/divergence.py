@@ -1,0 +1,47 @@
+"""Compares a follower's log with the leader's, by the end and the last epoch that its fetch names."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kbroker.replication.frames import DIVERGED, RESTART
+from kbroker.replication.partition import Partition
+
+
+class Fetch(NamedTuple):
+    """A FETCH entry of `frames`."""
+
+    number: int
+    topic_id: bytes
+    partition: int
+    leader_epoch: int
+    end: int
+    last_epoch: int  # -1: the log is empty
+    flushed: int
+    start: int
+
+
+def correction(partition: Partition, fetch: Fetch, *, in_sync: bool) -> tuple[int, int, int] | None:
+    """Return kind, epoch and offset of the answer that mends the follower's log; None if it agrees (rule 12).
+
+    KafkaError if the leader's log cannot be read.
+    """
+    log = partition.log
+    empty = fetch.last_epoch < 0
+    if empty or fetch.end <= log.start:
+        first = log.first_batch_offset()
+        if fetch.end < first or (empty and fetch.end > log.end):
+            return RESTART, -1, first
+        # A member keeps its end, which was counted. Any other replica copies all that the leader has, unless it can
+        # show that it holds it.
+        unproven = fetch.end > first if empty else fetch.end == first
+        if not in_sync and unproven:
+            return RESTART, -1, first
+        if empty:
+            return None
+    epoch, end = partition.end_of_epoch(fetch.last_epoch)
+    if end < 0:
+        return RESTART, -1, log.first_batch_offset()
+    if epoch != fetch.last_epoch or end < fetch.end:
+        return DIVERGED, epoch, end
+    return None

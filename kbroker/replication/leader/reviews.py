@@ -1,0 +1,228 @@
+"""`Reviews`: looks at the in-sync sets that may have to change, and proposes all changes of a review in one command.
+
+Runs only while a partition asks for it. A partition that was never opened has no records: followers join it as soon as
+they are connected, and no broker opens it for that.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from functools import partial
+from math import ceil
+from typing import NamedTuple
+from uuid import UUID
+
+from kbroker.cluster.commands import AlterInSync, InSyncChange
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.cluster.state import PartitionState, Topic
+from kbroker.observe import logs
+from kbroker.replication.context import ReplicationContext
+from kbroker.replication.leader.in_sync import REVIEW_SECONDS, InSyncSet, Membership, Proposal, Review
+from kbroker.replication.leader.role import Leading, role_of
+from kbroker.seams import Timer
+
+logger = logs.get_logger("replication")
+
+# A follower that was taken out for being slow stays out for this time, which doubles while it happens again.
+BARRED_SECONDS_MIN = 1.0
+BARRED_SECONDS_MAX = 8.0
+FORGIVEN_SECONDS = 60.0
+# Partitions without records that one review looks at: some ten milliseconds.
+UNOPENED_PER_REVIEW = 2000
+
+_Key = tuple[UUID, int]
+
+
+class _Bar(NamedTuple):
+    broker_epoch: int
+    until: float
+    seconds: float
+
+
+class Reviews:
+    """The in-sync sets that wait for a review, and the proposals that wait for a decision."""
+
+    def __init__(
+        self, context: ReplicationContext, log: ReplicatedLog, connected: Callable[[], Mapping[int, int]]
+    ) -> None:
+        self._context = context
+        self._log = log
+        self._connected = connected
+        self._open: dict[Leading, None] = {}
+        self._unopened: dict[_Key, None] = {}
+        self._undecided: dict[_Key, Proposal] = {}
+        self._unsent: dict[_Key, Proposal] = {}
+        self._bars: dict[int, _Bar] = {}  # the last one of each follower
+        self._barred: list[int] = []
+        self._timer: Timer | None = None
+        self._stopped = False
+
+    def stop(self) -> None:
+        """Propose nothing more."""
+        self._stopped = True
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def membership(self, topic: Topic, view: PartitionState) -> Membership:
+        """Return what the cluster state says of a partition's in-sync set."""
+        state = self._context.state
+        floor = state.in_sync_floor(topic.name, view)
+        # KIP-966: nobody can ask for more in-sync replicas than there are replicas
+        wanted = min(state.min_insync_replicas(topic.name, view), len(view.replicas) - len(view.adding))
+        serving = len(state.shown_isr(view))
+        return Membership(
+            view.version, view.replicas, view.isr, serving, view.majority, floor, max(floor, wanted)
+        )
+
+    def new_set(self, topic: Topic, index: int, *, epoch_start: int) -> InSyncSet:
+        """Return a partition's in-sync set, with what was proposed before the partition was opened (rule 3)."""
+        view = self.membership(topic, topic.partitions[index])
+        proposal = self._undecided.get((topic.id, index))
+        return InSyncSet(self._context.node_id, view, epoch_start=epoch_start, proposal=proposal)
+
+    # -- reasons for a review
+
+    def add(self, leading: Leading) -> None:
+        """Review an open partition."""
+        self._open[leading] = None
+        self._schedule()
+
+    def add_if_incomplete(self, topic: Topic, index: int) -> None:
+        """Review a partition, open or not, if this broker leads it and a replica is outside its set."""
+        view = topic.partitions[index]
+        if view.leader == self._context.node_id and len(view.isr) < len(view.replicas):
+            partition = self._context.replicas.if_open(topic.name, index)
+            if partition is None:
+                self._unopened[topic.id, index] = None
+                self._schedule()
+            elif (leading := role_of(partition)) is not None:
+                leading.ask_for_review()
+
+    def add_all_incomplete(self) -> None:
+        """Review all incomplete sets: a follower may join that could not before."""
+        for topic, index, _ in self._context.state.partitions():
+            self.add_if_incomplete(topic, index)
+
+    def _schedule(self) -> None:
+        if self._timer is None and not self._stopped:
+            clock = self._context.clock
+            self._timer = clock.call_at(clock.monotonic() + REVIEW_SECONDS, self._review)
+
+    # -- a review
+
+    def _review(self) -> None:
+        self._timer = None
+        facts = self._facts()
+        leaving: Counter[int] = Counter()
+        waiting, self._open = self._open, {}
+        for leading in waiting:
+            if leading.partition.leading is leading:
+                self._review_open(leading, facts, leaving)
+        for key in list(self._unopened)[:UNOPENED_PER_REVIEW]:
+            del self._unopened[key]
+            self._review_unopened(key, facts)
+        for broker, count in leaving.items():
+            self._bar(broker, count, facts.now)
+        self._send()
+        if self._unopened or self._barred:
+            self._schedule()
+
+    def _facts(self) -> Review:
+        context = self._context
+        now, unfenced = context.clock.monotonic(), context.state.unfenced
+        before = self._barred
+        self._barred = [broker for broker in before if self._is_barred(broker, now)]
+        if self._barred != before:
+            self.add_all_incomplete()
+        return Review(
+            now,
+            unfenced,
+            self._connected(),
+            self._barred,
+            slow_reviews=_reviews_in(context.settings.kbroker_replica_slow_ms),
+            lag_reviews=_reviews_in(context.settings.replica_lag_time_max_ms),
+        )
+
+    def _review_open(self, leading: Leading, facts: Review, leaving: Counter[int]) -> None:
+        partition, in_sync = leading.partition, leading.in_sync
+        log, view = partition.log, in_sync.view
+        if partition.high_watermark < log.flushed or view.serving < len(view.replicas):
+            counted = in_sync.counted
+            proposal = in_sync.review(
+                facts, start=log.start, watermark=partition.high_watermark, flushed=log.flushed
+            )
+            if proposal is not None:
+                self._unsent[partition.topic_id, partition.tp.partition] = proposal
+                leaving.update(
+                    each for each in view.members if each not in proposal.members and each in facts.unfenced
+                )
+            if in_sync.counted != counted:
+                partition.log_moved()
+        leading.reviewed(facts.now)
+
+    def _review_unopened(self, key: _Key, facts: Review) -> None:
+        context, (topic_id, index) = self._context, key
+        topic = context.state.topics_by_id.get(topic_id)
+        if topic is None or topic.partitions[index].leader != context.node_id:
+            return
+        if context.replicas.if_open(topic.name, index) is None:
+            proposal = self.new_set(topic, index, epoch_start=0).review(
+                facts, start=0, watermark=0, flushed=0
+            )
+            if proposal is not None:
+                self._unsent[key] = proposal
+
+    # -- slow followers
+
+    def _is_barred(self, broker: int, now: float) -> bool:
+        bar, registered = self._bars[broker], self._context.state.brokers.get(broker)
+        return now < bar.until and registered is not None and registered.epoch == bar.broker_epoch
+
+    def _bar(self, broker: int, partitions: int, now: float) -> None:
+        if broker in self._barred:
+            return
+        last = self._bars.get(broker)
+        seconds = BARRED_SECONDS_MIN
+        if last is not None and now < last.until + FORGIVEN_SECONDS:
+            seconds = min(2 * last.seconds, BARRED_SECONDS_MAX)
+        self._bars[broker] = _Bar(self._context.state.brokers[broker].epoch, now + seconds, seconds)
+        self._barred.append(broker)
+        logger.warning(
+            "slow follower leaves in-sync sets until it has caught up",
+            follower=broker,
+            partitions=partitions,
+            cure="if this repeats, check its disk, CPU and network, or raise kbroker.replica.slow.ms",
+        )
+
+    # -- proposals
+
+    def _send(self) -> None:
+        proposals, self._unsent = self._unsent, {}
+        if proposals:
+            self._undecided |= proposals
+            changes = [
+                InSyncChange(*key, each.version, each.members, each.joining)
+                for key, each in proposals.items()
+            ]
+            self._log.propose(AlterInSync(self._context.node_id, changes), partial(self._ended, proposals))
+
+    def _ended(self, proposals: dict[_Key, Proposal], result: object, error: BaseException | None) -> None:
+        """Send again what is not decided: its members count until the partition's version has moved (rule 21)."""
+        joined: Counter[int] = Counter()
+        for key, proposal in proposals.items():
+            view = self._context.replicas.view_of(key[0].bytes, key[1])
+            if view is not None and view.version == proposal.version:
+                self._unsent[key] = proposal
+                self._schedule()
+            elif self._undecided.get(key) is proposal:
+                del self._undecided[key]
+                joined.update(
+                    broker for broker, _ in proposal.joining if view is not None and broker in view.isr
+                )
+        for broker, count in joined.items():
+            logger.info("follower joined in-sync sets", follower=broker, partitions=count)
+
+
+def _reviews_in(ms: int) -> int:
+    return max(1, ceil(ms / (1000 * REVIEW_SECONDS)))

@@ -1,0 +1,349 @@
+"""`FollowerSession`: one follower's connection to this broker, the partitions that it fetches, and the answers.
+
+A fetch stays open: the leader sends what is written without being asked again, and the follower reports what it has
+flushed. A partition that does not move costs nothing.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from itertools import islice
+from typing import Any, Final
+
+from kbroker.errors import KafkaError, ProtocolError
+from kbroker.net.connection import Connection
+from kbroker.net.regions import REGION_MAP_MIN
+from kbroker.observe import logs
+from kbroker.replication import throttle
+from kbroker.replication.context import ReplicationContext
+from kbroker.replication.frames import (
+    ANSWER,
+    ANSWERS_IN_FLIGHT_MAX,
+    ENTRIES_MAX,
+    FETCH,
+    FORGET,
+    INVITATION,
+    PART,
+    PROGRESS,
+    RECORDS,
+    REQUEST,
+    RESTART,
+    SIZE,
+    THROTTLED_RECORDS,
+    VERSION,
+)
+from kbroker.replication.leader.divergence import Fetch, correction
+from kbroker.replication.leader.role import Feed, Leading, role_of
+from kbroker.storage.region import Region
+
+logger = logs.get_logger("replication")
+
+# Bytes of batches in one answer, beyond the first batch. A small write waits behind two such answers at most.
+ANSWER_BYTES_MAX: Final = 2_000_000
+# A new high watermark waits so long for records to go with.
+WATERMARK_SECONDS: Final = 0.025
+
+
+class FollowerSession:
+    """The fetches of one follower. They end with its connection."""
+
+    def __init__(self, connection: Connection, broker_epoch: int, context: ReplicationContext) -> None:
+        self.connection = connection
+        self.broker: int = connection.context
+        self.broker_epoch = broker_epoch
+        self._context = context
+        self._feeds: dict[int, Feed] = {}  # by number
+        self._early: dict[
+            int, Fetch
+        ] = {}  # the follower's cluster state is newer, or the log could not be read
+        self._ready: dict[Feed, None] = {}  # with something to send, in the order of their turns
+        self._later: dict[Feed, None] = {}  # with a new watermark alone
+        self._held: dict[Feed, None] = {}  # throttled, or their logs could not be read
+        self._invitations: deque[bytes] = deque()
+        self._corrections: deque[bytes] = deque()
+        self._in_flight = 0
+        self._follower_portion = 0  # bytes that the follower's throttle allows in the next answer
+        self._sign_of_life_due = False
+        self._settle_asked = self._later_timer_set = self._held_timer_set = False
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether this broker's cluster state has the registration that the follower names."""
+        broker = self._context.state.brokers.get(self.broker)
+        return broker is not None and broker.epoch == self.broker_epoch
+
+    def close(self) -> None:
+        """Close the connection; `end` follows."""
+        self.connection.close()
+
+    def end(self) -> None:
+        """Forget all fetches: the connection has closed."""
+        for feed in list(self._feeds.values()):
+            self.remove(feed)
+        self._early.clear()
+
+    def failed(self, error: BaseException) -> None:
+        """Close after an error of our own in `settle`; the follower connects again."""
+        logger.exception("answer to a follower failed", error, follower=self.broker)
+        self.close()
+
+    # -- requests
+
+    def handle(self, frame: memoryview, at: int, end: int) -> None:
+        """Take a request of the follower."""
+        _, _, taken, portion, ping, forgets, fetches, reports = REQUEST.unpack_from(frame, at)
+        at += REQUEST.size
+        if at + forgets * FORGET.size + fetches * FETCH.size + reports * PROGRESS.size != end:
+            raise ProtocolError("the size of a follower's request is not that of its entries")
+        self._in_flight -= taken
+        self._follower_portion = portion
+        for _ in range(forgets):
+            self._forget(FORGET.unpack_from(frame, at)[0])
+            at += FORGET.size
+        for _ in range(fetches):
+            self._begin(Fetch(*FETCH.unpack_from(frame, at)))
+            at += FETCH.size
+        for _ in range(reports):
+            number, flushed, start, has_readers = PROGRESS.unpack_from(frame, at)
+            self._report(number, flushed, start, has_readers)
+            at += PROGRESS.size
+        if ping:
+            self._sign_of_life_due = True
+        if ping or self._ready:
+            self._ask_turn()
+
+    def _forget(self, number: int) -> None:
+        self._early.pop(number, None)
+        if number in self._feeds:
+            self.remove(self._feeds[number])
+
+    def _report(self, number: int, flushed: int, start: int, has_readers: bool) -> None:
+        feed = self._feeds.get(number)
+        if feed is not None:
+            if flushed > feed.next_offset:
+                raise ProtocolError(f"a follower has flushed {flushed} records of {feed.next_offset}")
+            feed.report(flushed, start, has_readers)
+        elif number in self._early:
+            self._early[number] = self._early[number]._replace(flushed=flushed, start=start)
+
+    def begin_early(self) -> None:
+        """Try the fetches again that came before this broker knew their epoch."""
+        early, self._early = self._early, {}
+        for fetch in early.values():
+            self._begin(fetch)
+
+    def _begin(self, fetch: Fetch) -> None:
+        """Serve a fetch, correct the follower's log, or keep the fetch until the follower forgets it."""
+        try:
+            leading = self._leading_of(fetch)
+            if leading is None:
+                self._early[fetch.number] = fetch
+                return
+            position = leading.in_sync.positions[self.broker]
+            mend = correction(leading.partition, fetch, in_sync=position in leading.in_sync.counted)
+        except KafkaError:  # the log has said why
+            self._early[fetch.number] = fetch
+            return self._retry_later()
+        if mend is not None:
+            self._corrections.append(PART.pack(fetch.number, mend[0], mend[1], mend[2], 0, 0, 0))
+            return self._ask_turn()
+        feed = Feed(self, fetch.number, leading, position, fetch.end)
+        leading.add(feed)
+        self._feeds[fetch.number] = feed
+        feed.report(fetch.flushed, fetch.start, False)
+
+    def _leading_of(self, fetch: Fetch) -> Leading | None:
+        replicas = self._context.replicas
+        view = replicas.view_of(fetch.topic_id, fetch.partition)
+        if view is None or self.broker not in view.replicas or not self.is_registered:
+            return None
+        if view.leader_epoch != fetch.leader_epoch:  # rule 11
+            return None
+        partition = replicas.by_id(fetch.topic_id, fetch.partition)
+        return None if partition is None else role_of(partition)
+
+    # -- calls from partitions
+
+    def invite(self, leading: Leading) -> None:
+        """Tell the follower that a partition has records. A follower does not open a partition before."""
+        partition = leading.partition
+        self._invitations.append(
+            INVITATION.pack(partition.topic_id.bytes, partition.tp.partition, partition.leader_epoch)
+        )
+        self._ask_turn()
+
+    def remove(self, feed: Feed) -> None:
+        """End a fetch."""
+        del self._feeds[feed.number]
+        self._ready.pop(feed, None)
+        self._later.pop(feed, None)
+        self._held.pop(feed, None)
+        feed.leading.remove(feed)
+
+    def send_soon(self, feed: Feed) -> None:
+        """Put a partition into the next answer."""
+        self._ready[feed] = None
+        if self._in_flight < ANSWERS_IN_FLIGHT_MAX:
+            self._ask_turn()
+
+    def send_later(self, feed: Feed) -> None:
+        """Put a partition into an answer within WATERMARK_SECONDS."""
+        self._later[feed] = None
+        if not self._later_timer_set:
+            self._later_timer_set = True
+            clock = self._context.clock
+            clock.call_at(clock.monotonic() + WATERMARK_SECONDS, self._send_watermarks)
+
+    def _send_watermarks(self) -> None:
+        self._later_timer_set = False
+        later, self._later = self._later, {}
+        for feed in later:
+            self.send_soon(feed)
+
+    def _retry_later(self) -> None:
+        if not self._held_timer_set:
+            self._held_timer_set = True
+            clock = self._context.clock
+            clock.call_at(clock.monotonic() + throttle.PORTION_SECONDS, self._retry)
+
+    def _retry(self) -> None:
+        self._held_timer_set = False
+        held, self._held = self._held, {}
+        for feed in held:
+            self.send_soon(feed)
+        self.begin_early()
+
+    # -- answers
+
+    def _ask_turn(self) -> None:
+        if not self._settle_asked:
+            self._settle_asked = True
+            self._context.turn.settle(self)
+
+    def settle(self) -> None:
+        """Send answers, once all partitions have settled in this turn."""
+        self._settle_asked = False
+        responses = self.connection.responses
+        while responses.open and (self._invitations or self._corrections or self._sign_of_life_due):
+            self._sign_of_life_due = False
+            answer = _Answer(_first_of(self._invitations))
+            for part in _first_of(self._corrections):
+                answer.add(part, None)
+            responses.put(answer.frame())
+        while self._ready and self._in_flight < ANSWERS_IN_FLIGHT_MAX:
+            answer = _Answer([])
+            for feed in list(islice(self._ready, ENTRIES_MAX)):
+                if not self._add(feed, answer):
+                    break
+            if answer.record_bytes:
+                self._in_flight += 1
+                self._context.counters.sent(answer.record_bytes)
+            if answer.parts:
+                responses.put(answer.frame())
+
+    def _add(self, feed: Feed, answer: _Answer) -> bool:
+        """Add what a follower lacks of one partition. False: it does not fit, and is the first of the next answer."""
+        partition = feed.leading.partition
+        log, config = partition.log, partition.config
+        by_leader = by_follower = False
+        room = ANSWER_BYTES_MAX - answer.record_bytes
+        if not feed.is_counted:  # members are never throttled: producers wait for them
+            index = partition.tp.partition
+            by_leader = throttle.names(config.leader_replication_throttled_replicas, index, partition.leader)
+            by_follower = throttle.names(config.follower_replication_throttled_replicas, index, self.broker)
+            portion = self._portion(by_leader, by_follower)
+            if portion <= 0 and feed.next_offset < log.written:
+                return self._hold(feed)
+            room = min(room, portion)
+        offset, region = feed.next_offset, None
+        try:
+            if offset < log.start and offset < log.first_batch_offset():
+                return self._restart(feed, answer)
+            if offset < log.written:
+                first = max(offset, log.start)
+                region = log.read(first, up_to=log.written, max_bytes=room, min_one=not answer.record_bytes)
+                if region is not None:
+                    offset = log.end_of(region, first)
+                elif answer.record_bytes:
+                    return False
+        except KafkaError:  # the log has said why
+            return self._hold(feed)
+        del self._ready[feed]
+        size = 0
+        if region is not None:
+            size = region.size
+            if by_leader:
+                self._context.leader_throttle.take(size, self._context.clock.monotonic())
+            if by_follower:
+                self._follower_portion -= size
+            if offset < log.written:
+                self._ready[feed] = None
+        if feed.mark_sent(log.start, partition.high_watermark, offset):
+            kind = THROTTLED_RECORDS if by_follower else RECORDS
+            answer.add(
+                PART.pack(feed.number, kind, -1, offset, partition.high_watermark, log.start, size), region
+            )
+        return answer.record_bytes < ANSWER_BYTES_MAX
+
+    def _portion(self, by_leader: bool, by_follower: bool) -> int:
+        context = self._context
+        portion = (
+            context.leader_throttle.portion(context.clock.monotonic()) if by_leader else ANSWER_BYTES_MAX
+        )
+        return min(portion, self._follower_portion) if by_follower else portion
+
+    def _hold(self, feed: Feed) -> bool:
+        del self._ready[feed]
+        self._held[feed] = None
+        self._retry_later()
+        return True
+
+    def _restart(self, feed: Feed, answer: _Answer) -> bool:
+        """End a fetch whose next records were deleted before they were sent."""
+        first = feed.leading.partition.log.first_batch_offset()
+        answer.add(PART.pack(feed.number, RESTART, -1, first, 0, 0, 0), None)
+        self.remove(feed)
+        return True
+
+
+def _first_of(entries: deque[bytes]) -> list[bytes]:
+    return [entries.popleft() for _ in range(min(len(entries), ENTRIES_MAX))]
+
+
+class _Answer:
+    """One frame to a follower, while it is put together."""
+
+    __slots__ = ("_has_regions", "_invitations", "_pieces", "parts", "record_bytes")
+
+    def __init__(self, invitations: list[bytes]) -> None:
+        self._invitations = len(invitations)
+        self._pieces: list[Any] = [b"", *invitations]
+        self._has_regions = False
+        self.parts = self.record_bytes = 0
+
+    def add(self, part: bytes, region: Region | None) -> None:
+        """Add a PART and its batches. Small regions are read now, so that one call sends all of them.
+
+        The connection reads large ones when it sends them, and closes if their log was cut meanwhile (rule 22).
+        """
+        self.parts += 1
+        self._pieces.append(part)
+        if region is not None:
+            self.record_bytes += region.size
+            data = _read_if_cached(region) if region.size < REGION_MAP_MIN else None
+            self._pieces.append(region if data is None else data)
+            self._has_regions = self._has_regions or data is None
+
+    def frame(self) -> bytes | list[Any]:
+        """Return the frame, whole or in pieces."""
+        size = ANSWER.size + self._invitations * INVITATION.size + self.parts * PART.size + self.record_bytes
+        self._pieces[0] = SIZE.pack(size) + ANSWER.pack(VERSION, self._invitations, self.parts)
+        return self._pieces if self._has_regions else b"".join(self._pieces)
+
+
+def _read_if_cached(region: Region) -> memoryview | None:
+    view = memoryview(bytearray(region.size))
+    try:
+        return view if region.file.read_into(view, region.at, wait=False) == region.size else None
+    except OSError:  # the connection has a thread read it, or reports the error
+        return None

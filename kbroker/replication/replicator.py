@@ -1,0 +1,125 @@
+"""`Replicator`: gives partitions with several replicas their roles, and keeps a fetcher for each of their leaders.
+
+A broker that runs alone does not import this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.cluster.peers import PeerConnections
+from kbroker.cluster.state import Change, PartitionState, Topic
+from kbroker.config import Settings
+from kbroker.cooperative import RoundRobin
+from kbroker.model import NO_BROKER, BrokerId
+from kbroker.observe import logs
+from kbroker.replication.context import ReplicationContext
+from kbroker.replication.follower.fetcher import Fetcher
+from kbroker.replication.follower.role import Following
+from kbroker.replication.leader.followers import Followers
+from kbroker.replication.partition import Partition
+from kbroker.replication.replicas import Replicas
+from kbroker.replication.roles import ReplicationCounters
+from kbroker.replication.throttle import Throttle
+from kbroker.seams import Clock
+from kbroker.turn import Turn
+
+logger = logs.get_logger("replication")
+
+
+class Replicator:
+    """The replication of one broker. Built before any partition is opened."""
+
+    def __init__(
+        self,
+        replicas: Replicas,
+        log: ReplicatedLog,
+        connections: PeerConnections,
+        *,
+        settings: Settings,
+        turn: Turn,
+        clock: Clock,
+    ) -> None:
+        self.counters = ReplicationCounters()
+        self._context = ReplicationContext(
+            node_id=settings.node_id,
+            state=log.state,
+            replicas=replicas,
+            settings=settings,
+            turn=turn,
+            clock=clock,
+            counters=self.counters,
+            leader_throttle=Throttle(lambda: settings.leader_replication_throttled_rate),
+            follower_throttle=Throttle(lambda: settings.follower_replication_throttled_rate),
+            truncations=RoundRobin(clock, partial(logger.exception, "truncation broke")),
+        )
+        self._connections = connections
+        self._followers = Followers(self._context, log)
+        self._fetchers: dict[BrokerId, Fetcher] = {}
+        self._broker_epoch: int | None = None  # None before the start and after the stop
+        replicas.replicate_with(self)
+
+    def start(self, broker_epoch: int) -> None:
+        """Fetch, and serve followers.
+
+        The broker has applied its own registration `broker_epoch` (rule 10), and has opened and synced all its logs
+        (rule 17).
+        """
+        self._broker_epoch = broker_epoch
+        self._connections.serve_connections(self._followers.on_frame, self._followers.on_close)
+        for fetcher in self._fetchers.values():
+            fetcher.start(broker_epoch)
+        self._connect_to_leaders(view for _, _, view in self._context.state.partitions())
+
+    def stop(self) -> None:
+        """Close all connections, and change no log any more."""
+        self._broker_epoch = None
+        for fetcher in self._fetchers.values():
+            fetcher.stop()
+        for partition in self._context.replicas:
+            if partition.following is not None:
+                partition.following.end()
+        self._followers.stop()
+
+    def take_role(self, partition: Partition, topic: Topic) -> None:
+        """Make an open partition with several replicas lead or follow, as the cluster state says."""
+        context, view = self._context, topic.partitions[partition.tp.partition]
+        if view.leader == context.node_id:
+            return partition.lead(view.leader, view.leader_epoch, self._followers.role_for(partition, topic))
+        following = partition.following
+        if following is None or partition.leader_epoch != view.leader_epoch:
+            fetcher = None if view.leader == NO_BROKER else self._fetcher_of(view.leader)
+            following = Following(partition, fetcher, context)
+            partition.follow(view.leader, view.leader_epoch, following)
+        if following.update(
+            in_sync=context.node_id in view.isr and context.node_id in context.state.unfenced
+        ):
+            partition.call_watchers()
+
+    def apply(self, change: Change) -> None:
+        """Follow a change, after the open partitions have taken their roles."""
+        self._followers.apply(change)
+        for leader in [each for each in self._fetchers if each not in self._context.state.unfenced]:
+            self._fetchers.pop(leader).stop()  # a fenced broker leads nothing
+        self._connect_to_leaders(view for topic in change.topics_created for view in topic.partitions)
+        self._connect_to_leaders(topic.partitions[index] for topic, index in change.partitions_changed)
+        for fetcher in self._fetchers.values():
+            fetcher.open_invited()
+            if change.configs_changed:
+                fetcher.throttle_changed()
+
+    def _connect_to_leaders(self, views: Iterable[PartitionState]) -> None:
+        node_id = self._context.node_id
+        for view in views:
+            if node_id in view.replicas and view.leader not in (node_id, NO_BROKER):
+                self._fetcher_of(view.leader)
+
+    def _fetcher_of(self, leader: BrokerId) -> Fetcher:
+        fetcher = self._fetchers.get(leader)
+        if fetcher is None:
+            fetcher = self._fetchers[leader] = Fetcher(leader, self._context, self._connections)
+            if self._broker_epoch is not None:
+                fetcher.start(self._broker_epoch)
+        return fetcher

@@ -1,0 +1,78 @@
+"""The roles of a partition with several replicas, as the partition and the handlers call them, and their counters.
+
+`leader/` and `follower/` implement the roles. Each lasts for one leader epoch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from kbroker.errors import ErrorCode
+
+
+class LeaderRole(Protocol):
+    """The role of a leader that has followers."""
+
+    shortage: str | None  # why acks=all is refused
+
+    @property
+    def epoch_start(self) -> int: ...
+
+    def settle(self) -> int: ...
+
+    def log_cut(self, end: int) -> None: ...
+
+    def when_deleted(self, start: int, deadline: float, done: Callable[[ErrorCode], None]) -> None: ...
+
+    def read_replica(self, rack: str, offset: int) -> int: ...
+
+    def end(self) -> None: ...
+
+
+class FollowerRole(Protocol):
+    """The role of a replica that does not lead."""
+
+    in_sync: bool
+    leader_watermark: int
+
+    def update(self, *, in_sync: bool) -> bool: ...
+
+    def settle(self) -> int: ...
+
+    def log_cut(self, error: BaseException) -> None: ...
+
+    def note_reader(self) -> None: ...
+
+    def end(self) -> None: ...
+
+
+class ReplicationCounters:
+    """Totals since the start of the broker."""
+
+    __slots__ = ("bytes_in", "bytes_out", "expansions", "shrinks", "truncations")
+
+    def __init__(self) -> None:
+        self.shrinks = 0  # of in-sync sets of open partitions that this broker leads
+        self.expansions = 0
+        self.truncations = 0  # of logs that had diverged from their leader's
+        self.bytes_in = 0  # of batches from leaders
+        self.bytes_out = 0  # of batches to followers
+
+    def set_changed(self, before: tuple[int, ...], after: tuple[int, ...]) -> None:
+        """Count a change of an in-sync set."""
+        if before != after:
+            self.shrinks += any(member not in after for member in before)
+            self.expansions += any(member not in before for member in after)
+
+    def truncated(self) -> None:
+        """Count a truncation."""
+        self.truncations += 1
+
+    def received(self, size: int) -> None:
+        """Count bytes from a leader."""
+        self.bytes_in += size
+
+    def sent(self, size: int) -> None:
+        """Count bytes to a follower."""
+        self.bytes_out += size

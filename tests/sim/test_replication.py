@@ -1,0 +1,445 @@
+"""Partitions with replicas, on simulated brokers: copying, in-sync sets, log starts, throttles, racks, moves."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+
+import pytest
+
+from kbroker.cluster.commands import AlterConfigs, ConfigChange, ElectLeaders, NewReplicas, Reassign
+from kbroker.config import ResourceType
+from kbroker.config.alter import SET, ConfigOp
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.records import build_batch, record
+from tests.sim.client import EARLIEST, records_in
+from tests.sim.cluster import SimCluster
+from tests.support.storage import region_bytes
+
+ALL = (0, 1, 2)
+MB = 1_000_000
+
+
+def create(sim, replicas=ALL, partitions=1, **config):
+    config = {name.replace("_", "."): str(value) for name, value in config.items()}
+    sim.wait(sim.client.create_topic("t", replicas=[replicas] * partitions, config=config))
+    sim.until(lambda: all("t" in each.state.topics for each in sim.brokers if each.serving))
+
+
+def write(sim, *values, **how):
+    return sim.wait(sim.client.produce("t", 0, *values, **how))
+
+
+def view(sim, index=0):
+    return sim.newest.state.topics["t"].partitions[index]
+
+
+def until_in_sync(sim, members=ALL, seconds=60):
+    sim.until(lambda: set(view(sim).isr) == set(members), seconds, f"the in-sync set {members}")
+
+
+def replica(broker):
+    return broker.node.partitions.if_open("t", 0)
+
+
+def stored(broker):
+    """The values in a replica's files, committed or not."""
+    log, found = replica(broker).log, []
+    offset = log.start
+    while (region := log.read(offset, up_to=log.end, max_bytes=MB)) is not None:
+        found += [each.value for each in records_in(region_bytes(region), offset)]
+        offset = log.end_of(region, offset)
+    return found
+
+
+def refusal(sim, work) -> ErrorCode:
+    with pytest.raises(KafkaError) as raised:
+        sim.wait(work)
+    return raised.value.code
+
+
+def syncs(broker):
+    return broker.threads.pools["sync"].work
+
+
+def move(sim, *replicas):
+    sim.propose(sim[0], Reassign([NewReplicas(sim[0].state.topics["t"].id, 0, replicas)]))
+
+
+def set_for_brokers(sim, name, value):
+    sim.propose(
+        sim[0], AlterConfigs([ConfigChange(ResourceType.BROKER, "", [ConfigOp(name, SET, str(value))])])
+    )
+
+
+def numbered(sim, sequence):
+    records = [record(b"%d" % sequence, timestamp=sim.client.now_ms)]
+    return build_batch(records, producer_id=7, producer_epoch=0, base_sequence=sequence)
+
+
+# -- copying
+
+
+@pytest.mark.parametrize("size", [1, 20_000, 100_000, 900_000, 3 * MB])
+def test_acknowledged_batches_are_flushed_on_all_replicas(sim, size):
+    create(sim, max_message_bytes=4 * MB, segment_bytes=4 * MB)
+    values = [bytes([number]) * size for number in range(3)]
+
+    for task in [sim.spawn(sim.client.produce("t", 0, each, at=sim[0])) for each in values]:
+        sim.wait(task)
+
+    assert [3, 3, 3] == [replica(each).log.flushed for each in sim.brokers]
+    assert all(values == stored(each) for each in sim.brokers)
+
+
+def test_followers_flush_a_record_while_the_leaders_fsync_still_runs(sim):
+    create(sim)
+    syncs(sim[0]).hold()
+    produced = sim.spawn(sim.client.produce("t", 0, b"a"))
+    sim.run(2)
+
+    assert ([0, 1, 1], ALL) == ([replica(each).log.flushed for each in sim.brokers], view(sim).isr)
+    assert not produced.done()
+
+
+def test_a_batch_that_is_damaged_at_the_leader_is_not_copied(sim):
+    create(sim, replicas=[0])
+    write(sim, b"whole")
+    write(sim, b"damaged")
+    file = replica(sim[0]).log.segments[0].file
+    file.truncate(file.size - 2)
+    file.append([b"X\0"])
+
+    move(sim, 0, 1)
+    sim.run(10)
+
+    assert ([b"whole"], (0,)) == (stored(sim[1]), view(sim).isr)
+    assert 1 <= len(sim[1].lines("offset 1 has a wrong CRC")) <= 2
+
+
+def test_followers_go_on_after_their_connections_were_reset(sim):
+    create(sim)
+    for number in range(5):
+        write(sim, b"%d" % number, acks=1)
+        sim.break_connections(sim[0], sim[1 + number % 2])
+    write(sim, b"last")
+    until_in_sync(sim)
+
+    assert stored(sim[0]) == stored(sim[1]) == stored(sim[2])
+
+
+def test_a_follower_with_a_full_disk_leaves_the_set_and_returns_when_there_is_room(sim):
+    create(sim)
+    write(sim, b"a")
+    sim[2].fail_disk(errno.ENOSPC, lambda operation, path: "/t-0/" in path and "sync" not in operation)
+    write(sim, b"b")
+    assert (0, 1) == view(sim).isr
+
+    sim[2].mend_disk()
+    until_in_sync(sim)
+    assert [b"a", b"b"] == stored(sim[2])
+
+
+def test_unused_partitions_fail_over_and_regain_their_replicas_without_being_opened(sim):
+    create(sim, partitions=300)
+    sim[0].kill()
+    until_in_sync(sim, (1, 2))
+    sim.start()
+    sim.until(lambda: all(view(sim, index).isr == ALL for index in range(300)))
+
+    sim.run(1)
+    assert [0, 0, 0] == [len(each.node.partitions) for each in sim.brokers]
+    assert 1 == len(sim[1].lines("follower joined"))
+
+
+def test_the_watermark_of_a_restarted_leader_comes_from_its_checkpoint(sim):
+    create(sim, replicas=[0, 1])
+    write(sim, b"committed")
+    sim[1].kill()
+    write(sim, b"alone", acks=1)
+    sim.stop(sim[0])
+    sim.start(sim[0])
+
+    assert [b"committed"] == [
+        each.value for each in records_in(sim.wait(sim.client.fetch("t", 0, 0)).records)
+    ]
+    assert ErrorCode.OFFSET_NOT_AVAILABLE == refusal(sim, sim.client.list_offset("t", 0, at=sim[0]))
+
+
+# -- divergence
+
+
+@pytest.mark.parametrize("lost", [2, 7])  # the producer's state is cut in memory, or read from the log
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_deposed_leader_drops_its_tail_and_the_sequences_in_it(sim, lost, restarts):
+    create(sim)
+    sim.wait(sim.client.produce_batch("t", 0, numbered(sim, 0)))
+    sim.isolate(sim[0])
+    for sequence in range(1, 1 + lost):
+        sim.wait(sim.client.produce_batch("t", 0, numbered(sim, sequence), acks=1, at=sim[0]))
+    sim.until(lambda: replica(sim[1]).is_leader)
+    write(sim, b"other", at=sim[1])
+    if restarts:
+        sim.stop(sim[0])
+    sim.heal()
+    sim.start()
+    until_in_sync(sim)
+    sim.propose(sim[0], ElectLeaders([(sim[0].state.topics["t"].id, 0)]))
+
+    offsets = [sim.wait(sim.client.produce_batch("t", 0, numbered(sim, each), at=sim[0])) for each in (0, 1)]
+
+    assert [0, 2] == offsets
+    assert all([b"0", b"other", b"1"] == stored(each) for each in sim.brokers)
+
+
+def test_a_new_leader_recognises_a_batch_that_the_old_one_had_taken(sim):
+    create(sim)
+    for sequence in range(3):
+        sim.wait(sim.client.produce_batch("t", 0, numbered(sim, sequence)))
+    sim[0].kill()
+
+    assert 1 == sim.wait(sim.client.produce_batch("t", 0, numbered(sim, 1)))
+    assert [b"0", b"1", b"2"] == sim.wait(sim.client.values("t"))
+
+
+def test_after_an_unclean_election_a_follower_truncates_below_its_watermark(sim):
+    create(sim, replicas=[0, 1], min_insync_replicas=1)
+    write(sim, b"a")
+    sim.stop(sim[1])
+    write(sim, b"lost", b"too")
+    sim.stop(sim[0])
+    sim.start(sim[1])
+    sim.until(lambda: view(sim).leader < 0)
+    sim.propose(sim[1], ElectLeaders([(sim[1].state.topics["t"].id, 0)], unclean=True))
+    write(sim, b"b")
+    sim.start()
+    until_in_sync(sim, (0, 1))
+
+    assert ([b"a", b"b"], 2) == (stored(sim[0]), replica(sim[0]).high_watermark)
+
+
+def test_committed_offsets_move_with_their_partitions_leader(sim):
+    create(sim)
+    for offset in range(1, 4):
+        sim.wait(sim.client.commit("g", "t", 0, offset))
+        sim.wait(sim.client.coordinator("g")).power_cut()
+
+        assert offset == sim.wait(sim.client.committed("g", "t", 0))
+        sim.start()
+        sim.run(2)
+
+
+# -- in-sync sets
+
+
+def test_a_slow_member_leaves_early_and_returns_when_it_has_caught_up(sim):
+    create(sim)
+    syncs(sim[2]).hold()
+    began = sim.now
+    write(sim, b"a")
+    assert (0, 1) == view(sim).isr
+    assert sim.now - began < 1
+
+    syncs(sim[2]).release()
+    sim.run(3)
+    counters = sim[0].node.partitions.replicator.counters
+    assert (ALL, 1, 1) == (view(sim).isr, counters.shrinks, counters.expansions)
+
+
+def test_a_member_that_is_slow_again_stays_out_for_longer(sim):
+    create(sim)
+    absences = []
+    for _ in range(5):
+        syncs(sim[2]).hold()
+        write(sim, b"a")
+        syncs(sim[2]).release()
+        began = sim.now
+        until_in_sync(sim)
+        absences.append(round(sim.now - began))
+
+    assert [1, 2, 4, 8, 8] == absences
+
+
+def test_a_follower_that_is_always_a_little_behind_joins_under_steady_load(sim):
+    create(sim, replicas=[0, 1])
+    sim[2].disk_seconds = 0.03
+
+    async def load():
+        while True:
+            await sim.client.produce("t", 0, b"a", acks=1)
+            await asyncio.sleep(0.001)
+
+    sim.spawn(load())
+    sim.run(0.1)
+    move(sim, *ALL)
+
+    until_in_sync(sim, seconds=2)
+    assert replica(sim[2]).log.flushed >= replica(sim[0]).high_watermark
+
+
+@pytest.mark.parametrize(("replicas", "config"), [([0, 2], {}), (ALL, {"min_insync_replicas": 3})])
+def test_too_few_in_sync_replicas_refuse_acks_all_before_anything_is_stored(sim, replicas, config):
+    create(sim, replicas, **config)
+    sim.stop(sim[2])
+    sim.run(1)
+
+    assert ErrorCode.NOT_ENOUGH_REPLICAS == refusal(sim, sim.client.produce("t", 0, b"all", at=sim[0]))
+    assert 0 == write(sim, b"one", acks=1)
+    assert [] == sim.wait(sim.client.values("t"))
+
+    sim.wait(sim.client.set_config("t", "min.insync.replicas", "1"))
+    assert 1 == write(sim, b"all")
+
+
+# -- log starts, retention, compaction
+
+
+def test_deleted_records_do_not_come_back_with_another_leader(sim):
+    create(sim)
+    write(sim, b"a", b"b", b"c")
+    sim.wait(sim.client.delete_records("t", 0, 2))
+    for broker in sim.brokers:
+        broker.power_cut("none")
+    sim.start(sim[1], sim[2])
+
+    assert 2 == sim.wait(sim.client.list_offset("t", 0, EARLIEST))
+
+
+@pytest.mark.parametrize("start", [1, 2, 3, 4])  # at its end, beyond it, inside a batch, at the leader's end
+def test_a_follower_whose_next_records_were_deleted_begins_at_the_leaders_start(sim, start):
+    create(sim)
+    write(sim, b"a")
+    sim.stop(sim[2])
+    write(sim, b"b")
+    write(sim, b"c", b"d")
+    sim.wait(sim.client.delete_records("t", 0, start))
+    sim.start()
+    until_in_sync(sim)
+    sim[2].power_cut("none")
+    sim.isolate(sim[0])
+    sim.start()
+
+    assert (start, 4) == (replica(sim[2]).log.start, replica(sim[2]).log.end)
+    assert [b"a", b"b", b"c", b"d"][start:] == stored(sim[2])
+
+
+def test_followers_delete_old_segments_when_their_leader_does_whatever_their_clocks_say():
+    with SimCluster(3, options={"log.retention.check.interval.ms": "1000"}) as sim:
+        sim[1].wall_skew_ms, sim[2].wall_skew_ms = 600_000, -600_000
+        sim.start()
+        create(sim, retention_ms=10_000, segment_ms=1000)
+        write(sim, b"old")
+        sim.run(7)
+        write(sim, b"new")
+        assert all([b"old", b"new"] == stored(each) for each in sim.brokers)
+
+        sim.run(6)
+        assert [[1]] * 3 == [[segment.base for segment in replica(each).log.segments] for each in sim.brokers]
+
+
+@pytest.mark.parametrize("policy", ["compact", "delete"])
+def test_a_copy_of_a_compacted_log_has_its_epochs_and_survives_a_power_cut(policy):
+    with SimCluster(3, options={"log.cleaner.backoff.ms": "1000"}) as sim:
+        sim.start()
+        create(sim, [0, 1], cleanup_policy="compact", segment_ms=100, min_cleanable_dirty_ratio=0.01)
+        for number in range(9):
+            write(sim, b"%d" % number, key=b"k")
+            sim.run(0.2)
+            if number % 3 == 2:
+                sim.stop(sim.leader_of("t"))
+                sim.start()
+        sim.run(10)
+        assert [b"7", b"8"] == stored(sim[0]) == stored(sim[1])
+        sim.wait(sim.client.set_config("t", "cleanup.policy", policy))
+
+        move(sim, *ALL)
+        until_in_sync(sim)
+        sim[2].power_cut("none")
+        sim.start()
+
+        assert [] == sim[2].lines("torn tail") + sim[2].lines("segment cut")
+        assert [0, 3, 6] == [start for _, start in replica(sim[2]).log.epochs.pairs]
+        assert [b"7", b"8"] == stored(sim[2])
+
+
+# -- moves and throttles
+
+
+def test_a_replica_that_moves_away_is_removed_and_can_come_back(sim):
+    create(sim, replicas=[0])
+    write(sim, b"a")
+    move(sim, 1)
+    sim.until(lambda: replica(sim[0]) is None)
+    assert not sim[0].disk.exists(f"{sim[0].node.directory.path}/t-0")
+    write(sim, b"b")
+
+    move(sim, 0)
+    until_in_sync(sim, [0])
+    assert [b"a", b"b"] == sim.wait(sim.client.values("t"))
+
+
+@pytest.mark.parametrize(("side", "named"), [("leader", "0:0"), ("follower", "0:2"), ("follower", "*")])
+def test_a_throttle_limits_a_follower_that_catches_up_and_no_member(sim, side, named):
+    set_for_brokers(sim, f"{side}.replication.throttled.rate", 50_000)
+    create(sim, [0, 1], **{f"{side}_replication_throttled_replicas": named})
+    began = sim.now
+    for _ in range(100):
+        write(sim, bytes(10_000))
+    assert sim.now - began < 5
+
+    move(sim, *ALL)
+    sim.run(10)
+    assert 45 <= replica(sim[2]).log.end <= 55
+    assert 100 - replica(sim[2]).log.end == replica(sim[2]).lag
+
+    set_for_brokers(sim, f"{side}.replication.throttled.rate", 100 * MB)
+    until_in_sync(sim, seconds=1)
+
+
+# -- consumers at followers
+
+
+@pytest.fixture
+def racks():
+    with SimCluster(3) as sim:
+        for broker, rack in zip(sim.brokers, "abc", strict=True):
+            broker.options["broker.rack"] = rack
+        sim.start()
+        create(sim)
+        write(sim, b"a")
+        yield sim
+
+
+def test_the_leader_sends_a_consumer_to_the_member_in_its_rack(racks):
+    answers = [
+        racks.wait(racks.client.fetch("t", 0, 0, rack=rack, wait_ms=60_000)) for rack in ("a", "c", "x", "")
+    ]
+
+    assert [-1, 2, -1, -1] == [each.preferred_read_replica for each in answers]
+    assert [True, False, True, True] == [bool(each.records) for each in answers]
+
+
+def test_a_follower_serves_a_record_only_once_it_is_committed(racks):
+    reading = racks.spawn(racks.new_client("reader").fetch("t", 0, 1, rack="c", wait_ms=5000, at=racks[2]))
+    syncs(racks[0]).hold()
+    write(racks, b"b", acks=1)
+    racks.run(1)
+    assert (2, False) == (replica(racks[2]).log.flushed, reading.done())
+
+    syncs(racks[0]).release()
+    assert [b"b"] == [each.value for each in records_in(racks.wait(reading, 0.02).records)]
+
+
+def test_a_follower_never_makes_a_consumer_reset_its_position(racks):
+    assert ErrorCode.OFFSET_NOT_AVAILABLE == refusal(
+        racks, racks.client.fetch("t", 0, 5, rack="c", at=racks[2])
+    )
+
+
+def test_a_follower_that_leaves_the_set_sends_its_consumers_back(racks):
+    reading = racks.spawn(racks.new_client("reader").fetch("t", 0, 1, rack="c", wait_ms=5000, at=racks[2]))
+    syncs(racks[2]).hold()
+    write(racks, b"b")
+
+    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refusal(racks, reading)
+    assert -1 == racks.wait(racks.client.fetch("t", 0, 1, rack="c")).preferred_read_replica

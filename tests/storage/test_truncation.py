@@ -1,0 +1,154 @@
+"""A follower's truncation: what waits for the disk, what a cancellation leaves, and a power cut at every step."""
+
+from __future__ import annotations
+
+from itertools import count
+
+import pytest
+
+from kbroker.cooperative import RoundRobin
+from kbroker.model import TopicPartition
+from kbroker.storage.offset_checkpoints import RECOVERY_FILE
+from kbroker.storage.truncation import Truncation
+from tests.support.memory_disk import Crashed, MemoryDisk
+from tests.support.partitions import Stand
+from tests.support.storage import TOPIC_ID, batch, config
+
+OLD = [b"old%d" % number for number in range(9)]
+
+
+class Follower:
+    """A log of nine batches of one producer, after a clean stop: recovery point and snapshot are at its end."""
+
+    def __init__(self, seed: int = 0, segment_bytes: int = 1 << 20) -> None:
+        topic = config(segment_bytes=segment_bytes)
+        before = Stand(MemoryDisk(seed=seed), topic=topic)
+        for sequence, value in enumerate(OLD):
+            before.log.append(numbered(value, sequence), 1)
+        before.settle()
+        before.broker.directory.close()
+        self.stand = Stand(before.disk, topic=topic, epoch=1)
+        self.disk, self.log = self.stand.disk, self.stand.log
+        self.ended: list[BaseException | None] = []
+        self._steps = RoundRobin(self.stand.clock, self.ended.append)
+
+    def truncate(self, offset: int, log=None, *, restart: bool = False) -> Truncation:
+        truncation = Truncation(
+            log or self.log, offset, restart=restart, steps=self._steps, done=self.ended.append
+        )
+        truncation.begin()
+        return truncation
+
+    def step(self) -> None:
+        if not self.stand.broker.threads.step():
+            self.stand.clock.advance(0)
+
+    def until_cut(self, logs: int = 1) -> None:
+        for _ in range(20 * logs):
+            if len(self.ended) < logs:
+                self.step()
+        assert [None] * logs == self.ended
+
+
+def numbered(value: bytes, sequence: int):
+    return batch(value, producer_id=7, producer_epoch=0, base_sequence=sequence)
+
+
+@pytest.mark.parametrize("keep", ["none", "torn", "all"])
+@pytest.mark.parametrize("segment_bytes", [250, 1 << 20])
+def test_a_power_cut_at_any_step_leaves_the_old_log_or_the_new_one(keep, segment_bytes):
+    new = [*OLD[:4], b"new4", b"new5"]
+    for point in count(1):
+        follower = Follower(point, segment_bytes)
+        follower.disk.crash_at = follower.disk.operations + point
+        try:
+            follower.truncate(4)
+            follower.until_cut()
+            for sequence in (4, 5):  # at once, as if it were elected now
+                follower.log.append(numbered(new[sequence], sequence), 1)
+            follower.stand.settle()
+        except Crashed:
+            after = follower.stand.crash(keep)
+            values = after.values()
+            assert values in (OLD[: len(values)], new[: len(values)]), point
+            assert (True, False) == (len(values) >= 4, after.log.lost), point
+            assert None is after.log.check_sequence(numbered(b"next", len(values))), point
+        else:
+            break
+    assert (new, True) == (follower.stand.crash(keep).values(), point > 5)
+
+
+@pytest.mark.parametrize("keep", ["none", "torn", "all"])
+def test_a_restart_is_durable_once_its_cut_is_flushed(keep):
+    follower = Follower(segment_bytes=250)
+    follower.truncate(20, restart=True)
+    follower.until_cut()
+    follower.stand.turn()
+    follower.stand.broker.threads.waiting.pop(0)  # the checkpoint of log starts never gets written
+    follower.stand.settle()
+    assert not follower.log.unsynced.has_cut
+
+    after = follower.stand.crash(keep)
+    assert (20, 20, False) == (after.log.start, after.log.end, after.log.lost)
+
+
+def test_an_append_before_the_flush_of_a_cut_syncs_the_cut_first():
+    follower = Follower()
+    follower.truncate(4)
+    follower.until_cut()
+    follower.log.append(numbered(b"new4", 4), 2)
+
+    assert OLD[:4] == follower.stand.crash("none").values()
+
+
+def test_a_flush_that_began_before_a_cut_does_not_make_it_durable():
+    follower = Follower()
+    follower.log.append(numbered(b"old9", 9), 1)
+    follower.stand.turn()
+    work, done = follower.stand.broker.threads.waiting.pop()
+    result = work()
+    follower.truncate(9)
+    follower.until_cut()
+
+    done(result, None)
+    assert (True, 9) == (follower.log.unsynced.has_cut, follower.log.flushed)
+    follower.stand.settle()
+    assert (False, OLD) == (follower.log.unsynced.has_cut, follower.stand.crash("none").values())
+
+
+@pytest.mark.parametrize("steps", range(4))
+def test_a_cancelled_truncation_leaves_records_and_producers(steps):
+    follower = Follower()
+    truncation = follower.truncate(4)
+    for _ in range(steps):
+        follower.step()
+    truncation.cancel()
+    for _ in range(10):
+        follower.step()
+
+    assert ([], OLD) == (follower.ended, follower.stand.values())
+    assert 8 == follower.log.check_sequence(numbered(OLD[8], 8))
+
+
+def test_truncations_of_many_logs_share_their_checkpoint_and_sync_nothing_on_the_loop():
+    follower = Follower()
+    stand, operations = follower.stand, follower.disk.log
+    logs = [
+        stand.broker.directory.log(TopicPartition("many", each), TOPIC_ID, config()) for each in range(50)
+    ]
+    for log in logs * 2:
+        log.append(batch(b"a"), 1)
+    stand.settle()
+    stand.broker.directory.checkpoint()
+    stand.settle()
+    operations.clear()
+
+    for log in logs:
+        follower.truncate(1, log)
+    assert [] == operations
+    stand.settle()
+    assert 2 == sum(name == "rename" and RECOVERY_FILE in path for name, path in operations)
+    operations.clear()
+    follower.until_cut(len(logs))
+
+    assert ["truncate"] * 50 == [name for name, _ in operations]
