@@ -24,7 +24,7 @@ from kbroker.storage.folder import LogFolder
 from kbroker.storage.log_start import LogStart
 from kbroker.storage.producers import ProducerStates
 from kbroker.storage.region import Region, base_offset_at, find_region, offset_after
-from kbroker.storage.segment import INT32_MAX, OFFSET_MAX, Segment
+from kbroker.storage.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, OFFSET_MAX, Segment
 from kbroker.storage.segments import Segments, has_room
 from kbroker.storage.snapshots import Snapshots, took_batch
 from kbroker.storage.unsynced import Unsynced
@@ -390,7 +390,7 @@ class PartitionLog:
             ):
                 return segment
             # a copy of a compacted log may have a gap before the batch
-            return self._roll_at(self.end if last - self.end <= INT32_MAX else base)
+            return self._roll_at(self.end if base - self.end <= GAP_IN_SEGMENT_MAX else base)
         except (OSError, scan.Damaged) as error:
             raise self._take_back(error) from error
 

@@ -15,7 +15,15 @@ from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.storage import retention, scan
 from kbroker.storage.index import OffsetIndex, TimeIndex
 from kbroker.storage.scan import SLICE_BYTES
-from kbroker.storage.segment import ABORTED, CLEANED, DELETED, INT32_MAX, OFFSET_MAX, SNAPSHOT, Segment
+from kbroker.storage.segment import (
+    ABORTED,
+    CLEANED,
+    DELETED,
+    GAP_IN_SEGMENT_MAX,
+    OFFSET_MAX,
+    SNAPSHOT,
+    Segment,
+)
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -108,7 +116,7 @@ def recover(
     while at < len(segments):
         segment = segments[at]
         # a follower begins a segment at its log's end, unless the index cannot span the gap
-        may_skip = found.end < segment.base <= compacted_to or segment.base - found.end > INT32_MAX // 2
+        may_skip = found.end < segment.base <= compacted_to or segment.base - found.end > GAP_IN_SEGMENT_MAX
         if at > first and segment.base != found.end and not (found.gaps and may_skip):
             why = f"its first offset is {segment.base}, {found.end} is next"
             _drop(disk, folder, segments, at, found.end, why)

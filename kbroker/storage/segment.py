@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from kbroker.seams import Buffer, Disk, File
 
 INT32_MAX = 2**31 - 1
+# Offsets that may be missing between the base of a new segment and its first batch. The rest of the index is for records.
+GAP_IN_SEGMENT_MAX = INT32_MAX // 2
 OFFSET_MAX = 2**63 - 1
 DELETED = ".deleted"
 CLEANED = ".cleaned"

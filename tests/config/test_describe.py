@@ -87,6 +87,9 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.max.unauthenticated.connections.per.ip",
         "kbroker.fsync.before.ack",
         "kbroker.audit.log",
+        "kbroker.replica.slow.ms",
+        "leader.replication.throttled.rate",  # Kafka lists these two only while they are set
+        "follower.replication.throttled.rate",
         "super.users",  # these two are options of Kafka's authorizer, not of its broker
         "allow.everyone.if.no.acl.found",
         "kbroker.batch.decompressed.bytes.max",

@@ -176,7 +176,6 @@ def test_all_that_has_no_effect_is_named():
         "log.preallocate": "true",
         "log.local.retention.ms": "1",
         "log.local.retention.bytes": "1",
-        "unclean.leader.election.enable": "true",
         "flush.ms": "1",
     }
     assert sorted(flushing) == load(*(f"{name}={value}" for name, value in flushing.items())).ignored

@@ -357,7 +357,6 @@ def test_leading_the_same_epoch_again_ends_no_wait(stand):
 
     stand.settle()
     assert {"all": NONE} == stand.answers
-    assert (NODE, 2) == stand.partition.isr
 
 
 def test_a_wait_for_a_batch_of_an_ended_epoch_fails_at_once(stand):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import random
+from types import SimpleNamespace
 
 import pytest
 
@@ -352,8 +353,8 @@ def test_a_callback_that_raises_does_not_stop_the_others():
 
 def test_too_few_in_sync_replicas_refuse_a_change():
     bench = Bench()
-    bench.stand.partition.config = config(min_insync_replicas=2)
-    bench.stand.partition.replicas = 2
+    partition = bench.stand.partition
+    partition.lead(partition.leader, 0, SimpleNamespace(shortage="one of two is in sync", settle=lambda: 0))
     bench.put("a", (b"k", b"1"))
     bench.settle()
 
