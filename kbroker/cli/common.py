@@ -108,7 +108,6 @@ _CONNECTION = (
     _file_option("--cert", "Our own certificate chain, PEM. Implies --tls."),
     _file_option("--key", "Its private key, PEM [default: it is in --cert's file]."),
     click.option(
-        "-u",
         "--sasl-user",
         metavar="NAME",
         is_eager=True,

@@ -155,7 +155,7 @@ def test_a_login_on_a_listener_without_sasl_says_so(cli):
 
 def test_the_doctor_checks_the_login(cli):
     assert "accepted by SCRAM-SHA-512, without TLS" in cli("doctor", *ADMIN).out
-    assert "check the user and the password" in cli("doctor", "-u", "nobody", code=1).out
+    assert "check the user and the password" in cli("doctor", "--sasl-user", "nobody", code=1).out
     assert "give --sasl-user" in cli("doctor", code=1).out
 
 
