@@ -20,7 +20,7 @@ from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Broker, Change
 from kbroker.config import Settings
 from kbroker.errors import ErrorCode, KafkaError, StartError
-from kbroker.model import Endpoint, TopicPartition
+from kbroker.model import NO_BROKER, Endpoint, TopicPartition
 from kbroker.observe import logs
 from kbroker.peers.links import Links
 from kbroker.replication.replicas import Replicas
@@ -74,6 +74,8 @@ class Membership:
         self._registered = False
         self._replicator: Replicator | None = None
         self._ready = False
+        # It was in all its in-sync sets once. Until then a rolling restart must not take the next broker away.
+        self._caught_up = False
         self._refusal: BaseException | None = None  # ends the start
         self._event = asyncio.Event()  # something that a start or a stop may wait for has happened
         self.links = Links(
@@ -110,7 +112,22 @@ class Membership:
             return None
         if not self.leased():
             return f"the broker has lost touch with the controller: {self.log.waiting_for()}"
-        return None if self._settings.node_id in self.log.state.unfenced else "the broker is fenced"
+        if self._settings.node_id not in self.log.state.unfenced:
+            return "the broker is fenced"
+        if not self._caught_up and (behind := self._partitions_behind()):
+            return f"the broker catches up with the leaders of {behind} partitions"
+        self._caught_up = True
+        return None
+
+    def _partitions_behind(self) -> int:
+        own = self._settings.node_id
+        return sum(
+            own in each.replicas
+            and own not in each.isr
+            and own not in each.adding
+            and each.leader != NO_BROKER
+            for _, _, each in self.log.state.partitions()
+        )
 
     # -- start
 
@@ -163,6 +180,7 @@ class Membership:
         named = {(topic_id, tp.partition) for tp, topic_id in lost.items()}
         await self._register(clean=opened.clean_epoch != UNKNOWN_EPOCH, lost=named | opened.missing)
         self._directory.forget_lost(lost, opened.missing)
+        self._directory.clear_nameless()
 
     async def give_up(self, damaged: Mapping[TopicPartition, UUID]) -> None:
         """Leave the in-sync sets of damaged logs, and put their folders aside: they are fetched anew."""

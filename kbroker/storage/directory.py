@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -134,6 +135,7 @@ class LogDirectory:
         self._rewrite = False
         self._unchecked = RecoveryProgress(path, clock)
         self._lost: set[TopicPartition] = set()  # they had records, their folders are gone
+        self._nameless: list[TopicPartition] = []  # folders without a topic id, as a power cut may leave them
         self._doomed: set[TopicPartition] = set()  # deleted, and their folders could not be renamed
         # topic ids of the folders that were there when it was opened, until each is opened: not read again
         self._seen: dict[TopicPartition, UUID] = {}
@@ -270,6 +272,13 @@ class LogDirectory:
         for topic_id, index in missing:
             self._strike(topic_id, index)
 
+    def clear_nameless(self) -> None:
+        """Put aside the folders that hold records and no topic id: their partitions may never be opened here again."""
+        for tp in self._nameless:
+            with suppress(FileNotFoundError, NotADirectoryError):  # only its name is like a partition's
+                if self._has_bytes(tp):
+                    self._clear(tp, None)
+
     def _strike(self, topic_id: UUID, index: int) -> None:
         if self.context.roster is not None:
             self.context.roster.remove(topic_id, index)
@@ -285,6 +294,8 @@ class LogDirectory:
             topic_id = read_partition_metadata(self.disk, f"{self.path}/{name}")
             if topic_id is not None:
                 found[TopicPartition(match[1], int(match[2]))] = topic_id
+            else:
+                self._nameless.append(TopicPartition(match[1], int(match[2])))
         return found
 
     def noted_epoch(self, tp: TopicPartition) -> int:

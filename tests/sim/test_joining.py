@@ -98,6 +98,17 @@ def test_a_topic_that_was_deleted_while_its_broker_was_away_stays_deleted(sim, s
     assert [] == folders(sim[1], "orders")
 
 
+def test_records_without_a_topic_id_are_put_aside_although_their_topic_is_gone(sim):
+    write(sim, "orders", 1, b"a")
+    sim[1].kill()
+    sim[1].remove("orders-0/partition.metadata")
+    sim.wait(sim.client.delete_topic("orders"))
+
+    sim.start()
+
+    assert 1 == len(folders(sim[1], "-stray"))
+
+
 def test_catching_up_on_an_old_deletion_spares_the_newer_topic_of_that_name(sim):
     write(sim, "t", 1, b"old")
     sim.run(1)
