@@ -327,6 +327,8 @@ class Membership:
             self._heartbeats.registered(self.registration.epoch, ready=self._ready)
         elif self._registered:
             self._registered = False
+            if self._replicator is not None:
+                self._replicator.stop()
             self._on_expelled(self._why_expelled())
 
     def _why_expelled(self) -> str:

@@ -10,8 +10,9 @@ import re
 from contextlib import suppress
 from uuid import UUID
 
-from kbroker.seams import Disk
+from kbroker.seams import Disk, NotOpened
 from kbroker.storage.checkpoints import read_partition_metadata
+from kbroker.storage.failures import FULL
 
 FOLDER = "replicas"
 _NAME = re.compile(r"([0-9a-f]{32})-(\d+)")
@@ -39,12 +40,15 @@ class Roster:
         An earlier entry could outlive the folder in a power cut, and all replicas would report a loss.
         """
         number = folder.rpartition("-")[2]
-        topic_id = read_partition_metadata(self._disk, folder)
-        if topic_id is None or not number.isdigit():  # deleted meanwhile
-            return
-        path = f"{self._path}/{topic_id.hex}-{number}"
-        if not self._disk.exists(path):
-            self._disk.open(path, create=True).close()
+        try:
+            topic_id = read_partition_metadata(self._disk, folder)
+            if topic_id is None or not number.isdigit():  # deleted meanwhile
+                return
+            self._disk.open(f"{self._path}/{topic_id.hex}-{number}", create=True).close()
+        except OSError as error:
+            if error.errno in FULL:  # no reason to end the broker: the next checkpoint names the partition
+                return
+            raise NotOpened(error.errno, error.strerror, error.filename) from error  # no fsync has failed
         self._disk.sync_dir(self._path)
 
     def remove(self, topic_id: UUID, partition: int) -> None:

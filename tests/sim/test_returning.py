@@ -1,5 +1,7 @@
 """Replicas that come back with less than they had, and what the controller does for partitions by itself."""
 
+import errno
+
 import pytest
 
 from kbroker.cluster import commands as c
@@ -78,6 +80,20 @@ def test_a_power_cut_of_all_during_the_first_write_is_no_lost_folder(sim, operat
     assert len(view(sim).isr) >= 2
     offset = sim.wait(first)
     assert b"a" == sim.wait(sim.client.values("t"))[offset]
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EMFILE])
+def test_a_passing_error_in_the_roster_of_folders_ends_no_broker(sim, code):
+    create(sim)
+    sim[0].fail_disk(code, lambda _, path: "/replicas/" in path)
+    pending = sim.spawn(sim.client.produce("t", 0, b"a", at=sim[0]))
+    sim.run(0.5)
+    assert [] == sim[0].disk.list(f"{DATA_DIR}/replicas")
+
+    sim[0].mend_disk()
+
+    assert 0 == sim.wait(pending)
+    assert sim[0].serving
 
 
 def test_a_restarted_broker_is_ready_when_it_is_back_in_its_sets(sim):
