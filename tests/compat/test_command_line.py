@@ -266,6 +266,6 @@ def test_doctor_checks_the_advertised_address_too(kbroker: Callable[..., str], p
 
     assert host == "127.0.0.1"
     assert told["ok"], told
-    assert [True] == [
+    assert [True] * len(peer.ports) == [
         each["status"] == "ok" for each in told["checks"] if each["check"].endswith(": cluster")
     ]
