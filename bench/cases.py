@@ -7,13 +7,35 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from bench import authorization, cluster_life, compaction, fresh, groups, loaded, logins, neighbours, scrape
+from bench import (
+    authorization,
+    cluster_life,
+    compaction,
+    fresh,
+    groups,
+    loaded,
+    logins,
+    neighbours,
+    replicated,
+    scrape,
+)
 from bench.brokers import Peer
 from bench.common import Bench
 
 # What Kafka has no counterpart to.
 KBROKER_ONLY = frozenset(
-    {"scaling", "partitions", "fsync", "group-memory", "scrape", "counting", "authorization", "cluster-kills"}
+    {
+        "scaling",
+        "partitions",
+        "fsync",
+        "group-memory",
+        "scrape",
+        "counting",
+        "failover",
+        "catch-up",
+        "authorization",
+        "cluster-kills",
+    }
 )
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
@@ -35,6 +57,9 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "authorization": authorization.authorization,
     "cluster": cluster_life.life,
     "cluster-kills": cluster_life.kills,
+    "replicated": replicated.loads,
+    "failover": replicated.failover,
+    "catch-up": replicated.catch_up,
 }
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "produce": loaded.produce,

@@ -220,16 +220,17 @@ def list_ends(topic: str, partitions: int) -> bytes:
     return frame(LIST_OFFSETS, 4, body, flexible=False)
 
 
-def ends(answer: bytes) -> list[int]:
+def ends(answer: bytes, *, skip_errors: bool = False) -> list[int]:
     """The offsets in a ListOffsets v4 answer, in partition order."""
     _, at = read_string(answer, 16)
     (count,) = struct.unpack_from(">i", answer, at)
     found: dict[int, int] = {}
     for i in range(count):
         partition, error, _, offset = struct.unpack_from(">ihqq", answer, at + 4 + 26 * i)
-        if error:
+        if not error:
+            found[partition] = offset
+        elif not skip_errors:
             raise ValueError(f"ListOffsets: error {error} for partition {partition}")
-        found[partition] = offset
     return [found[p] for p in sorted(found)]
 
 

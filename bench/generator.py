@@ -78,8 +78,14 @@ class Pipe:
             self.blocked = True
 
 
+def _each(address: Address | list[Address], count: int) -> list[Address]:
+    """Return an address for each of `count` connections; those of a list are taken in turn."""
+    addresses = address if isinstance(address, list) else [address]
+    return [addresses[number % len(addresses)] for number in range(count)]
+
+
 def pipelined(
-    address: Address,
+    address: Address | list[Address],
     sent_frames: list[bytes],
     *,
     answer_size: int,
@@ -89,11 +95,12 @@ def pipelined(
 ) -> Run:
     """One connection per frame, each with `depth` requests in flight, until time or number is up."""
     pipes = {}
-    for frame in sent_frames:
-        sock = address.connect()
+    addresses = _each(address, len(sent_frames))
+    for to, frame in zip(addresses, sent_frames, strict=True):
+        sock = to.connect()
         pipes[sock.fileno()] = Pipe(sock, frame, depth)
     try:
-        return _pipelined(pipes, address.tls is not None, answer_size, seconds, requests_max)
+        return _pipelined(pipes, addresses[0].tls is not None, answer_size, seconds, requests_max)
     finally:
         for pipe in pipes.values():
             pipe.sock.close()
@@ -148,9 +155,11 @@ def _take_answers(pipe: Pipe, inbox: bytearray, tls: bool, answer_size: int) -> 
     return done
 
 
-def round_trips(address: Address, sent_frames: list[bytes], *, answer_size: int, seconds: float) -> Run:
+def round_trips(
+    address: Address | list[Address], sent_frames: list[bytes], *, answer_size: int, seconds: float
+) -> Run:
     """One connection per frame, one request in flight on each."""
-    socks = [address.connect() for _ in sent_frames]
+    socks = [to.connect() for to in _each(address, len(sent_frames))]
     try:
         if len(socks) == 1:
             return _one_by_one(socks[0], sent_frames[0], answer_size, seconds)

@@ -55,6 +55,23 @@ def _neighbours(*, fsync: bool) -> Iterator[Metric]:
     )
 
 
+def _replicated(*, fsync: bool) -> Iterator[Metric]:
+    """Yield the rows of three replicas with acks=all. Kafka has no fsync in any of them."""
+    prefix, setup = ("rf3_fsync_", "three replicas with fsync") if fsync else ("rf3_", "three replicas")
+    for kind, key, title, unit, ratio, digits in (
+        (_more, "produce", f"{setup}: produce, 64 KiB requests", "MB/s", 1.5, 0),
+        (_less, "produce_cpu", "the same: CPU of all brokers", "s/GB", None, 2),
+        (_more, "sync1", f"{setup}: sync round trips, 1 connection", "requests/s", 2.0, 0),
+        (_more, "sync16", "the same with 16 connections", "requests/s", 2.0, 0),
+        (_less, "e2e_p50", f"{setup}: end to end, median", "ms", None, 2),
+        (_less, "e2e_p99", "the same: 99th percentile", "ms", 0.5, 2),
+    ):
+        against = f"rf3_{key}" if fsync else None
+        yield kind(
+            prefix + key, title, unit, 1.0 if ratio and fsync else ratio, digits=digits, against=against
+        )
+
+
 METRICS = (
     _more("produce", "produce, 1 KiB records, 64 KiB requests, 6 connections x 5 in flight", "MB/s", 1.8),
     _less("produce_cpu", "the same: server CPU", "s/GB", 0.4, digits=2),
@@ -156,6 +173,17 @@ METRICS = (
     _less("cluster_idle_cpu", "the same: CPU", "% of a core", limit=5.0, digits=1),
     _less("cluster_topics", "three brokers: 1,000 topics in one request", "s", 1.0, digits=3),
     _less("cluster_kill", "from the kill of a broker to a new topic, the worst", "s", limit=3.0, digits=2),
+    *_replicated(fsync=False),
+    *_replicated(fsync=True),
+    _less(
+        "failover", "from the kill of a leader to an acknowledged record, median", "s", limit=1.5, digits=2
+    ),
+    _less("failover_worst", "the same: the worst", "s", limit=3.0, digits=2),
+    _less("failover_many", "failover with 10,000 partitions that hold a record", "s", limit=5.0, digits=2),
+    _more("catch_up", "a follower catches up, against the bare loop", "MB/s", 0.7, against="catch_up_bare"),
+    _more(
+        "catch_up_bare", "bare loop: 12 appends of 1 MiB, then four threads fdatasync the six files", "MB/s"
+    ),
     _less("request_at_1", "sync produce with 1 partition in the broker: server CPU", "us/request", digits=1),
     _less("request_at_100", "with 100 partitions", "us/request", digits=1),
     _less("request_at_10000", "with 10,000 partitions", "us/request", digits=1),

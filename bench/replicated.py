@@ -1,0 +1,187 @@
+"""Partitions with three replicas and acks=all: throughput, latency, failover and catching up."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import statistics
+import time
+from collections.abc import Iterator
+from functools import partial
+
+from bench import client, frames, generator, machine
+from bench.cluster_life import kills_of
+from bench.clusters import NODES, Cluster, running_cluster, until
+from bench.common import GB, IN_FLIGHT, MB, PARTITIONS, REQUEST_SIZE, Bench, put_delays
+from bench.generator import Run
+
+MANY_PARTITIONS = 10_000
+# Records per second of the latency case where Kafka has not run; else a tenth of its round trips.
+LATENCY_RATE = 100
+
+
+def loads(bench: Bench, name: str) -> None:
+    """Measure throughput, round trips and end-to-end latency; kbroker without fsync and with it."""
+    for fsync in (False,) if name == "kafka" else (False, True):
+        prefix = "rf3_fsync_" if fsync else "rf3_"
+        with running_cluster(bench, name, fsync=fsync) as cluster:
+            _warm(cluster, bench.seconds * (12 if name == "kafka" else 0))
+            for _ in range(bench.rounds):
+                _round(bench, cluster, prefix)
+    bench.told(name, *(key for key in bench.values if key.startswith("rf3_")))
+
+
+def _warm(cluster: Cluster, seconds: float) -> None:
+    """Send enough large and small requests for Kafka's compiler."""
+    end = time.monotonic() + seconds
+    with _topic(cluster, "warm") as topic:
+        while time.monotonic() < end:
+            _produce(cluster, topic, seconds=1, requests_max=500)
+            _round_trips(cluster, topic, 16, seconds=2)
+
+
+def _round(bench: Bench, cluster: Cluster, prefix: str) -> None:
+    name, pids = cluster.name, [broker.pid for broker in cluster.brokers]
+    os.sync()
+    with _topic(cluster, "small") as topic:
+        for connections in (1, 16):
+            run = _round_trips(cluster, topic, connections, seconds=bench.seconds)
+            bench.put(name, f"{prefix}sync{connections}", run.requests / run.seconds)
+    with _topic(cluster, "latency", first_record=False) as topic:
+        carried = bench.values["rf3_sync16"].get("kafka")
+        rate = int(carried[0] / 10) if carried else LATENCY_RATE
+        delays = generator.end_to_end(
+            cluster.leaders(topic)[0], topic, per_second=rate, seconds=bench.seconds
+        )
+        put_delays(bench, cluster, f"{prefix}e2e", delays)
+    with _topic(cluster, "large") as topic:
+        cpu_s = sum(map(machine.cpu_s, pids))
+        run = _produce(
+            cluster, topic, seconds=bench.seconds, requests_max=bench.requests_max(3 * REQUEST_SIZE)
+        )
+        bench.put(name, f"{prefix}produce", run.bytes / run.seconds / MB)
+        bench.put(name, f"{prefix}produce_cpu", (sum(map(machine.cpu_s, pids)) - cpu_s) / (run.bytes / GB))
+        if set(cluster.metadata(topic).in_sync) != {3}:
+            bench.notes.append(f"{prefix}produce of {name}: a follower was out of sync at the end of a round")
+
+
+@contextlib.contextmanager
+def _topic(cluster: Cluster, word: str, *, first_record: bool = True) -> Iterator[str]:
+    topic = f"{word}-{time.monotonic_ns()}"
+    until(partial(cluster.creates, topic, PARTITIONS, replicas=3))
+    cluster.until_in_sync(topic)
+    for partition in range(0 if first_record else 1, PARTITIONS):
+        until(partial(cluster.takes_record, topic, partition))
+    yield topic
+    client.delete_topics(cluster.addresses[0], [topic])
+    time.sleep(1)
+
+
+def _produce(cluster: Cluster, topic: str, *, seconds: float, requests_max: int) -> Run:
+    batch = frames.batch_of_size(REQUEST_SIZE, 1024)
+    before = _records(cluster, topic)
+    run = generator.pipelined(
+        cluster.leaders(topic),
+        [frames.produce(topic, partition, batch.data) for partition in range(PARTITIONS)],
+        answer_size=frames.produce_answer_size(topic),
+        depth=IN_FLIGHT,
+        seconds=seconds,
+        requests_max=requests_max,
+    )
+    _check(run.requests * batch.records, _records(cluster, topic) - before)
+    return run
+
+
+def _round_trips(cluster: Cluster, topic: str, connections: int, *, seconds: float) -> Run:
+    sent = [
+        frames.produce(topic, each % PARTITIONS, frames.batch(1, 100).data) for each in range(connections)
+    ]
+    before = _records(cluster, topic)
+    size = frames.produce_answer_size(topic)
+    run = generator.round_trips(cluster.leaders(topic), sent, answer_size=size, seconds=seconds)
+    _check(run.requests, _records(cluster, topic) - before)
+    return run
+
+
+def _records(cluster: Cluster, topic: str) -> int:
+    """Return the sum of a topic's high watermarks."""
+    return sum(
+        frames.fetched(
+            topic, client.ask(leader, frames.fetch(topic, partition, 0, max_bytes=1))
+        ).high_watermark
+        for partition, leader in enumerate(cluster.leaders(topic))
+    )
+
+
+def _check(answered: int, committed: int) -> None:
+    if answered != committed:
+        raise RuntimeError(f"{answered} records answered, {committed} committed")
+
+
+def failover(bench: Bench, name: str) -> None:
+    """Kill a partition's leader, and time the next acknowledged record. Then the same with many partitions."""
+    with running_cluster(bench, name, fsync=True) as cluster:
+        with _topic(cluster, "failover") as topic:
+            took = [_kill_leader(cluster, topic, turn % PARTITIONS) for turn in range(kills_of(bench))]
+        bench.put(name, "failover", statistics.median(took))
+        bench.put(name, "failover_worst", max(took))
+        until(partial(cluster.creates, "many", MANY_PARTITIONS, replicas=3))
+        _fill(cluster, "many")
+        killed = cluster.metadata("many").controller
+        cluster.brokers[killed].kill()
+        bench.put(name, "failover_many", until(partial(_all_serve, cluster, "many", killed), pause_s=0.1))
+    bench.told(name, "failover", "failover_worst", "failover_many")
+
+
+def _kill_leader(cluster: Cluster, topic: str, partition: int) -> float:
+    killed = cluster.metadata(topic).leaders[partition]
+    cluster.brokers[killed].kill()
+    took = until(partial(cluster.takes_record, topic, partition, at=(killed + 1) % len(NODES)))
+    cluster.brokers[killed].launch()
+    cluster.until_in_sync(topic)
+    return took
+
+
+def _fill(cluster: Cluster, topic: str) -> None:
+    """Put a record into each partition."""
+    cluster.until_in_sync(topic)
+    record, leaders = frames.batch(1, 100).data, cluster.leaders(topic)
+    for address in cluster.addresses:
+        sent = [
+            frames.produce(topic, index, record) for index, leader in enumerate(leaders) if leader == address
+        ]
+        with address.connect() as sock:
+            for first in range(0, len(sent), 100):
+                sock.sendall(b"".join(some := sent[first : first + 100]))
+                if errors := {frames.produce_error(topic, client.read_answer(sock)) for _ in some} - {0}:
+                    raise RuntimeError(f"Produce answered errors {errors}")
+    cluster.until_in_sync(topic)
+
+
+def _all_serve(cluster: Cluster, topic: str, killed: int) -> bool:
+    """Return whether each partition has a leader that shows its record, and three of them take another."""
+    alive = [node for node in NODES if node != killed]
+    asked = frames.list_ends(topic, MANY_PARTITIONS)
+    ends = [frames.ends(client.ask(cluster.addresses[node], asked), skip_errors=True) for node in alive]
+    return sum(end > 0 for some in ends for end in some) == MANY_PARTITIONS and all(
+        cluster.takes_record(topic, MANY_PARTITIONS - 1 - back, at=alive[0]) for back in NODES
+    )
+
+
+def catch_up(bench: Bench, name: str) -> None:
+    """Write while a broker is away; time it from serving again until it is in sync."""
+    with running_cluster(bench, name, fsync=True) as cluster:
+        for _ in range(bench.rounds):
+            with _topic(cluster, "behind") as topic:
+                cluster.brokers[2].kill()
+                for partition in range(PARTITIONS):
+                    until(partial(cluster.takes_record, topic, partition))
+                run = _produce(cluster, topic, seconds=60, requests_max=bench.requests_max(2 * REQUEST_SIZE))
+                cluster.brokers[2].launch()
+                until(lambda: cluster.metadata("none").brokers == len(NODES))
+                began = time.perf_counter()
+                cluster.until_in_sync(topic)
+                bench.put(name, "catch_up", run.bytes / (time.perf_counter() - began) / MB)
+            appends = machine.grouped_appends(bench.folder, bytes(1 << 20), seconds=1, group=12)
+            bench.put(name, "catch_up_bare", appends * (1 << 20) / MB)
+    bench.told(name, "catch_up", "catch_up_bare")
