@@ -9,7 +9,7 @@ from tests.support.peers import KbrokerPeer
 from tests.support.routing import until_brokers
 
 BROKERS = 3
-REPLICAS = 1
+REPLICAS = 3
 
 
 class ClusterPeer:
