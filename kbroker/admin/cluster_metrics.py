@@ -1,11 +1,12 @@
-"""The metrics of the cluster as this broker knows it: brokers, the controller, the cluster's log."""
+"""The metrics of the cluster as this broker knows it: brokers, the controller, the cluster's log, replication."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from kbroker.observe import metrics as m
-from kbroker.observe.exposition import render
+from kbroker.observe.exposition import render, render_labelled
+from kbroker.replication.roles import ReplicationCounters
 from kbroker.server.services import Services
 
 
@@ -15,3 +16,8 @@ def cluster_metrics(services: Services) -> Iterator[bytes]:
     yield render(m.BROKERS, len(state.brokers)) + render(m.FENCED, len(state.brokers) - len(state.unfenced))
     yield render(m.CONTROLLER, services.cluster.leader) + render(m.TOPICS, len(state.topics))
     yield render(m.CLUSTER_TERM, status.term) + render(m.CLUSTER_INDEX, status.index)
+    replicator = services.partitions.replicator
+    counters = ReplicationCounters() if replicator is None else replicator.counters
+    yield render_labelled(m.ISR_CHANGES, {"shrink": counters.shrinks, "expand": counters.expansions})
+    yield render_labelled(m.REPLICATED_BYTES, {"in": counters.bytes_in, "out": counters.bytes_out})
+    yield render(m.TRUNCATIONS, counters.truncations)

@@ -29,6 +29,7 @@ class PartitionMetrics:
         )
         self._failed_to_open = services.partitions.failed_to_open
         self._replicas = self._leaders = self._under_replicated = self._offline = self._leaderless = 0
+        self._under_min_isr = self._lag_max = 0
 
     @property
     def truncated(self) -> dict[str, bool]:
@@ -51,6 +52,7 @@ class PartitionMetrics:
         yield render(m.LEADERLESS, self._leaderless)
         yield render(m.REPLICAS, self._replicas) + render(m.LEADERS, self._leaders)
         yield render(m.UNDER_REPLICATED, self._under_replicated) + render(m.OFFLINE, self._offline)
+        yield render(m.UNDER_MIN_ISR, self._under_min_isr) + render(m.FOLLOWER_LAG, self._lag_max)
         yield from self._topics.render()
         yield from self._partitions.render()
 
@@ -67,7 +69,13 @@ class PartitionMetrics:
             return
         if view.leader == node_id:
             self._leaders += 1
-            self._under_replicated += len(view.isr) < len(view.replicas)
+            if len(view.replicas) > 1:
+                state = self._services.cluster.state
+                in_sync = len(state.shown_isr(view))
+                self._under_replicated += in_sync < len(view.replicas)
+                self._under_min_isr += in_sync < state.min_insync_replicas(topic.name, view)
+        elif partition is not None:
+            self._lag_max = max(self._lag_max, partition.lag)
         if partition is None:  # it has never had a record
             self._partitions.add((label, index), 0, 0, 0, 0)
         else:

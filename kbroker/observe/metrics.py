@@ -125,6 +125,26 @@ UNDER_REPLICATED = _cluster.add(
     Gauge, "kbroker_under_replicated_partitions",
     help="Partitions led by this broker with a replica that is not in sync.",
 )
+UNDER_MIN_ISR = _cluster.add(
+    Gauge, "kbroker_under_min_isr_partitions",
+    help="Replicated partitions led by this broker with fewer in-sync replicas than min.insync.replicas.",
+)
+ISR_CHANGES = _cluster.add(
+    Counter, "kbroker_isr_changes_total", "change",
+    help="Times that the in-sync set of a partition led by this broker has shrunk or expanded.",
+)
+FOLLOWER_LAG = _cluster.add(
+    Gauge, "kbroker_follower_lag_max",
+    help="Largest number of committed records that a follower on this broker is known to lack.",
+)
+REPLICATED_BYTES = _cluster.add(
+    Counter, "kbroker_replicated_bytes_total", "direction",
+    help="Bytes of batches received from leaders (in) and sent to followers (out).",
+)
+TRUNCATIONS = _cluster.add(
+    Counter, "kbroker_follower_truncations_total",
+    help="Times that a follower on this broker has cut its log to agree with its leader.",
+)
 OFFLINE = _cluster.add(
     Gauge, "kbroker_offline_partitions",
     help="Partitions of this broker that have no leader, cannot be opened, or were stopped after an error.",

@@ -265,8 +265,15 @@ def test_a_group_is_stalled_in_a_partition_of_another_broker_than_its_coordinato
 def test_a_broker_that_stays_reports_the_loss_of_another_and_then_of_the_majority(watched_cluster):
     cluster, clients, [prometheus, *_] = watched_cluster
     clients[2].create_led_here("alone", 1, 1)
+    clients[0].create_led_here("shared", 1, 3)
+    cluster.create_topic("strict", 3, {"min.insync.replicas": 3}, replication_factor=3)
+    produce(clients[0], "shared")
+    prometheus.wait_for('kbroker_replicated_bytes_total{direction="out"} > 0')
 
     cluster.kill(2)
+    assert "lacks a follower" in prometheus.fired("KbrokerUnderReplicated")
+    assert "too few in-sync replicas" in prometheus.fired("KbrokerUnderMinIsr")
+    prometheus.wait_for('kbroker_isr_changes_total{change="shrink"} > 0')
     assert "1 of the brokers" in prometheus.fired("KbrokerBrokersFenced")
     assert "1 of the cluster's partitions" in prometheus.fired("KbrokerPartitionsLeaderless")
     eventually(lambda: prometheus.is_quiet("KbrokerNoController"), "two brokers have a controller")

@@ -113,6 +113,30 @@ groups:
           runbook: >-
             `kbroker topic describe` names their replicas. Start these brokers with their data.
 
+      - alert: KbrokerUnderReplicated
+        expr: kbroker_under_replicated_partitions > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Replicas are not in sync
+          description: >-
+            {{ $labels.instance }} lacks a follower for {{ $value }} of its partitions.
+          runbook: >-
+            `kbroker topic describe` shows which broker is missing. Start it, or check its disk and network. Stop no other
+            broker meanwhile.
+
+      - alert: KbrokerUnderMinIsr
+        expr: kbroker_under_min_isr_partitions > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Partitions refuse writes with acks=all
+          description: >-
+            {{ $labels.instance }} has too few in-sync replicas for {{ $value }} of its partitions.
+          runbook: Bring the missing replicas back, as for KbrokerUnderReplicated. Writes then resume by themselves.
+
       - alert: KbrokerLogDamaged
         expr: kbroker_damaged_partitions > 0
         for: 1m
