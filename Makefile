@@ -17,7 +17,7 @@ PYTHON ?= $(shell for python in /usr/bin/python3 python3 python3.14 python3.13 p
 # ARGS goes to `kbroker start` and to `make compat`/`make bench`; PYTEST_ARGS to every pytest run.
 ARGS ?=
 PYTEST_ARGS ?=
-# PEER=kafka runs the compat scenarios against Apache Kafka instead.
+# PEER=cluster runs the compat scenarios against three kbrokers, PEER=kafka against Apache Kafka.
 PEER ?= kbroker
 # Random runs of `make sim`.
 SEEDS ?= 200
@@ -49,6 +49,9 @@ endif
 # What `make test` runs of the unit tests on the build too: the tenth of them that drives compiled modules hardest. Stock
 # clients and kills run on the build alone. `make everything` leaves nothing out.
 TENTH := tests/test_slow_logs.py tests/net tests/replication tests/server/test_large_requests.py
+# The tenth of the compat scenarios that `make test` runs on three brokers too: those that meet several brokers.
+CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart assigned_with_a_group)
+COMPAT_TESTS ?= tests/compat
 UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
 SPREAD := -n auto --dist worksteal
@@ -58,7 +61,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help run test everything style format types unit sim fuzz compiled faults failover compat image containers kubernetes bench clean
+.PHONY: help run test everything style format types unit sim fuzz compiled faults failover compat compat-cluster image containers kubernetes bench clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -71,9 +74,10 @@ run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127
 test: style types unit sim  ## install everything and run the suite: all of it once, a tenth of the unit tests on the build too
 	@if [ -n "$(CAN_COMPILE)" ]; then \
 		$(MAKE) --no-print-directory ON=compiled UNIT_TESTS="$(TENTH)" unit && \
-		$(MAKE) --no-print-directory ON=compiled faults compat; else \
+		$(MAKE) --no-print-directory ON=compiled faults compat && \
+		$(MAKE) --no-print-directory ON=compiled compat-cluster; else \
 		echo 'NOT TESTED: the compiled build; it needs a C compiler and Python headers (apt-get install gcc python3-dev)'; \
-		$(MAKE) --no-print-directory faults compat; fi
+		$(MAKE) --no-print-directory faults compat compat-cluster; fi
 
 everything: style types unit  ## all tests on all set-ups, Apache Kafka too: before a release (more than an hour)
 	$(MAKE) --no-print-directory sim SEEDS=2000 SIM_LIMIT=7200
@@ -81,6 +85,7 @@ everything: style types unit  ## all tests on all set-ups, Apache Kafka too: bef
 	$(MAKE) --no-print-directory fuzz
 	$(MAKE) --no-print-directory ON=compiled unit faults compat
 	$(MAKE) --no-print-directory faults failover
+	$(MAKE) --no-print-directory ON=compiled compat PEER=cluster
 	$(MAKE) --no-print-directory compat PEER=kafka
 	$(MAKE) --no-print-directory image containers
 	$(MAKE) --no-print-directory kubernetes
@@ -121,7 +126,10 @@ failover: $(DEV_STAMP) $(BUILT)  ## the long faults of a cluster: 50 kills, paus
 	$(PYTEST) tests/faults -m long -rs $(PYTEST_ARGS)
 
 compat: $(DEV_STAMP) $(BUILT)  ## stock clients against the broker; one that is not installed is a visible skip (PEER=kafka)
-	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) tests/compat -rs $(PYTEST_ARGS)
+	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) $(COMPAT_TESTS) -rs $(PYTEST_ARGS)
+
+compat-cluster:
+	$(MAKE) --no-print-directory compat PEER=cluster COMPAT_TESTS="$(CLUSTER_TENTH)"
 
 image: $(RUN_STAMP)  ## the container image, as kbroker:test (needs Docker; ARGS=--source: not compiled)
 	$(BIN)/python -m tools.image build $(ARGS)
