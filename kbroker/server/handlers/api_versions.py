@@ -43,7 +43,7 @@ def handle_api_versions(
     ):
         return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
     return ApiVersionsResponse(
-        api_keys=_sent(advertised(APIS) if ranges is None else ranges),
+        api_keys=_OF_TABLE if ranges is None else _sent(ranges),
         supported_features=[
             SupportedFeatureKey(
                 name=METADATA_VERSION, min_version=METADATA_VERSION_MIN, max_version=METADATA_VERSION_MAX
@@ -75,3 +75,6 @@ def _sent(ranges: Ranges) -> list[ApiVersion]:
         ApiVersion(api_key=key, min_version=first, max_version=last)
         for key, (first, last) in sorted(ranges.items())
     ]
+
+
+_OF_TABLE = _sent(advertised(APIS))  # every connection asks for it
