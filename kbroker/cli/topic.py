@@ -235,31 +235,57 @@ async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> 
 @topic.command()
 @topic_argument
 @click.option("-p", "--partitions", type=PARTITIONS, help="Grow to this many partitions.")
+@click.option(
+    "-r",
+    "--replication-factor",
+    "replicas",
+    type=REPLICAS,
+    help="Add or remove replicas; of all topics for '*'.",
+)
+@click.option("--no-wait", is_flag=True, help="Do not wait until new replicas are in sync.")
 @config_option
 @click.option(
     "-u", "--unset", multiple=True, metavar="NAME", help="Take a config back to its default. Repeatable."
 )
 @remote
 async def alter(
-    session: Session, topic: str, partitions: int | None, configs: dict[str, str], unset: tuple[str, ...]
+    session: Session,
+    topic: str,
+    partitions: int | None,
+    replicas: int | None,
+    no_wait: bool,
+    configs: dict[str, str],
+    unset: tuple[str, ...],
 ) -> None:
-    """Add partitions, set and unset configs."""
+    """Add partitions, change the number of replicas, set and unset configs."""
     from kbroker.cli.client import admin
     from kbroker.cli.config import change, must_be_known
+    from kbroker.cli.replication_factor import change_replication_factor
 
-    if partitions is None and not configs and not unset:
-        raise click.UsageError("nothing to alter: give --partitions, --config or --unset")
+    only_replicas = partitions is None and not configs and not unset
+    every = only_replicas and topic == "*"
+    if only_replicas and replicas is None:
+        raise click.UsageError(
+            "nothing to alter: give --partitions, --config or --unset, or --replication-factor"
+        )
     refuse_set_and_unset(configs, unset)
     async with session.cluster() as cluster:
-        await cluster.topic(topic)
+        if not every:
+            await cluster.topic(topic)
         if configs or unset:
             await must_be_known(cluster, admin.TOPIC, topic, unset)
             await change(cluster, admin.TOPIC, topic, configs, unset)
         if partitions is not None:
             await admin.add_partitions(cluster, topic, partitions)
-    session.done(
-        f"altered {topic}", {"topic": topic, "partitions": partitions, "set": configs, "unset": list(unset)}
-    )
+        words = "altered all topics" if every else f"altered {topic}"
+        result = {"topic": topic, "partitions": partitions, "set": configs, "unset": list(unset)}
+        if replicas is not None:
+            left = await change_replication_factor(
+                cluster, None if every else topic, replicas, wait=not no_wait
+            )
+            words += f"; {left} partition(s) are being copied" if left else ""
+            result |= {"replication_factor": replicas, "moving": left}
+    session.done(words, result)
 
 
 def id_of(topic: MetadataResponseTopic) -> str:

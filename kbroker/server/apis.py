@@ -143,7 +143,13 @@ APIS: dict[int, Api] = {
         1,
         on_each(Op.ALTER_CONFIGS, TOPIC, GROUP, CLUSTER, audited=True),
     ),
-    46: _api("handlers.elections.handle_list_partition_reassignments", 0, 0, on_cluster(Op.DESCRIBE)),
+    45: _api(
+        "handlers.reassignments.handle_alter_partition_reassignments",
+        0,
+        1,
+        on_cluster(Op.ALTER, audited=True),
+    ),
+    46: _api("handlers.reassignments.handle_list_partition_reassignments", 0, 0, on_cluster(Op.DESCRIBE)),
     47: _api(
         "handlers.offsets.handle_offset_delete", 0, 0, on_group(Op.DELETE, topics=Op.READ, audited=True)
     ),

@@ -112,7 +112,8 @@ class MetadataCache:
 
     def _partition(self, index: int, partition: PartitionState, view: View) -> MetadataResponsePartition:
         reachable, known, kind = view
-        replicas, isr = partition.replicas, partition.isr
+        replicas = partition.replicas
+        isr = tuple(member for member in partition.isr if member in known)  # as `ClusterState.shown_isr`
         error = ErrorCode.NONE
         leader = partition.leader
         offline = [replica for replica in replicas if replica not in reachable]

@@ -15,6 +15,7 @@ from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.cluster import (
+    AlterPartitionReassignmentsRequest,
     DescribeClusterRequest,
     DescribeLogDirsRequest,
     DescribeQuorumRequest,
@@ -233,6 +234,7 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
     ),
     43: lambda version, at: ElectLeadersRequest(topic_partitions=None),
     44: lambda version, at: _incremental(at),
+    45: lambda version, at: AlterPartitionReassignmentsRequest(topics=[]),
     46: lambda version, at: ListPartitionReassignmentsRequest(),
     48: lambda version, at: DescribeClientQuotasRequest(
         components=[ComponentData(entity_type="user", match_type=2, match=None)]

@@ -133,3 +133,48 @@ def test_without_a_majority_requests_get_errors_that_clients_retry(sim):
 
     sim.start()
     assert 0 == sim.wait(sim.client.create_topic("t", at=left)).error_code
+
+
+def test_a_fenced_member_of_the_in_sync_set_is_shown_as_an_eligible_leader(sim):
+    sim.wait(sim.client.create_topic("t", replicas=[[2, 0]]))
+    assert [2, 0] == sim.wait(sim.client.metadata("t", at=sim[1])).topics[0].partitions[0].isr_nodes
+
+    lose(sim, sim[2])
+
+    [told] = sim.wait(sim.client.metadata("t", at=sim[1])).topics[0].partitions
+    [paged] = ask(sim, sim[1], metadata.DescribeTopicPartitionsRequest()).topics[0].partitions
+    assert (0, [2, 0], [0], [2]) == (
+        told.leader_id,
+        told.replica_nodes,
+        told.isr_nodes,
+        told.offline_replicas,
+    )
+    assert ([0], [2]) == (paged.isr_nodes, paged.eligible_leader_replicas)
+
+
+def test_min_insync_replicas_is_shown_as_a_majority_unless_it_is_set(sim):
+    name = "min.insync.replicas"
+    for topic, factor, config, shown in (
+        ("one", 1, {}, "1"),
+        ("three", 3, {}, "2"),
+        ("set", 3, {name: "1"}, "1"),
+    ):
+        created = sim.wait(sim.client.create_topic(topic, 1, factor, config=config))
+
+        assert [shown] == [each.value for each in created.configs if each.name == name]
+        assert shown == sim.wait(sim.client.config(topic, name))
+
+
+@pytest.mark.parametrize(
+    ("partition", "replicas", "code"),
+    [
+        (1, [0], ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+        (0, None, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS),
+        *((0, each, ErrorCode.INVALID_REPLICA_ASSIGNMENT) for each in ([], [1, 1], [9], [0, 1, 2, 3])),
+    ],
+)
+def test_a_wrong_reassignment_is_refused(sim, partition, replicas, code):
+    sim.wait(sim.client.create_topic("t", replicas=[[0]]))
+
+    assert code == refusal(sim, sim.client.reassign("t", partition, replicas, at=sim[1]))
+    assert (0,) == sim[1].state.topics["t"].partitions[0].replicas

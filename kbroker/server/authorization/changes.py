@@ -105,6 +105,19 @@ def _elect_leaders(request: cluster.ElectLeadersRequest, response: cluster.Elect
             yield "TOPIC", topic.topic, each.error_code, details
 
 
+def _reassign(
+    request: cluster.AlterPartitionReassignmentsRequest, response: cluster.AlterPartitionReassignmentsResponse
+) -> Changes:
+    for topic, results in zip(request.topics, response.responses, strict=True):
+        for asked, result in zip(topic.partitions, results.partitions, strict=True):
+            yield (
+                "TOPIC",
+                topic.name,
+                result.error_code,
+                {"partition": asked.partition_index, "replicas": asked.replicas},
+            )
+
+
 def _alter_quotas(
     request: quotas.AlterClientQuotasRequest, response: quotas.AlterClientQuotasResponse
 ) -> Changes:
@@ -159,6 +172,7 @@ CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     42: _delete_groups,
     43: _elect_leaders,
     44: _alter_configs,
+    45: _reassign,
     47: _delete_offsets,
     49: _alter_quotas,
     51: _alter_users,

@@ -37,7 +37,7 @@ from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.loggers import LevelChange, checked_levels, logger_rows
 from kbroker.server.handlers.proposals import catch_up, proposed
-from kbroker.server.handlers.shared import reason
+from kbroker.server.handlers.shared import reason, topic_rows
 from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
@@ -147,9 +147,11 @@ class _Rows:
         kind, name = asked.resource_type, asked.resource_name
         if kind == ResourceType.TOPIC:
             overrides = self._overrides(name)
-            values = frozenset(overrides.items())
+            state = self._services.cluster.state
+            min_insync = state.min_insync_replicas(name, state.topics[name].partitions[0])
+            values = frozenset(overrides.items()), min_insync
             return self._rows(
-                (kind, values, keys), keys, lambda: self._services.settings.describe_topic(overrides)
+                (kind, values, keys), keys, lambda: topic_rows(self._services.settings, overrides, min_insync)
             )
         if kind in (ResourceType.GROUP, ResourceType.CLIENT_METRICS):
             return self._of_group_or_subscription(kind, name, keys)

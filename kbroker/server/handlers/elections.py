@@ -1,109 +1,122 @@
-"""ElectLeaders, ListPartitionReassignments: leaders and reassignments of partitions, from the cluster's state."""
+"""ElectLeaders: give partitions to their preferred leaders, or to a replica that is not in sync."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
-from kbroker.cluster.state import PartitionState
-from kbroker.cooperative import Pace, breathe
-from kbroker.errors import ErrorCode
+from kbroker.cluster.commands import ElectLeaders
+from kbroker.cluster.state import Topic
+from kbroker.cooperative import Pace, Work, slices
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
+from kbroker.observe import logs
 from kbroker.protocol.messages.cluster import (
     ElectLeadersRequest,
     ElectLeadersResponse,
-    ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse,
     PartitionResult,
     ReplicaElectionResult,
 )
 from kbroker.server.call import Call
+from kbroker.server.handlers.proposals import catch_up, proposed
+from kbroker.server.handlers.shared import reason, unknown_partition
+from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.services import Services
+
+logger = logs.get_logger("cluster")
 
 PREFERRED, UNCLEAN = range(2)  # types of election
 # Results with a message: a response must not be many times larger than its request.
 MESSAGES_MAX = 1000
 
 
-# ElectLeaders --------------------------------------------------------------------------------------------------
-
-
-async def handle_elect_leaders(
+def handle_elect_leaders(
     services: Services, call: Call, request: ElectLeadersRequest
-) -> ElectLeadersResponse:
+) -> Answer[ElectLeadersResponse]:
     """ElectLeaders: v0-2.
 
     A partition that is led as it should be answers ELECTION_NOT_NEEDED; where all are asked for (null) only others are
-    listed. One that nobody leads has no replica that could.
+    listed. An unclean election needs the topic's `unclean.leader.election.enable`: POLICY_VIOLATION without it.
     v1 types of election (KIP-460) · v2 flexible
     """
-    asked = request.topic_partitions
-    response = ElectLeadersResponse(error_code=ErrorCode.NONE)
-    if request.election_type not in (PREFERRED, UNCLEAN) and asked != []:
-        response.error_code = ErrorCode.INVALID_REQUEST
+    return in_slices(call, _electing(services, call, request))
+
+
+def _electing(services: Services, call: Call, request: ElectLeadersRequest) -> Work[ElectLeadersResponse]:
+    asked, kind = request.topic_partitions, request.election_type
+    response = ElectLeadersResponse()
+    if kind in (PREFERRED, UNCLEAN):
+        refusal = yield from catch_up(services)
+    else:
+        refusal = KafkaError(ErrorCode.INVALID_REQUEST, f"Unknown election type {kind}")
+    if refusal is not None and asked != [] and call.version:
+        response.error_code = refusal.code
         if asked is None:
             return response
-    looked_at, pace = 0, Pace()
-    for topic, indexes in _every_partition(services) if asked is None else _named(request):
-        results = []
+    needed: list[tuple[Topic, PartitionResult]] = []
+    listed, pace = 0, Pace()
+    for name, indexes in _partitions(services, request):
+        response.replica_election_results.append(results := ReplicaElectionResult(topic=name))
         for index in indexes:
-            result = _elected(services, topic, index, request.election_type)
-            looked_at += 1
-            if looked_at > MESSAGES_MAX:
-                result.error_message = None
-            if pace.over():
-                await breathe()
+            error = refusal or _obstacle(services, name, index, kind)
+            result = PartitionResult(partition_id=index, error_message=None)
+            if error is None:
+                needed.append((services.cluster.state.topics[name], result))
+            else:
+                result.error_code, result.error_message = (
+                    error.code,
+                    reason(error) if listed < MESSAGES_MAX else None,
+                )
             if asked is not None or result.error_code != ErrorCode.ELECTION_NOT_NEEDED:
-                results.append(result)
-        response.replica_election_results.append(ReplicaElectionResult(topic=topic, partition_result=results))
+                results.partition_result.append(result)
+                listed += 1
+            if pace.over():
+                yield None
+        if pace.over():
+            yield None
+    for some in slices(needed):
+        yield from result_of(_elect(services, call, some, unclean=kind == UNCLEAN))
     return response
 
 
-def _named(request: ElectLeadersRequest) -> Iterator[tuple[str, Iterable[int]]]:
-    return ((each.topic, each.partitions) for each in request.topic_partitions or ())
+def _partitions(services: Services, request: ElectLeadersRequest) -> Iterable[tuple[str, Iterable[int]]]:
+    if request.topic_partitions is not None:
+        return ((each.topic, each.partitions) for each in request.topic_partitions)
+    return [(topic.name, range(len(topic.partitions))) for topic in services.cluster.state.topics.values()]
 
 
-def _every_partition(services: Services) -> Iterator[tuple[str, Iterable[int]]]:
-    # a list: topics come and go while the answer is made
-    return (
-        (topic.name, range(len(topic.partitions))) for topic in list(services.cluster.state.topics.values())
+def _obstacle(services: Services, name: str, index: int, kind: int) -> KafkaError | None:
+    """Return why no election is proposed for a partition. `ClusterState` checks again when it applies one."""
+    state = services.cluster.state
+    if unknown := unknown_partition(state, name, index):
+        return unknown
+    partition = state.topics[name].partitions[index]
+    if kind == PREFERRED:
+        if partition.leader == partition.replicas[0]:
+            return KafkaError(ErrorCode.ELECTION_NOT_NEEDED)
+        able = partition.replicas[0] in state.shown_isr(partition)
+        return None if able else KafkaError(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
+    if partition.leader != NO_BROKER:
+        return KafkaError(ErrorCode.ELECTION_NOT_NEEDED)
+    if state.unfenced.keys().isdisjoint(partition.replicas):
+        return KafkaError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE)
+    if services.settings.topic_config(state.topic_config(name)).unclean_leader_election_enable:
+        return None
+    return KafkaError(
+        ErrorCode.POLICY_VIOLATION,
+        "An unclean election may lose acknowledged records: set unclean.leader.election.enable=true on the topic first.",
     )
 
 
-def _elected(services: Services, name: str, index: int, election_type: int) -> PartitionResult:
-    """Return the result of one partition's election."""
-    topic = services.cluster.state.topics.get(name)
-    if election_type not in (PREFERRED, UNCLEAN):
-        code, why = ErrorCode.INVALID_REQUEST, f"Unknown election type {election_type}"
-    elif topic is None:
-        code, why = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such topic as {name}"
-    elif not 0 <= index < len(topic.partitions):
-        code, why = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such partition as {name}-{index}"
-    else:
-        code, why = _election_result(topic.partitions[index], election_type)
-    return PartitionResult(partition_id=index, error_code=code, error_message=why)
-
-
-def _election_result(partition: PartitionState, election_type: int) -> tuple[ErrorCode, str]:
-    if election_type == UNCLEAN:
-        if partition.leader != NO_BROKER:
-            return ErrorCode.ELECTION_NOT_NEEDED, _NOT_NEEDED
-        return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "No replica is there that could lead the partition."
-    if partition.leader == partition.replicas[0]:
-        return ErrorCode.ELECTION_NOT_NEEDED, _NOT_NEEDED
-    return ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, "The preferred leader is not there."
-
-
-_NOT_NEEDED = "Leader election not needed for topic partition."
-
-
-# ListPartitionReassignments ------------------------------------------------------------------------------------
-
-
-def handle_list_partition_reassignments(
-    services: Services, call: Call, request: ListPartitionReassignmentsRequest
-) -> ListPartitionReassignmentsResponse:
-    """ListPartitionReassignments: v0.
-
-    Nothing is being moved: there is one broker. What is asked for and does not exist is left out, as Kafka does.
-    """
-    return ListPartitionReassignmentsResponse(error_message=None)
+async def _elect(
+    services: Services, call: Call, needed: list[tuple[Topic, PartitionResult]], *, unclean: bool
+) -> None:
+    command = ElectLeaders([(topic.id, result.partition_id) for topic, result in needed], unclean)
+    for (topic, result), error in zip(needed, await proposed(services, command, len(needed)), strict=True):
+        if error is not None:
+            result.error_code, result.error_message = error.code, reason(error)
+        elif unclean:
+            logger.warning(
+                "unclean election on request: records may be lost",
+                partition=f"{topic.name}-{result.partition_id}",
+                principal=call.principal,
+            )

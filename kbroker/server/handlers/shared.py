@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 from uuid import UUID
 
 from kbroker.cluster.state import ClusterState
@@ -11,12 +12,18 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import Endpoint
 from kbroker.protocol.wire import ZERO_UUID
 
+if TYPE_CHECKING:
+    from kbroker.config import Settings
+    from kbroker.config.describe import ConfigRow
+
 # Authorized operations in a response (KIP-430) to a client that has not asked for them.
 OPERATIONS_NOT_ASKED = -(2**31)
 
 # Times that a request may name one group, or on average each partition of it that has an offset. The response repeats the
 # group's data each time, so a request of a few KB could ask for gigabytes. Clients name each once.
 TIMES_MAX = 10
+NAME_SHOWN_MAX = 249  # the longest valid name of a topic
+_MIN_INSYNC = "min.insync.replicas"
 
 
 def named_too_often(groups: Sequence[str]) -> frozenset[str]:
@@ -43,6 +50,24 @@ def reachable(state: ClusterState, listener: str) -> dict[int, Endpoint]:
     return {broker_id: endpoint for broker_id, endpoint in found if endpoint is not None}
 
 
+def unknown_partition(state: ClusterState, name: str, index: int) -> KafkaError | None:
+    """Return the error for a partition that does not exist; None if it does."""
+    topic = state.topics.get(name)
+    if topic is None:
+        return KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such topic as {name[:NAME_SHOWN_MAX]}")
+    if not 0 <= index < len(topic.partitions):
+        return KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such partition as {name}-{index}")
+    return None
+
+
+def topic_rows(settings: Settings, overrides: Mapping[str, str], min_insync: int) -> list[ConfigRow]:
+    """Return a topic's configs. `min_insync` is the value in force, which depends on its replicas where it is not set."""
+    rows = settings.describe_topic(overrides)
+    if _MIN_INSYNC in overrides:
+        return rows
+    return [row._replace(value=str(min_insync)) if row.name == _MIN_INSYNC else row for row in rows]
+
+
 def reason(error: KafkaError) -> str:
     """Return the text for a response's error message: the error's own words, else its name."""
     return error.message if error.message is not None else _WORDS.get(error.code, error.code.name)
@@ -50,6 +75,10 @@ def reason(error: KafkaError) -> str:
 
 # Messages for codes that were raised without one.
 _WORDS = {
+    ErrorCode.ELECTION_NOT_NEEDED: "Leader election not needed for topic partition.",
+    ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE: "The preferred leader is fenced or not in sync.",
+    ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE: "No replica is there that could lead the partition.",
+    ErrorCode.NO_REASSIGNMENT_IN_PROGRESS: "The partition is not being reassigned.",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "There is no such topic or partition.",
     ErrorCode.UNKNOWN_TOPIC_ID: "There is no topic of this id.",
     ErrorCode.NOT_CONTROLLER: "The broker that orders changes to the cluster is not known at the moment.",

@@ -33,7 +33,8 @@ def handle_describe_topic_partitions(
 
     Topics by name (none named: all), each once, as many partitions as the request and `max.request.partition.size.limit`
     allow, one at least; the cursor says where the next page begins. A cursor whose topic is not among those named, or with
-    a negative partition, is INVALID_REQUEST for each. Eligible leader replicas (KIP-966) are none: the leader is in sync.
+    a negative partition, is INVALID_REQUEST for each. Eligible leader replicas (KIP-966) are the fenced members of
+    the in-sync set.
     """
     names, cursor = _names(services, call, request), request.cursor
     if cursor is not None and (cursor.partition_index < 0 or _is_cursor_of_another_topic(request)):
@@ -121,12 +122,17 @@ class _Page:
             name=topic.name,
             topic_id=topic.id.bytes,
             is_internal=topic.name in INTERNAL_TOPICS,
-            partitions=[_partition(each) for each in islice(partitions, begin, end)],
+            partitions=[
+                _partition(each, self._state.eligible(topic.partitions[each.partition_index]))
+                for each in islice(partitions, begin, end)
+            ],
             topic_authorized_operations=self._call.operations(Resource.TOPIC, topic.name),
         )
 
 
-def _partition(known: MetadataResponsePartition) -> DescribeTopicPartitionsResponsePartition:
+def _partition(
+    known: MetadataResponsePartition, eligible: Sequence[int]
+) -> DescribeTopicPartitionsResponsePartition:
     """Describe a partition. One without a leader has no error here, unlike in Metadata."""
     return DescribeTopicPartitionsResponsePartition(
         partition_index=known.partition_index,
@@ -134,7 +140,7 @@ def _partition(known: MetadataResponsePartition) -> DescribeTopicPartitionsRespo
         leader_epoch=known.leader_epoch,
         replica_nodes=known.replica_nodes,
         isr_nodes=known.isr_nodes,
-        eligible_leader_replicas=[],
+        eligible_leader_replicas=list(eligible),
         last_known_elr=[],
         offline_replicas=known.offline_replicas,
     )

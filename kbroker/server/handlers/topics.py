@@ -37,7 +37,7 @@ from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, proposed, proposed_briefly
-from kbroker.server.handlers.shared import reason
+from kbroker.server.handlers.shared import reason, topic_rows
 from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.needs import denial
 from kbroker.server.quotas.limits import Mutations
@@ -278,7 +278,7 @@ class _TopicResults:
     def __init__(self, services: Services, call: Call) -> None:
         self._services = services
         self._call = call
-        self._configs: dict[tuple[tuple[str, str], ...], list[CreatableTopicConfigs]] = {}
+        self._configs: dict[object, list[CreatableTopicConfigs]] = {}
 
     def result(self, name: str, outcome: NewTopic | KafkaError) -> CreatableTopicResult:
         if isinstance(outcome, KafkaError):
@@ -298,11 +298,13 @@ class _TopicResults:
             error_message=None,
             num_partitions=len(outcome.replicas),
             replication_factor=len(outcome.replicas[0]),
-            configs=self._of(outcome.configs),
+            configs=self._of(outcome),
         )
 
-    def _of(self, overrides: Mapping[str, str]) -> list[CreatableTopicConfigs]:
-        key = tuple(sorted(overrides.items()))
+    def _of(self, topic: NewTopic) -> list[CreatableTopicConfigs]:
+        majority = len(topic.replicas[0]) // 2 + 1
+        min_insync = self._services.cluster.state.configured_min_insync(topic.name) or majority
+        key = frozenset(topic.configs.items()), min_insync
         described = self._configs.get(key)
         if described is None:
             described = self._configs[key] = [
@@ -313,7 +315,7 @@ class _TopicResults:
                     config_source=row.source,
                     is_sensitive=row.sensitive,
                 )
-                for row in self._services.settings.describe_topic(overrides)
+                for row in topic_rows(self._services.settings, topic.configs, min_insync)
             ]
         return described
 

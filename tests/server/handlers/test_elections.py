@@ -19,9 +19,9 @@ from kbroker.protocol.messages.cluster import (
 from kbroker.server.handlers import elections
 from kbroker.server.handlers.elections import (
     handle_elect_leaders,
-    handle_list_partition_reassignments,
 )
 from kbroker.server.handlers.quorum import handle_describe_quorum
+from kbroker.server.handlers.reassignments import handle_list_partition_reassignments
 from tests.support.services import NODE, PLAIN, TLS, House
 
 PREFERRED, UNCLEAN = 0, 1
@@ -69,6 +69,7 @@ async def test_an_election_for_an_unknown_topic_or_partition_is_an_error(house):
 async def test_an_election_without_an_available_replica_changes_no_leader(house):
     """Its preferred replica is not there, or it would lead."""
     topic = house.create("t", 2, replicas=(7, NODE))
+    topic.partitions[1].replicas = (7, 8)
     topic.partitions[0].leader = NODE
     topic.partitions[1].leader = -1
 
@@ -77,6 +78,19 @@ async def test_an_election_without_an_available_replica_changes_no_leader(house)
     assert [("t", [(0, missing), (1, missing)])] == await elected(house, None)
     expected = [(0, ErrorCode.ELECTION_NOT_NEEDED), (1, ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE)]
     assert [("t", expected)] == await elected(house, [("t", [0, 1])], UNCLEAN)
+
+
+@pytest.mark.parametrize(
+    ("enabled", "code", "leader"), [("false", ErrorCode.POLICY_VIOLATION, -1), ("true", 0, NODE)]
+)
+async def test_an_unclean_election_needs_the_topics_consent(house, enabled, code, leader):
+    [partition] = house.create(
+        "t", replicas=(7, NODE), configs={"unclean.leader.election.enable": enabled}
+    ).partitions
+    partition.leader, partition.isr = -1, (7,)
+
+    assert [("t", [(0, code)])] == await elected(house, None, UNCLEAN)
+    assert leader == partition.leader
 
 
 async def test_an_unknown_type_of_election_is_refused_for_each(house):

@@ -242,6 +242,13 @@ def unregister_broker(version):
     yield cl.UnregisterBrokerRequest(broker_id=99)
 
 
+def alter_partition_reassignments(version):
+    moves = [cl.ReassignablePartition(replicas=replicas) for replicas in (None, [], [1], [9], [1, 2])]
+    yield cl.AlterPartitionReassignmentsRequest(
+        topics=[cl.ReassignableTopic(name=name, partitions=moves) for name in ("t", "no")]
+    )
+
+
 def elect_leaders(version):
     named = [cl.TopicPartitions(topic=name, partitions=[0, 9]) for name in ("t", "no")]
     for election_type in (0, 1, 9) if version else (0,):
@@ -376,6 +383,7 @@ REQUESTS_OF = {
     42: delete_groups,
     43: elect_leaders,
     44: incremental_alter_configs,
+    45: alter_partition_reassignments,
     46: list_partition_reassignments,
     47: offset_delete,
     48: describe_client_quotas,

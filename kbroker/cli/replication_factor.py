@@ -1,0 +1,45 @@
+"""`kbroker topic alter --replication-factor`: check, begin and await the moves."""
+
+from __future__ import annotations
+
+import asyncio
+
+import click
+
+from kbroker.cli.client import admin, replicas
+from kbroker.cli.client.cluster import Cluster
+from kbroker.cli.common import Failure
+
+POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.1, 2.0
+DEFAULT_CONFIG = 5  # a config's source: nobody has set it
+
+
+async def change_replication_factor(cluster: Cluster, name: str | None, factor: int, *, wait: bool) -> int:
+    """Give a topic, or all but the internal ones (None), `factor` replicas. Return how many partitions still move."""
+    moving = await replicas.moves(cluster)
+    told = await cluster.metadata(None if name is None else [name])
+    topics = [each for each in told.topics if name is not None or not each.is_internal]
+    for topic in topics:
+        if any(len(each.replica_nodes) > factor for each in topic.partitions):
+            await _check_min_insync(cluster, topic.name or "", factor)
+    if targets := replicas.plan(topics, {each.node_id: each.rack for each in told.brokers}, factor, moving):
+        await replicas.reassign(cluster, targets)
+    names, shown, pause = {each.name for each in topics}, 0, POLL_SECONDS_MIN
+    while (left := sum(each in names for each, _ in await replicas.moves(cluster))) and wait:
+        if left != shown and pause == POLL_SECONDS_MAX:
+            click.echo(
+                f"waiting for the replicas of {left} partition(s); the brokers go on after Ctrl-C", err=True
+            )
+            shown = left
+        await asyncio.sleep(pause)
+        pause = min(2 * pause, POLL_SECONDS_MAX)
+    return left
+
+
+async def _check_min_insync(cluster: Cluster, name: str, factor: int) -> None:
+    for config in await admin.describe_configs(cluster, admin.TOPIC, name, ["min.insync.replicas"]):
+        if config.config_source != DEFAULT_CONFIG and int(config.value or 1) > factor:
+            raise Failure(
+                f"{name} has min.insync.replicas={config.value}, more than {factor} replica(s) can meet: "
+                f"lower it by kbroker topic alter {name} --config min.insync.replicas={factor}"
+            )

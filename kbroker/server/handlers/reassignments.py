@@ -1,0 +1,150 @@
+"""AlterPartitionReassignments, ListPartitionReassignments: move replicas and change their number (KIP-455)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kbroker.cluster.commands import NewReplicas, Reassign
+from kbroker.cluster.state import ClusterState
+from kbroker.cooperative import Pace, Work, slices
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.cluster import (
+    AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
+    ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+    OngoingPartitionReassignment,
+    OngoingTopicReassignment,
+    ReassignablePartition,
+    ReassignablePartitionResponse,
+    ReassignableTopicResponse,
+)
+from kbroker.server.call import Call
+from kbroker.server.handlers.proposals import catch_up, proposed
+from kbroker.server.handlers.shared import reason, unknown_partition
+from kbroker.server.large_requests import Answer, in_slices, result_of
+from kbroker.server.services import Services
+
+# Results with a message: a response must not be many times larger than its request.
+MESSAGES_MAX = 1000
+
+
+def handle_alter_partition_reassignments(
+    services: Services, call: Call, request: AlterPartitionReassignmentsRequest
+) -> Answer[AlterPartitionReassignmentsResponse]:
+    """AlterPartitionReassignments: v0-1.
+
+    Answers when the moves have begun; each ends when its new replicas are in sync. Null replicas cancel a move.
+    v1 the client can forbid a change of the replication factor (KIP-860)
+    """
+    return in_slices(call, _altering(services, request))
+
+
+def _altering(
+    services: Services, request: AlterPartitionReassignmentsRequest
+) -> Work[AlterPartitionReassignmentsResponse]:
+    resize, state, pace = request.allow_replication_factor_change, services.cluster.state, Pace()
+    response = AlterPartitionReassignmentsResponse(allow_replication_factor_change=resize, error_message=None)
+    behind = yield from catch_up(services)
+    if behind is not None:
+        response.error_code, response.error_message = behind.code, reason(behind)
+    moves: list[tuple[NewReplicas, ReassignablePartitionResponse]] = []
+    refused = 0
+
+    def note(result: ReassignablePartitionResponse, error: KafkaError | None) -> None:
+        nonlocal refused
+        if error is not None:
+            refused += 1
+            result.error_code, result.error_message = (
+                error.code,
+                reason(error) if refused <= MESSAGES_MAX else None,
+            )
+
+    for topic in request.topics:
+        response.responses.append(results := ReassignableTopicResponse(name=topic.name))
+        for asked in topic.partitions:
+            result = ReassignablePartitionResponse(partition_index=asked.partition_index, error_message=None)
+            results.partitions.append(result)
+            note(result, behind or _refusal(state, topic.name, asked, resize=resize))
+            if not result.error_code:
+                replicas = None if asked.replicas is None else tuple(asked.replicas)
+                moves.append(
+                    (NewReplicas(state.topics[topic.name].id, asked.partition_index, replicas), result)
+                )
+            if pace.over():
+                yield None
+        if pace.over():
+            yield None
+    for some in slices(moves):
+        errors = yield from result_of(proposed(services, Reassign([move for move, _ in some]), len(some)))
+        for (_, result), error in zip(some, errors, strict=True):
+            note(result, error)
+    return response
+
+
+def _refusal(
+    state: ClusterState, name: str, asked: ReassignablePartition, *, resize: bool
+) -> KafkaError | None:
+    """Return why a move is not proposed. `ClusterState` checks the brokers when it applies one."""
+    unknown = unknown_partition(state, name, asked.partition_index)
+    if unknown or asked.replicas is None:
+        return unknown
+    partition, wanted = state.topics[name].partitions[asked.partition_index], len(asked.replicas)
+    if wanted > len(state.brokers):
+        return KafkaError(
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+            f"The manual partition assignment includes {wanted} replicas for {len(state.brokers)} broker(s).",
+        )
+    factor = len(partition.replicas) - len(partition.removing)
+    if wanted != factor and not resize:
+        return KafkaError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"The replication factor is changed from {factor} to {wanted}",
+        )
+    return None
+
+
+def handle_list_partition_reassignments(
+    services: Services, call: Call, request: ListPartitionReassignmentsRequest
+) -> Answer[ListPartitionReassignmentsResponse]:
+    """ListPartitionReassignments: v0.
+
+    The moves under way, of the partitions named or of all (null). What does not exist is left out, as in Kafka. The
+    broker catches up first: an operator who sees no move may remove a broker.
+    """
+    return in_slices(call, _listing(services, request))
+
+
+def _listing(
+    services: Services, request: ListPartitionReassignmentsRequest
+) -> Work[ListPartitionReassignmentsResponse]:
+    behind = yield from catch_up(services)
+    if behind is not None:
+        return ListPartitionReassignmentsResponse(error_code=behind.code, error_message=reason(behind))
+    topics, pace = services.cluster.state.topics, Pace()
+    asked: Iterable[tuple[str, Iterable[int]]]
+    if request.topics is None:
+        asked = [(topic.name, range(len(topic.partitions))) for topic in topics.values()]
+    else:
+        asked = ((each.name, each.partition_indexes) for each in request.topics)
+    response = ListPartitionReassignmentsResponse(error_message=None)
+    for name, indexes in asked:
+        partitions = topics[name].partitions if name in topics else []
+        moving = []
+        for index in indexes:
+            if 0 <= index < len(partitions) and (each := partitions[index]).reassignment is not None:
+                moving.append(
+                    OngoingPartitionReassignment(
+                        partition_index=index,
+                        replicas=list(each.replicas),
+                        adding_replicas=list(each.adding),
+                        removing_replicas=list(each.removing),
+                    )
+                )
+            if pace.over():
+                yield None
+        if moving:
+            response.topics.append(OngoingTopicReassignment(name=name, partitions=moving))
+        if pace.over():
+            yield None
+    return response
