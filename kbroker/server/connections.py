@@ -116,7 +116,9 @@ class Connections:
         self._idle_timer: Timer | None = None
         self._frame_timer: Timer | None = None
         self._authenticators: dict[str, Authenticator] = {}  # by listener
-        self._on_close = self._closed  # one bound method for all connections
+        # A bound method takes 64 bytes: all connections share these.
+        self._on_close = self._closed
+        self._on_frame: dict[Any, Any] = {}
 
     def __len__(self) -> int:
         return len(self._open)
@@ -158,7 +160,7 @@ class Connections:
                 threads=self._threads,
                 buffers=self._buffers,
                 frame_size_max=limits.frame_size_max,
-                on_frame=dispatcher.on_frame,
+                on_frame=self._on_frame.setdefault(dispatcher.on_frame, dispatcher.on_frame),
                 on_close=self._on_close,
                 stream=stream,
                 context=Peer(listener, ANONYMOUS, ip=ip, dispatcher=dispatcher),

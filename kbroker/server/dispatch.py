@@ -35,6 +35,8 @@ logger = logs.get_logger("server")
 # A connection that left its fast path this often changes between partitions: it gets none any more.
 FAST_PATHS_LOST_MAX = 16
 
+_LOGIN_APIS = (17, API_VERSIONS, 36)  # with SaslHandshake and SaslAuthenticate
+
 # api key and version as one number, correlation id, size of the client id (-1: null): every request header begins so
 _HEADER = Layout(">Iih")
 
@@ -181,7 +183,7 @@ class Dispatcher:
         """Call the handler and queue its answer. Return the request if the answer is a slot, else None."""
         responses = connection.responses
         quotas = self._quotas
-        began = quotas.now() if quotas.timed else 0.0
+        began = quotas.now() if quotas.timed and not self._is_logging_in(connection, row) else 0.0
         meter = row.meter
         arrived = 0.0 if meter is None else meter.now()
         try:
@@ -230,6 +232,13 @@ class Dispatcher:
         elif meter is not None:
             meter.ended(arrived)
         return None
+
+    def _is_logging_in(self, connection: Connection, row: _ServedApi) -> bool:
+        """Return whether a request belongs to a login: a stranger must not use up the quota of a client id."""
+        if row.key not in _LOGIN_APIS:
+            return False
+        authenticator = self._services.authenticator
+        return authenticator is not None and connection in authenticator.pending
 
     def _put_slot(self, connection: Connection, version: int, correlation_id: int, slot: Slot) -> None:
         self._bind(connection, version, correlation_id, slot)

@@ -40,6 +40,9 @@ class PendingConnections:
     def __len__(self) -> int:
         return len(self._entries)
 
+    def __contains__(self, connection: Connection) -> bool:
+        return connection in self._entries
+
     def make_room(self, ip: str) -> str | None:
         """Return the limit that a new connection of this address would exceed, or None.
 

@@ -251,6 +251,20 @@ def test_api_versions_is_answered_a_few_times_before_a_login(listen):
     assert [True] * VERSION_REQUESTS_MAX + [False] == answered
 
 
+def test_requests_count_against_a_quota_only_after_the_login(listen, monkeypatch):
+    listener, counted = listen(), []
+    quotas = listener.house.quotas
+    quotas.load({(("client-id", "raw"),): {"request_percentage": 1.0}})
+    monkeypatch.setattr(type(quotas), "handled", lambda _, call, seconds: counted.append(call.principal))
+    client = listener.connect()
+
+    client.ask(ApiVersionsRequest(), 0)
+    log_in(client)
+    client.ask(ApiVersionsRequest(), 0)
+
+    assert ["User:ann"] == counted
+
+
 def test_a_slow_login_is_closed_however_active_it_is(listen):
     listener = listen()
     client = listener.connect()
