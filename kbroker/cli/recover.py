@@ -100,14 +100,14 @@ def _describe(found: recovery.Recovery, node_id: int) -> None:
         "May be lost:\n"
         "- Changes after that entry: topics, configs, quotas, users and ACLs. Deleted ones come back."
     )
-    _list("All records and committed offsets in partitions without a replica here", found.elsewhere)
+    _list("Partitions without a replica here, unless another disk has them", found.elsewhere)
     _list("The latest records of partitions whose replica here was not in sync", found.behind)
 
 
 def _list(what: str, partitions: list[TopicPartition]) -> None:
     counts = sorted(Counter(tp.topic for tp in partitions).items())
     if counts:
-        click.echo(f"- {what}, unless another disk has them:")
+        click.echo(f"- {what}:")
     for topic, count in counts[:TOPICS_LISTED_MAX]:
         click.echo(f"    {printable(topic)}: {count} partition{'s' if count > 1 else ''}")
     if len(counts) > TOPICS_LISTED_MAX:

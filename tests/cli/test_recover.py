@@ -16,10 +16,10 @@ def recover(directory, *options):
     return CliRunner().invoke(main, ["recover", "--data-dir", str(directory), *options])
 
 
-def produce(cluster, value):
+def produce(cluster, value, topic="orders"):
     producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
     for partition in range(3):
-        producer.produce("orders", value, partition=partition)
+        producer.produce(topic, value, partition=partition)
     assert 0 == producer.flush(60)
 
 
@@ -87,3 +87,21 @@ def test_a_second_recovery_is_refused(survivor):
     result = recover(survivor, "--yes")
 
     assert (1, True) == (result.exit_code, "was recovered already" in result.output)
+
+
+@pytest.mark.parametrize("in_sync", [True, False])
+def test_replicated_partitions_go_on_from_the_recovered_replica(tmp_path, in_sync):
+    with Cluster(3, data_dir=tmp_path) as cluster:
+        cluster.create_topic("copied", 3, {"min.insync.replicas": 3 if in_sync else 2}, replication_factor=3)
+        produce(cluster, b"old", "copied")
+        if not in_sync:
+            cluster.stop(2)  # it leaves the in-sync sets
+        cluster.kill()
+        for lost in 0, 1:
+            shutil.rmtree(tmp_path / f"broker-{lost}")
+
+        said = recover(tmp_path / "broker-2", "--yes").output
+        produce(cluster.start(), b"new", "copied")
+
+        assert [b"old", b"new"] * 3 == [record.value for record in cluster.records("copied")]
+        assert in_sync == ("was not in sync:\n    copied: 3 partitions" not in said)

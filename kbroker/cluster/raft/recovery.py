@@ -45,8 +45,11 @@ def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
         floors.append(commands.EpochFloor(topic.id, index, partition.leader_epoch + LEADER_EPOCHS_SKIPPED))
         if node_id not in partition.replicas:
             elsewhere.append(TopicPartition(topic.name, index))
-        elif node_id not in partition.isr:
+            continue
+        if node_id not in partition.isr:
             behind.append(TopicPartition(topic.name, index))
+        # The other replicas come back as new directories, which cannot be elected. No other broker has this state yet.
+        partition.isr = (node_id,)
     for broker in list(state.unfenced.values()):
         if broker.id != node_id:
             state.apply(commands.FenceBroker(broker.id, broker.epoch))
