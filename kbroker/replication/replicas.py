@@ -18,6 +18,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId, TopicPartition
 from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
+from kbroker.replication.first_batches import RefusedFirstBatches
 from kbroker.replication.partition import Partition, ValidationLimits
 from kbroker.seams import Clock, Timer
 from kbroker.storage.directory import LogDirectory
@@ -70,6 +71,7 @@ class Replicas:
         self._with_deadlines: dict[Partition, None] = {}
         self._deadline_timer: Timer | None = None
         self.traffic: dict[str, TopicTraffic] = {}  # of the topics that have an open partition
+        self.first_batches = RefusedFirstBatches(clock)
         self.replicator: Replicating | None = None  # None: the broker runs alone
 
     def replicate_with(self, replicator: Replicating) -> None:

@@ -180,6 +180,9 @@ def fast_path_of(
     if buffer[records_end - size : records_end] != data.records or buffer[records_end:end] != after:
         # tagged fields, or bytes behind the request: the records do not lie where a fast path would look for them
         return None
+    records = buffer[records_end - size : records_end]
+    if services.partitions.first_batches.awaits(topic.name or topic.topic_id, partition, records):
+        return None
     key_and_version = int.from_bytes(buffer[start : start + _CORRELATION_AT], "big")
     like = bytes(buffer[start + _CORRELATION_END : like_end])
     return ProduceFastPath(key_and_version, like, request, partition, services=services, version=version)

@@ -109,6 +109,13 @@ def test_a_member_that_keeps_up_at_a_distance_stays():
         assert None is review(in_sync, flushed=end)
 
 
+def test_a_member_that_flushes_other_records_gets_ten_times_as_long():
+    in_sync = led(membership(0, 1, 2), 10, 4)
+
+    assert None is review(in_sync, 10 * SLOW, busy=[2], lag_reviews=300)
+    assert (0, 1) == review(in_sync, busy=[2], lag_reviews=300).members
+
+
 def test_no_member_leaves_early_while_no_majority_has_the_records():
     in_sync = led(membership(0, 1, 2), 4, 4)
 

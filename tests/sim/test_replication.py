@@ -12,6 +12,7 @@ from kbroker.config import ResourceType
 from kbroker.config.alter import SET, ConfigOp
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import build_batch, record
+from kbroker.replication import frames
 from tests.sim.client import EARLIEST, records_in
 from tests.sim.cluster import SimCluster
 from tests.support.storage import region_bytes
@@ -128,6 +129,29 @@ def test_followers_go_on_after_their_connections_were_reset(sim):
     assert stored(sim[0]) == stored(sim[1]) == stored(sim[2])
 
 
+@pytest.mark.parametrize(
+    ("body", "why"),
+    [
+        (bytes(12), "request of 12 bytes"),
+        (frames.REQUEST.pack(2, 99, 0, 0, False, 0, 0, 0), "request of version 2"),
+        (frames.REQUEST.pack(1, 99, 0, 0, False, 0, 5, 0), "not that of its entries"),
+    ],
+    ids=["short", "newer", "cut"],
+)
+def test_a_request_that_cannot_be_read_is_named_and_replication_goes_on(sim, body, why):
+    async def send():
+        def opened(connection, _):
+            connection.responses.put(frames.frame_of([body]))
+
+        sim[1].node.membership.links.open_connection(0, opened, lambda *_: None, lambda *_: None)
+
+    create(sim, [0, 1])
+    sim[1].process.create_task(send())
+    sim.run(1)
+
+    assert (1, 0) == (len(sim[0].lines(why)), write(sim, b"a"))
+
+
 def test_a_follower_with_a_full_disk_leaves_the_set_and_returns_when_there_is_room(sim):
     create(sim)
     write(sim, b"a")
@@ -200,6 +224,21 @@ def test_a_new_leader_recognises_a_batch_that_the_old_one_had_taken(sim):
 
     assert 1 == sim.wait(sim.client.produce_batch("t", 0, numbered(sim, 1)))
     assert [b"0", b"1", b"2"] == sim.wait(sim.client.values("t"))
+
+
+def test_a_producers_later_batches_do_not_overtake_a_first_one_that_was_refused(sim):
+    def send(sequence):
+        return sim.client.produce_batch("t", 0, numbered(sim, sequence), at=sim[0])
+
+    create(sim, [0, 2])
+    sim.stop(sim[2])
+    sim.run(1)
+    assert [ErrorCode.NOT_ENOUGH_REPLICAS] * 2 == [refusal(sim, send(each)) for each in (0, 1)]
+    sim.start()
+    sim.run(1)
+
+    assert [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * 2 == [refusal(sim, send(each)) for each in (2, 3)]
+    assert [0, 1, 2, 3] == [sim.wait(send(each)) for each in range(4)]
 
 
 def test_after_an_unclean_election_a_follower_truncates_below_its_watermark(sim):
@@ -303,6 +342,14 @@ def test_deleted_records_do_not_come_back_with_another_leader(sim):
     sim.start(sim[1], sim[2])
 
     assert 2 == sim.wait(sim.client.list_offset("t", 0, EARLIEST))
+
+
+def test_delete_records_times_out_while_a_member_cannot_follow(sim):
+    create(sim, [0, 2])
+    write(sim, b"a")
+    sim.stop(sim[2])
+
+    assert ErrorCode.REQUEST_TIMED_OUT == refusal(sim, sim.client.delete_records("t", 0, 1, at=sim[0]))
 
 
 @pytest.mark.parametrize("start", [1, 2, 3, 4])  # at its end, beyond it, inside a batch, at the leader's end

@@ -23,7 +23,7 @@ class Followers:
     def __init__(self, context: ReplicationContext, log: ReplicatedLog) -> None:
         self._context = context
         self._sessions: dict[int, FollowerSession] = {}  # by follower
-        self._reviews = Reviews(context, log, self._connected)
+        self._reviews = Reviews(context, log, self._sessions)
         self._stopped = False
 
     def stop(self) -> None:
@@ -59,14 +59,6 @@ class Followers:
                 self._reviews.add_if_incomplete(topic, index)
         for session in self._sessions.values():
             session.begin_early()
-
-    def _connected(self) -> dict[int, int]:
-        unfenced = self._context.state.unfenced
-        return {
-            broker: session.broker_epoch
-            for broker, session in self._sessions.items()
-            if broker in unfenced and session.is_registered
-        }
 
     # -- calls from roles
 

@@ -13,6 +13,8 @@ NOTHING: Final = -1
 
 # Time between two reviews. Delays are counted in reviews, so that a leader that was held up blames no follower.
 REVIEW_SECONDS: Final = 0.1
+# A follower that goes on flushing other records is under load, as its peers may be: it gets so many times as long.
+BUSY_TIMES: Final = 10
 
 
 class Membership(NamedTuple):
@@ -44,6 +46,7 @@ class Review(NamedTuple):
     barred: Container[int]  # followers that were slow a short while ago
     slow_reviews: int  # after so many a member leaves that holds up a majority
     lag_reviews: int  # after so many a member leaves that is behind the leader
+    busy: Container[int] = ()  # followers that reported progress in any partition within `slow_reviews`
 
 
 class Position:
@@ -217,7 +220,8 @@ class InSyncSet:
         for position in sorted(followers, key=lambda each: (each.broker in facts.unfenced, each.flushed)):
             position.measure_delay(flushed, majority_flushed)
             lost = position.broker not in facts.unfenced or position.lag_reviews >= facts.lag_reviews
-            slow = position.slow_reviews >= facts.slow_reviews and len(members) > enough
+            patience = facts.slow_reviews * (BUSY_TIMES if position.broker in facts.busy else 1)
+            slow = position.slow_reviews >= patience and len(members) > enough
             if (lost or slow) and position.broker in view.members and len(members) > view.floor:  # rule 4a
                 members.remove(position.broker)
         return tuple(members)

@@ -7,7 +7,7 @@ they are connected, and no broker opens it for that.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from math import ceil
 from typing import NamedTuple
@@ -20,6 +20,7 @@ from kbroker.observe import logs
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.leader.in_sync import REVIEW_SECONDS, InSyncSet, Membership, Proposal, Review
 from kbroker.replication.leader.role import Leading, role_of
+from kbroker.replication.leader.session import FollowerSession
 from kbroker.seams import Timer
 
 logger = logs.get_logger("replication")
@@ -44,11 +45,11 @@ class Reviews:
     """The in-sync sets that wait for a review, and the proposals that wait for a decision."""
 
     def __init__(
-        self, context: ReplicationContext, log: ReplicatedLog, connected: Callable[[], Mapping[int, int]]
+        self, context: ReplicationContext, log: ReplicatedLog, sessions: Mapping[int, FollowerSession]
     ) -> None:
         self._context = context
         self._log = log
-        self._connected = connected
+        self._sessions = sessions
         self._open: dict[Leading, None] = {}
         self._unopened: dict[_Key, None] = {}
         self._undecided: dict[_Key, Proposal] = {}
@@ -135,12 +136,17 @@ class Reviews:
         self._barred = [broker for broker in before if self._is_barred(broker, now)]
         if self._barred != before:
             self.add_all_incomplete()
+        sessions = [
+            each for each in self._sessions.values() if each.broker in unfenced and each.is_registered
+        ]
+        slow_reviews = _reviews_in(context.settings.kbroker_replica_slow_ms)
         return Review(
             now,
             unfenced,
-            self._connected(),
+            {each.broker: each.broker_epoch for each in sessions},
             self._barred,
-            slow_reviews=_reviews_in(context.settings.kbroker_replica_slow_ms),
+            slow_reviews=slow_reviews,
+            busy=[each.broker for each in sessions if each.count_review() <= slow_reviews],
             lag_reviews=_reviews_in(context.settings.replica_lag_time_max_ms),
         )
 

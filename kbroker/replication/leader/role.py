@@ -159,7 +159,11 @@ class Leading:
         return watermark
 
     def log_cut(self, end: int) -> None:
-        """Make followers that hold records from `end` on compare their logs again: a failed write took these back."""
+        """Make followers that hold records from `end` on compare their logs again: a failed write took these back.
+
+        Those are records of an earlier epoch, fetched just before the election. A record of this epoch is sent only once
+        it is written, and then only a failed fsync takes it back, after which nothing is written.
+        """
         self.in_sync.cut(end)
         for feed in list(self.feeds.values()):
             if feed.next_offset > end:

@@ -62,6 +62,7 @@ class FollowerSession:
         self._invitations: deque[bytes] = deque()
         self._corrections: deque[bytes] = deque()
         self._in_flight = 0
+        self._quiet_reviews = 0  # since the follower last began a fetch or reported progress
         self._follower_portion = 0  # bytes that the follower's throttle allows in the next answer
         self._sign_of_life_due = False
         self._settle_asked = self._later_timer_set = self._held_timer_set = False
@@ -71,6 +72,11 @@ class FollowerSession:
         """Whether this broker's cluster state has the registration that the follower names."""
         broker = self._context.state.brokers.get(self.broker)
         return broker is not None and broker.epoch == self.broker_epoch
+
+    def count_review(self) -> int:
+        """Count a review of in-sync sets. Return how many there were since the follower's last progress."""
+        self._quiet_reviews += 1
+        return self._quiet_reviews
 
     def close(self) -> None:
         """Close the connection; `end` follows."""
@@ -95,6 +101,8 @@ class FollowerSession:
         at += REQUEST.size
         if at + forgets * FORGET.size + fetches * FETCH.size + reports * PROGRESS.size != end:
             raise ProtocolError("the size of a follower's request is not that of its entries")
+        if fetches or reports:
+            self._quiet_reviews = 0
         self._in_flight -= taken
         self._follower_portion = portion
         for _ in range(forgets):

@@ -200,12 +200,12 @@ class _Produce:
         answer = PartitionProduceResponse(index=data.index)
         answers.append(answer)
         try:
-            partition = self._partition(topic, data.index, True)
+            partition = self._partition(topic, data, True)
             if self._trace is not None:
                 self._trace.append_begins()
             self._note_appended(partition, partition.append(_view(data), self._acks), answer)
         except KafkaError as error:
-            self._refuse(answer, error)
+            self._refuse(topic, data, answer, error)
 
     def append_in_slices(
         self, topic: TopicProduceData, data: PartitionProduceData, answers: list[PartitionProduceResponse]
@@ -216,18 +216,18 @@ class _Produce:
         answer = PartitionProduceResponse(index=data.index)
         answers.append(answer)
         try:
-            partition = self._partition(topic, data.index, True)
+            partition = self._partition(topic, data, True)
             if self._trace is not None:
                 self._trace.append_begins()
             appended = yield from partition.append_in_slices(_view(data), self._acks)
             self._note_appended(partition, appended, answer)
         except KafkaError as error:
-            self._refuse(answer, error)
+            self._refuse(topic, data, answer, error)
 
     def is_slow(self, topic: TopicProduceData, data: PartitionProduceData) -> bool:
         """Tell whether the loop should serve others while this is appended."""
         try:
-            partition = self._partition(topic, data.index)
+            partition = self._partition(topic, data)
         except KafkaError:  # `append` will say so
             return False
         records = _view(data)
@@ -236,7 +236,7 @@ class _Produce:
     async def until_room(self, topic: TopicProduceData, data: PartitionProduceData) -> None:
         """Wait while the batch's log is congested. When the request's time is over, the rest of it is refused."""
         try:
-            partition = self._partition(topic, data.index)
+            partition = self._partition(topic, data)
         except KafkaError:  # `append` will say so
             return
         while partition.is_congested(len(_view(data))):
@@ -253,10 +253,13 @@ class _Produce:
             await moved
             timer.cancel()
 
-    def _partition(self, topic: TopicProduceData, index: int, report: bool = False) -> Partition:
+    def _partition(
+        self, topic: TopicProduceData, data: PartitionProduceData, report: bool = False
+    ) -> Partition:
         """Return the partition to append to; KafkaError where nothing may be appended. `report`: audit a denial."""
         if self.refused is not None:
             raise self.refused
+        index = data.index
         access = self._access
         if access is not None:
             named: str | bytes = topic.topic_id if self._with_ids else topic.name
@@ -271,6 +274,8 @@ class _Produce:
             raise KafkaError(self._partitions.why_not_hosted(key, index))
         if found.internal and not self._internal:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
+        if self._partitions.first_batches.refused:
+            self._partitions.first_batches.check(topic.name or topic.topic_id, found, _view(data))
         return found
 
     def _note_appended(
@@ -283,7 +288,14 @@ class _Produce:
         if self._trace is not None:
             self._trace.appended(partition, appended)
 
-    def _refuse(self, answer: PartitionProduceResponse, error: KafkaError) -> None:
+    def _refuse(
+        self,
+        topic: TopicProduceData,
+        data: PartitionProduceData,
+        answer: PartitionProduceResponse,
+        error: KafkaError,
+    ) -> None:
+        self._partitions.first_batches.note(topic.name or topic.topic_id, data.index, _view(data), error.code)
         if self._failed is None:
             self._failed = answer
         fill_refusal(answer, error)
