@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import socket
 import struct
+import time
+from collections.abc import Iterator
 from dataclasses import replace
 
-from bench import client, frames, generator
+from bench import client, frames
 from bench.brokers import Peer
 from bench.common import Bench, check_produce, running
-from bench.scrape import PAIR_SECONDS, PAIRS, STARTS, loop_cpu_ns
+from bench.scrape import STARTS, loop_cpu_ns
 
 ACLS = 10_000
+# Many short runs in turns: the difference is far smaller than the machine's drift.
+PAIRS, BURSTS, IN_FLIGHT = 48, 16, 10
 CREATE_ACLS, TOPIC, LITERAL, PREFIXED, ALL, ALLOW, DENIED = 30, 2, 3, 4, 2, 3, 29
 # The client is no super user. It may create the ACLs because none names the cluster.
 CONFIG = {
@@ -40,19 +45,33 @@ def authorization(bench: Bench, name: str) -> None:
                 client.create_topic(peer.plain, "used", 1)
                 check_produce(peer.plain, "used", produce)
             for key, frame in requests.items():
-                [size] = {len(client.ask(peer.plain, frame)) for peer in (without, checked)}
-                for pair in range(PAIRS):
-                    order = (without, checked) if pair % 2 else (checked, without)
-                    took = {peer: _cpu_us(peer, frame, size) for peer in order}
-                    bench.put(name, key, took[checked] - took[without])
+                for added in _added_us(without, checked, frame):
+                    bench.put(name, key, added)
     bench.told(name, *requests)
 
 
-def _cpu_us(peer: Peer, frame: bytes, answer_size: int) -> float:
-    """Return the CPU time of a request. Connections are new, so that their first decisions count too."""
+def _added_us(without: Peer, checked: Peer, frame: bytes) -> Iterator[float]:
+    """Yield the difference of each pair of runs. A connection's first decision is not in them."""
+    with without.plain.connect() as first, checked.plain.connect() as second:
+        socks = {without: first, checked: second}
+        for sock in socks.values():
+            sock.sendall(frame)
+        [size] = {len(client.read_answer(sock)) for sock in socks.values()}
+        for pair in range(PAIRS):
+            order = (without, checked) if pair % 2 else (checked, without)
+            took = {peer: _cpu_us(peer, socks[peer], frame, size) for peer in order}
+            yield took[checked] - took[without]
+
+
+def _cpu_us(peer: Peer, sock: socket.socket, frame: bytes, answer_size: int) -> float:
     before = loop_cpu_ns(peer)
-    run = generator.round_trips(peer.plain, [frame] * 4, answer_size=answer_size, seconds=2 * PAIR_SECONDS)
-    return (loop_cpu_ns(peer) - before) / run.requests / 1000
+    with sock.makefile("rb") as answers:
+        for _ in range(BURSTS):
+            sock.sendall(frame * IN_FLIGHT)
+            if len(answers.read(answer_size * IN_FLIGHT)) != answer_size * IN_FLIGHT:
+                raise RuntimeError("the broker closed the connection")
+    time.sleep(0.001)  # the kernel counts the time of a thread when it stops running
+    return (loop_cpu_ns(peer) - before) / (BURSTS * IN_FLIGHT) / 1000
 
 
 def _create_acls(address: client.Address) -> None:
