@@ -2,6 +2,8 @@
 
 import json
 import re
+import subprocess
+import sys
 
 import pytest
 from confluent_kafka import Producer
@@ -81,3 +83,21 @@ def test_the_tools_show_a_stopped_broker_and_give_it_its_partition_back(cluster,
     eventually(lambda: described(run), ["0", "2,0,1", "2,0,1"])
     assert "Successfully completed leader election" in run(*elect)
     eventually(lambda: described(run), ["2", "2,0,1", "2,0,1"])
+
+
+def test_both_kafka_topics_show_the_eligible_leader_of_a_partition(cluster, run, at):
+    run(TOPICS, "--create", "--topic", "t", "--replica-assignment", "2:0")
+    cluster.stop(2)
+    expected = "Leader: 0\tReplicas: 2,0\tIsr: 0\tElr: 2\tLastKnownElr: \n"
+
+    eventually(lambda: expected in run(TOPICS, "--describe"), True)
+    ours = [
+        sys.executable,
+        "-m",
+        "kbroker.cli.kafka_tools",
+        "kafka-topics",
+        "--bootstrap-server",
+        at.servers,
+        "--describe",
+    ]
+    assert expected in subprocess.check_output(ours, text=True, timeout=60)

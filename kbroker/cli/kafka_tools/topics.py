@@ -16,7 +16,13 @@ from kbroker.cli.kafka_tools.flags import INT16_MAX, Parser, given, number, one_
 from kbroker.cli.output import printable, text_of
 from kbroker.cli.topic import id_of
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.protocol.messages.metadata import MetadataResponsePartition, MetadataResponseTopic
+from kbroker.protocol.messages.metadata import (
+    Cursor,
+    DescribeTopicPartitionsRequest,
+    MetadataResponsePartition,
+    MetadataResponseTopic,
+    TopicRequest,
+)
 
 # flag of --describe -> whether it shows a partition, given the topic's min.insync.replicas
 FILTERS: dict[str, Callable[[MetadataResponsePartition, int], bool]] = {
@@ -149,9 +155,30 @@ async def _describe(cluster: Cluster, flags: Namespace) -> None:
         if flags.topics_with_overrides:
             continue
         min_isr = int({each.name: each.value for each in configs}.get("min.insync.replicas") or 1)
+        eligible = await _eligible_leaders(cluster, topic)
         for part in sorted(topic.partitions, key=lambda part: part.partition_index):
             if not filters or any(shows(part, min_isr) for shows in filters):
-                print(_partition_line(topic, part))
+                print(_partition_line(topic, part, *eligible.get(part.partition_index, ([], []))))
+
+
+async def _eligible_leaders(
+    cluster: Cluster, topic: MetadataResponseTopic
+) -> dict[int, tuple[list[int], list[int]]]:
+    """Return the eligible and the last known leader replicas by partition. There are none while all are in sync."""
+    found: dict[int, tuple[list[int], list[int]]] = {}
+    connection = await cluster.any()
+    lacking = any(len(part.isr_nodes) < len(part.replica_nodes) for part in topic.partitions)
+    if not lacking or DescribeTopicPartitionsRequest.API_KEY not in connection.versions:
+        return found
+    cursor: Cursor | None = Cursor(topic_name=topic.name or "")
+    while cursor is not None:
+        page = await connection.ask(
+            DescribeTopicPartitionsRequest(topics=[TopicRequest(name=cursor.topic_name)], cursor=cursor)
+        )
+        for part in page.topics[0].partitions:
+            found[part.partition_index] = part.eligible_leader_replicas or [], part.last_known_elr or []
+        cursor = page.next_cursor
+    return found
 
 
 def _topic_line(topic: MetadataResponseTopic, overrides: list[str]) -> str:
@@ -162,12 +189,16 @@ def _topic_line(topic: MetadataResponseTopic, overrides: list[str]) -> str:
     )
 
 
-def _partition_line(topic: MetadataResponseTopic, part: MetadataResponsePartition) -> str:
+def _partition_line(
+    topic: MetadataResponseTopic, part: MetadataResponsePartition, *eligible: list[int]
+) -> str:
     leader = part.leader_id if part.leader_id >= 0 else "none"
-    replicas, isr = (",".join(map(str, nodes)) for nodes in (part.replica_nodes, part.isr_nodes))
+    replicas, isr, elr, last = (
+        ",".join(map(str, nodes)) for nodes in (part.replica_nodes, part.isr_nodes, *eligible)
+    )
     return (
         f"\tTopic: {text_of(topic.name)}\tPartition: {part.partition_index}\tLeader: {leader}"
-        f"\tReplicas: {replicas}\tIsr: {isr}\tElr: \tLastKnownElr: "
+        f"\tReplicas: {replicas}\tIsr: {isr}\tElr: {elr}\tLastKnownElr: {last}"
     )
 
 
