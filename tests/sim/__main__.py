@@ -33,13 +33,13 @@ def main() -> int:
     given = parser.parse_args()
     if min(given.seeds, given.jobs) < 1:
         parser.error("--seeds and --jobs must be at least 1")
-    began, run = time.monotonic(), partial(run_seed, fault_seconds=given.seconds)
+    began, run = time.monotonic(), partial(_run_and_collect, fault_seconds=given.seconds)
     outcomes = []
     if given.seed is not None:
-        outcomes.append(run(given.seed, show_log=True))
+        outcomes.append(run_seed(given.seed, fault_seconds=given.seconds, show_log=True))
         print(f"digest of all traffic: {outcomes[0].digest}")
     else:
-        with ProcessPoolExecutor(given.jobs, initializer=_collect_garbage_rarely) as pool:
+        with ProcessPoolExecutor(given.jobs, initializer=gc.freeze) as pool:
             for outcome in pool.map(run, range(given.first, given.first + given.seeds)):
                 outcomes.append(outcome)
                 if outcome.failure:
@@ -68,9 +68,12 @@ def report(outcomes: Sequence[Outcome], fault_seconds: float) -> bool:
     return not failed and not missing
 
 
-def _collect_garbage_rarely() -> None:
-    gc.freeze()
-    gc.set_threshold(100_000, 2, 2)
+def _run_and_collect(seed: int, fault_seconds: float) -> Outcome:
+    """Run a seed, and collect garbage only afterwards: nearly all objects live as long as their run."""
+    gc.disable()
+    outcome = run_seed(seed, fault_seconds=fault_seconds)
+    gc.collect()
+    return outcome
 
 
 if __name__ == "__main__":

@@ -1,20 +1,235 @@
-"""Defects that tests plant in the broker, to show that the simulation finds them. The broker has no switch for them."""
+"""Defects that tests plant in the broker, to show that the simulation finds them. The broker has no switch for them.
+
+A defect has a name, or the number of the rule of replication that it breaks. It wraps functions and copies none, so
+their bodies may change. Where a second guard would hide the harm, the defect takes that out too.
+"""
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
+from kbroker import startup
+from kbroker.cluster.commands import RegisterBroker
+from kbroker.cluster.leadership import Leadership
 from kbroker.cluster.raft import messages
 from kbroker.cluster.raft.outbox import Outbox
+from kbroker.cluster.state import ClusterState
+from kbroker.errors import ErrorCode
+from kbroker.node import Node
+from kbroker.replication.follower.fetcher import Fetcher
+from kbroker.replication.follower.role import Following
+from kbroker.replication.leader import session
+from kbroker.replication.leader.in_sync import InSyncSet
+from kbroker.replication.leader.reviews import Reviews
+from kbroker.replication.leader.role import Leading
+from kbroker.replication.partition import Partition
+from kbroker.storage import log as storage_log
+from kbroker.storage.compaction import cleaner
+from kbroker.storage.log import PartitionLog
+from kbroker.storage.region import Region
+from kbroker.storage.unsynced import Unsynced
 
-Defect = AbstractContextManager[object]
+Wrapper = Callable[..., Any]  # takes the original function, then its arguments
+
+DEFECTS: dict[str, list[tuple[object, str, Wrapper]]] = defaultdict(list)
 
 
-def vote_before_its_fsync() -> Defect:
-    send = Outbox.send
+@contextmanager
+def planted(defect: str) -> Iterator[None]:
+    assert defect in DEFECTS, f"no defect is named {defect}"
+    with ExitStack() as patches:
+        for owner, name, wrapper in DEFECTS[defect]:
+            patches.enter_context(patch.object(owner, name, _wrapped(getattr(owner, name), wrapper)))
+        yield
 
-    def send_votes_at_once(outbox, to, message):
-        (Outbox.transmit if isinstance(message, messages.Vote) else send)(outbox, to, message)
 
-    return patch.object(Outbox, "send", send_votes_at_once)
+def _wrapped(original: Any, wrapper: Wrapper) -> Any:
+    if isinstance(original, property):
+        return property(_wrapped(original.fget, wrapper))
+    return lambda *arguments, **named: wrapper(original, *arguments, **named)
+
+
+def _wraps(defect: str, owner: object, name: str) -> Callable[[Wrapper], Wrapper]:
+    def register(wrapper: Wrapper) -> Wrapper:
+        DEFECTS[defect].append((owner, name, wrapper))
+        return wrapper
+
+    return register
+
+
+def _returns(defect: str, owner: object, name: str, value: object) -> None:
+    """Have a function do nothing, and return `value`."""
+    DEFECTS[defect].append((owner, name, lambda *arguments, **named: value))
+
+
+@_wraps("vote-before-fsync", Outbox, "send")
+def _send_votes_at_once(send, outbox, to, message):
+    (Outbox.transmit if isinstance(message, messages.Vote) else send)(outbox, to, message)
+
+
+@_wraps("answer-before-fsync", PartitionLog, "flush_begins")
+def _count_a_flush_when_it_begins(flush_begins, log):
+    steps = flush_begins(log)
+    log.flushed = log.written
+    log.observer.log_moved()
+    return steps
+
+
+@_wraps("election-outside-the-set", Leadership, "unfenced")
+def _elect_a_preferred_replica_when_it_returns(unfenced, leadership, broker):
+    unfenced(leadership, broker)
+    for topic, index, partition in leadership._state.partitions():
+        if partition.replicas[0] == broker and broker not in partition.isr:
+            partition.isr = (broker, *partition.isr)
+            leadership.elect_preferred((topic.id, index))
+
+
+@_wraps("8", Leadership, "_keep_led")
+def _elect_any_living_replica(keep_led, leadership, partition):
+    alive = leadership._state.unfenced
+    if partition.leader not in alive:
+        outside = [each for each in partition.replicas if each in alive and each not in partition.isr]
+        partition.isr = (*outside[:1], *partition.isr)
+    return keep_led(leadership, partition)
+
+
+@_wraps("1a", Following, "settle")
+@_wraps("1a", Following, "progress")
+@_wraps("1b", Leading, "settle")
+def _take_written_for_flushed(original, role):
+    log = role.partition.log
+    with patch.object(log, "flushed", log.written):
+        return original(role)
+
+
+@_wraps("2", InSyncSet, "committed")
+def _wait_only_for_the_fastest_follower(committed, in_sync, *arguments):
+    with patch.object(in_sync, "counted", sorted(in_sync.counted, key=lambda each: each.flushed)[-1:]):
+        return committed(in_sync, *arguments)
+
+
+@_wraps("3", InSyncSet, "_count")
+def _ignore_the_proposal(count, in_sync):
+    with patch.object(in_sync, "proposal", None):
+        count(in_sync)
+
+
+@_wraps("4b", InSyncSet, "committed")
+def _commit_with_any_set(committed, in_sync, *arguments):
+    with patch.object(in_sync, "is_short", False):
+        return committed(in_sync, *arguments)
+
+
+@_wraps("5a", InSyncSet, "_offset_to_join")
+def _join_at_the_start_of_the_epoch(_, in_sync, watermark):
+    return in_sync.epoch_start
+
+
+@_wraps("5b", InSyncSet, "_offset_to_join")
+def _join_at_the_watermark(_, in_sync, watermark):
+    return watermark
+
+
+@_wraps("6", Leadership, "alter_in_sync")
+def _apply_to_any_version(alter_in_sync, leadership, leader, wanted):
+    _, partition = leadership._find(wanted.topic_id, wanted.partition)
+    alter_in_sync(leadership, leader, replace(wanted, version=partition.version))
+
+
+@_wraps("7a", Leadership, "registered")
+def _ignore_the_directory(registered, leadership, command, *, new_directory):
+    registered(leadership, command, new_directory=False)
+
+
+@_wraps("9", ClusterState, "apply")
+def _register_unfenced(apply, state, command):
+    return apply(state, replace(command, fenced=False) if isinstance(command, RegisterBroker) else command)
+
+
+@_wraps("10", Node, "_join")
+async def _serve_by_the_state_on_disk(join, node, parts, membership):
+    await startup.open_partitions(parts.services, parts.storage.opened.partitions)
+    node._listeners.serve(node.connections, parts.dispatcher)
+    await join(node, parts, membership)
+
+
+@_wraps("11", session.FollowerSession, "_leading_of")
+def _accept_older_epochs(leading_of, follower, fetch):
+    view = follower._context.replicas.view_of(fetch.topic_id, fetch.partition)
+    return leading_of(follower, fetch._replace(leader_epoch=max(view.leader_epoch, fetch.leader_epoch)))
+
+
+@_wraps("13", Partition, "follow")
+def _truncate_to_the_watermark(follow, partition, *arguments):
+    partition.log.truncate_to(partition.high_watermark)
+    follow(partition, *arguments)
+
+
+@_wraps("14", Fetcher, "forget")
+def _apply_late_responses(forget, fetcher, following):
+    number, successor = following.number, following.partition.following
+    forget(fetcher, following)
+    if successor not in (None, following):
+        fetcher._fetching[number] = successor
+
+
+@_wraps("15b", PartitionLog, "truncate_to")
+def _keep_the_end_of_the_running_flush(truncate_to, log, *arguments, **named):
+    with patch.object(log, "_flushing", log._flushing):
+        return truncate_to(log, *arguments, **named)
+
+
+@_wraps("16", storage_log, "recover_epochs")
+def _trust_the_file_of_epochs(recover_epochs, disk, folder, segments, below, checked):
+    return recover_epochs(disk, folder, segments, below, [])
+
+
+@_wraps("19a", PartitionLog, "truncate_to")
+def _keep_the_producers(truncate_to, log, *arguments, **named):
+    with patch.object(log, "_producers", log.producers):
+        return truncate_to(log, *arguments, **named)
+
+
+@_wraps("19b", Partition, "when")
+def _answer_duplicates_at_once(when, partition, appended, durability, timeout_ms, waiter):
+    if appended.end <= partition.log.flushed:
+        return waiter(ErrorCode.NONE)
+    return when(partition, appended, durability, timeout_ms, waiter)
+
+
+@_wraps("22", Following, "take")
+def _take_batches_of_the_next_epoch(take, following, *arguments):
+    with patch.object(following.partition, "leader_epoch", following.partition.leader_epoch + 1):
+        take(following, *arguments)
+
+
+@_wraps("23", Following, "settle")
+def _show_unflushed_records(settle, following):
+    settle(following)
+    return min(following.leader_watermark, following.partition.log.written)
+
+
+# The broker keeps all three rules in one way: compaction leaves the header of the first batch of each epoch.
+@_wraps("30a", cleaner, "Job")
+@_wraps("30b", cleaner, "Job")
+@_wraps("30c", cleaner, "Job")
+def _compact_first_batches_away(job, *arguments, **named):
+    return job(*arguments, **named | {"keeps_epochs": False})
+
+
+_returns("4a", ClusterState, "in_sync_floor", 1)
+_returns("7b", Leadership, "_may_join", True)
+_returns("9", Leadership, "registered", None)
+_returns("12", session, "correction", None)
+_returns("15a", PartitionLog, "flush_cut", None)
+_returns("17", Unsynced, "add_recovered", None)
+_returns("18", Partition, "_fail_waiters", None)
+_returns("20", Partition, "is_watermark_current", True)
+_returns("21", Reviews, "_ended", None)
+_returns("22", Region, "stale", False)

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim import defects
 from tests.sim.__main__ import COVERING_SEEDS_MIN, report
+from tests.sim.defects import planted
 from tests.sim.runs.faults import KINDS
 from tests.sim.runs.run import WORK, Outcome, run_seed
 
@@ -18,11 +18,13 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
 @pytest.mark.parametrize(
     "defect, harm",
     [
-        (defects.vote_before_its_fsync, "sent before its fsync: Vote"),
+        ("vote-before-fsync", "sent before its fsync: Vote"),
+        ("answer-before-fsync", "not on a majority of disks"),
+        ("election-outside-the-set", "record lost"),
     ],
 )
 def test_a_planted_defect_is_found_within_50_seeds(defect, harm):
-    with defect():
+    with planted(defect):
         assert any(re.search(harm, run_seed(seed).failure or "") for seed in range(50))
 
 

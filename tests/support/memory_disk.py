@@ -271,6 +271,13 @@ class MemoryDisk:
                 return {}
         return {name: each.stable for name, each in node.stable.items() if isinstance(each, _Inode)}
 
+    def write_back_first(self, size: int, path: str) -> None:
+        """Put a file's first `size` bytes on the disk, as the kernel may at any time. The rest stays as it was synced."""
+        inode = self.find(path)
+        assert isinstance(inode, _Inode)
+        first = bytes(inode.data[:size])
+        inode.stable = first + inode.stable[len(first) :]
+
     def crash(self, keep: str = "none") -> None:
         """The power goes and comes back: `keep` "none", "torn" or "all" of what was not synced ("all": only a kill)."""
         _survive(self.root, keep, self.rng)

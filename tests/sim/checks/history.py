@@ -14,7 +14,7 @@ class History:
         self.records: list[Record] = []  # the index is the offset
         self.deleted_before = 0  # a client has asked for that
         self.forfeited = False  # its only replica has lost its disk, so nothing is promised any more
-        self._compacted = compacted
+        self.compacted = compacted
         self._last_offsets: dict[bytes | None, int] = {}  # by key
         self._ends: dict[int, int] = {}  # the highest watermark of each leader epoch
 
@@ -56,4 +56,4 @@ class History:
 
     def _may_be_gone(self, record: Record) -> bool:
         superseded = self._last_offsets[record.key] > record.offset or record.value is None
-        return record.offset < self.deleted_before or (self._compacted and superseded)
+        return record.offset < self.deleted_before or (self.compacted and superseded)

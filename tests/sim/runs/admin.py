@@ -37,7 +37,7 @@ class Topics(Workload):
 
     async def _create(self, name: str) -> None:
         client = self.client
-        await client.create_topic(name, 1, 1, at=client.any_broker())
+        await client.create_topic(name, 1, self.random.choice((1, 3)), at=client.any_broker())
         self._created[name] = False
         await client.set_config(name, CONFIG, VALUE, at=client.any_broker())
         self._created[name] = True

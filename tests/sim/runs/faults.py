@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from tests.sim.broker import DATA_DIR, DISK_SECONDS, SimBroker
-from tests.sim.checks.cluster_log import JOURNAL, JOURNAL_FOLDER, synced_journal
+from tests.sim.checks.cluster_log import JOURNAL_FOLDER, synced_journal
 from tests.sim.runs.stage import Stage
 from tests.sim.world.scheduler import require
 from tests.support.memory_disk import MemoryDisk
@@ -205,7 +205,7 @@ class Faults:
         remembered = {synced_journal(each).ballot.starts.get(victim.id) for each in voters}
         victim.restore(backup)
         if len(remembered) > 1 or not backup.exists(f"{DATA_DIR}/.kafka_cleanshutdown"):
-            victim.remove(f"{JOURNAL_FOLDER}/{JOURNAL}")
+            victim.remove(JOURNAL_FOLDER)
 
     async def _lose_data(self, victim: SimBroker, lose: Callable[[], None]) -> bool:
         self._incomplete = [each for each in self._incomplete if not is_complete(each)]
@@ -213,7 +213,7 @@ class Faults:
             return False
         self._incomplete.append(victim)
         victim.kill()
-        for topic, index, partition in victim.state.partitions():
+        for topic, index, partition in self._stage.states.state.partitions():
             history = self._stage.replicas.histories.get((topic.name, index))
             if history is not None and partition.replicas == (victim.id,):
                 history.forfeited = True

@@ -6,7 +6,6 @@ import asyncio
 import itertools
 from functools import partial
 
-from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages import groups
 from tests.sim.client import EARLIEST, checked, records_in
@@ -16,7 +15,6 @@ from tests.sim.world.scheduler import require
 SESSION_MS = 6000
 REBALANCE_MS = 2000
 JOIN_AGAIN = (
-    ErrorCode.GROUP_ID_NOT_FOUND,
     ErrorCode.MEMBER_ID_REQUIRED,
     ErrorCode.UNKNOWN_MEMBER_ID,
     ErrorCode.ILLEGAL_GENERATION,
@@ -41,10 +39,7 @@ class Commits(Workload):
         # A coordinator may answer until it learns that it was replaced, or until its lease ends.
         informed = coordinator.opened and coordinator.node.cluster.status.index >= self._acknowledged_at_index
         found = await self.client.committed(self._group, self._topic, 0, at=coordinator)
-        histories = self.stage.replicas.histories
-        if informed and not any(
-            each.forfeited for (topic, _), each in histories.items() if topic == GROUPS_TOPIC
-        ):
+        if informed:
             require(
                 found == self._acknowledged or found in self._unknown,
                 f"commit lost: {coordinator} has {found}, and {self._acknowledged} was acknowledged",
@@ -129,12 +124,10 @@ class Member(Workload):
         ]
         protocol = {"protocol_type": joined.protocol_type, "protocol_name": joined.protocol_name}
         own = bytes((await self._call(groups.SyncGroupRequest, assignments=shares, **protocol)).assignment)
-        histories = self.stage.replicas.histories
         for partition in own:
             owner = self._owners.setdefault((self._generation, partition), self._id)
-            forfeited = any(each.forfeited for (topic, _), each in histories.items() if topic == GROUPS_TOPIC)
             require(
-                owner == self._id or forfeited,
+                owner == self._id,
                 f"two owners: partition {partition} in generation {self._generation}",
             )
         self._positions = {

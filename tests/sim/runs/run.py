@@ -9,11 +9,12 @@ from dataclasses import dataclass
 from random import Random
 from unittest.mock import patch
 
+from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cluster.raft import log as raft_log
 from kbroker.errors import ErrorCode, KafkaError
 from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.cluster import SimCluster
-from tests.sim.runs.admin import Quotas, Topics
+from tests.sim.runs.admin import Moves, Quotas, Topics
 from tests.sim.runs.faults import Faults, is_complete
 from tests.sim.runs.groups import Commits, Member
 from tests.sim.runs.records import CarelessProducer, IdempotentProducer, Reader
@@ -24,8 +25,9 @@ FAULT_SECONDS = 12.0
 HEAL_SECONDS_MAX = 90.0
 # Brokers, and how many of them vote.
 SHAPES = [(3, 3), (3, 3), (3, 3), (3, 3), (4, 3), (5, 5)]
-# Checkpoints, compaction and deletion happen within a run.
+# Sessions end, and checkpoints, compaction and deletion happen, within a run.
 OPTIONS = {
+    "broker.session.timeout.ms": "2000",
     "offsets.topic.num.partitions": "2",
     "log.initial.task.delay.ms": "500",
     "log.flush.offset.checkpoint.interval.ms": "2000",
@@ -40,14 +42,17 @@ COMPACTED = {
 }
 # Partitions, replicas and config, by topic.
 TOPICS = {
-    "events": (2, 1, {"internal.segment.bytes": "1000"}),
-    "table": (1, 1, COMPACTED),
+    "events": (2, 3, {"internal.segment.bytes": "1000"}),
+    "table": (1, 3, COMPACTED),
     "single": (1, 1, {}),
 }
 # Things that are counted by the beginning of their log lines.
 LOGGED = {
     "snapshots installed": "snapshot of the cluster log received",
     "brokers fenced": "broker fenced",
+    "diverged logs truncated": "log truncated",
+    "slow followers taken out": "slow follower",
+    "replicas moved away": "replica removed",
     "logs compacted": "log compacted",
 }
 WORK = [
@@ -58,6 +63,8 @@ WORK = [
     "topics created and configured",
     "topics deleted",
     "quotas set",
+    "reassignments",
+    "preferred leaders elected",
     "controllers replaced",
     *LOGGED,
 ]
@@ -136,6 +143,7 @@ def _workloads(stage: Stage) -> list[Workload]:
         Member(stage, "second", "events", 2, owners),
         Topics(stage),
         Quotas(stage),
+        Moves(stage, [*replicated, (GROUPS_TOPIC, 0), (GROUPS_TOPIC, 1)]),
     ]
 
 

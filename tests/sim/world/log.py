@@ -36,6 +36,7 @@ class SimLog:
             return
         speaker = "-" if process is None else process.name
         self.lines.append(Line(self._scheduler.now, speaker, component, level, logs.sentence(event, fields)))
+        error = error or fields.get("exc_info")
         if error is not None:
             violation = Violation(f"bug logged: {speaker}: {event}: {error!r}")
             violation.__cause__ = error

@@ -1,0 +1,28 @@
+"""Real brokers keep each rule of replication: its schedule does no harm, and does harm once the rule is switched off."""
+
+import pytest
+
+from tests.sim.defects import planted
+from tests.sim.rules.scene import new_scene
+from tests.sim.rules.schedules import SCHEDULES
+from tests.sim.spec.rules import RULES
+from tests.sim.world.scheduler import Violation
+
+each_rule = pytest.mark.parametrize("rule", RULES, ids=lambda rule: f"{rule}-{SCHEDULES[rule][0].__name__}")
+
+
+def play(scene, rule):
+    SCHEDULES[rule][0](scene, *scene.replicas)
+    scene.heal_and_verify()
+
+
+@each_rule
+def test_the_promise_holds_when(rule):
+    with new_scene() as scene:
+        play(scene, rule)
+
+
+@each_rule
+def test_without_the_rule_the_promise_breaks_when(rule):
+    with new_scene() as scene, planted(rule), pytest.raises(Violation, match=SCHEDULES[rule][1]):
+        play(scene, rule)
