@@ -118,6 +118,7 @@ def test_dev_serves_three_brokers_outlives_a_kill_and_ends_on_ctrl_c():
             servers, folder = re.search(r"serving on (\S+), data in (.+) \(", dev.stdout.readline()).groups()
             with ExternalBroker(servers) as client:
                 client.create_topic("t", 3)
+            eventually(lambda: len(list(Path(folder).glob("broker-*/t-0"))) == 3, "t-0 has three replicas")
             pid = next(line.split()[-1] for line in dev.stderr if line.startswith("broker 2 serves"))
             os.kill(int(pid), signal.SIGKILL)
             assert any(line.startswith("broker 2 has ended, and starts again") for line in dev.stderr)

@@ -12,6 +12,8 @@ import kbroker
 
 # More brokers than this on one machine are a typing error.
 BROKERS_MAX = 32
+# Of a topic that names no replication factor.
+REPLICAS = 3
 
 # A child outlives its parent by a moment at most, even if the parent is killed. `exec` ends the threads that still write.
 _CODE = """\
@@ -36,7 +38,11 @@ def voter_count(brokers: int) -> int:
 def cluster_options(node_id: int, voter_ports: Sequence[int]) -> dict[str, str]:
     """Return the options that make a broker a member of a cluster on 127.0.0.1."""
     voters = ",".join(f"{voter}@127.0.0.1:{port}" for voter, port in enumerate(voter_ports))
-    return {"node.id": str(node_id), "kbroker.cluster.voters": voters}
+    return {
+        "node.id": str(node_id),
+        "kbroker.cluster.voters": voters,
+        "default.replication.factor": str(min(REPLICAS, len(voter_ports))),
+    }
 
 
 def start_command(options: Mapping[str, str], *, temporary: str | None, home: str | None = None) -> list[str]:
