@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from confluent_kafka.admin import AdminClient
 
 from kbroker.children.ports import reserve_port
 from kbroker.cli import main
@@ -23,6 +24,11 @@ DEV = [sys.executable, "-P", "-m", "kbroker", "dev"]
 def is_closed(port):
     with socket.socket() as sock:
         return sock.connect_ex(("127.0.0.1", port)) != 0
+
+
+def replicas_of(admin):
+    topics = admin.list_topics(timeout=60).topics
+    return [len(part.replicas) for part in topics["t"].partitions.values()] if "t" in topics else []
 
 
 def test_the_fixture_has_three_brokers_that_keep_their_ports(kafka_cluster):
@@ -118,7 +124,8 @@ def test_dev_serves_three_brokers_outlives_a_kill_and_ends_on_ctrl_c():
             servers, folder = re.search(r"serving on (\S+), data in (.+) \(", dev.stdout.readline()).groups()
             with ExternalBroker(servers) as client:
                 client.create_topic("t", 3)
-            eventually(lambda: len(list(Path(folder).glob("broker-*/t-0"))) == 3, "t-0 has three replicas")
+            admin = AdminClient({"bootstrap.servers": servers, "log_level": 0})
+            eventually(lambda: replicas_of(admin) == [3, 3, 3], "each partition has three replicas")
             pid = next(line.split()[-1] for line in dev.stderr if line.startswith("broker 2 serves"))
             os.kill(int(pid), signal.SIGKILL)
             assert any(line.startswith("broker 2 has ended, and starts again") for line in dev.stderr)

@@ -31,7 +31,7 @@ import pytest
         ("stop", "Ctrl-C or SIGTERM stops kbroker start"),
         ("status", "say kbroker doctor"),
         ("serve", "say kbroker start"),
-        ("nonsense", "choose among start, topic, produce"),
+        ("nonsense", "choose among start, dev, topic, produce"),
         ("doctor localhost:9092", "the cluster is given by -b HOST:PORT"),
         ("config get orders", "it stands before the name, as in kbroker config get topic NAME"),
         ("start server.properties", "a file of options is given by --config FILE"),

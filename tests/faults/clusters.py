@@ -19,10 +19,10 @@ from kbroker.testing.external import Wire
 WAIT_SECONDS = 90
 
 
-def eventually(holds: Callable[[], Any], what: str) -> None:
+def eventually(holds: Callable[[], Any], what: str, seen: object = "") -> None:
     deadline = time.monotonic() + WAIT_SECONDS
     while not holds():
-        assert time.monotonic() < deadline, f"not within {WAIT_SECONDS} s: {what}"
+        assert time.monotonic() < deadline, f"not within {WAIT_SECONDS} s: {what} {seen}"
         time.sleep(0.05)
 
 

@@ -98,7 +98,7 @@ class StockLoad:
                     )
             return len(took) == PARTITIONS * len(self._producers)
 
-        eventually(written, "every producer writes to every partition")
+        eventually(written, "every producer writes to every partition; so far", took)
         return took
 
     def wait_for_reads(self) -> None:

@@ -1,0 +1,103 @@
+"""A cluster whose brokers each have a network namespace, joined by a bridge in a further one. Needs root on Linux.
+
+The test's thread and its clients run in the bridge's namespace. The machine's own network is not changed.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from kbroker.testing import Cluster
+from tests.support import clients
+
+CLONE_NEWNET = 0x40000000
+NOBODYS_ADDRESS = "02:00:00:00:00:01"
+
+
+def host_of(node_id: int) -> str:
+    return f"192.0.2.{node_id + 10}"  # RFC 5737
+
+
+class Network:
+    """The namespaces of three brokers. Each lasts as long as a `cat` that waits for its input."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        self._pids: list[int] = []
+        self._cuts: list[tuple[int, int]] = []
+        _ip(
+            [],
+            "link set lo up",
+            "link add hub type bridge",
+            "addr add 192.0.2.1/24 dev hub",
+            "link set hub up",
+        )
+        for n in range(3):
+            command = ["unshare", "--net", "sh", "-c", "echo; exec cat"]
+            holder = stack.enter_context(
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            )
+            assert holder.stdout.readline()
+            self._pids.append(holder.pid)
+            _ip(
+                [],
+                f"link add to{n} type veth peer name eth0 netns {holder.pid}",
+                f"link set to{n} master hub up",
+            )
+            _ip(self.enter(n), "link set lo up", f"addr add {host_of(n)}/24 dev eth0", "link set eth0 up")
+
+    def enter(self, node_id: int) -> list[str]:
+        return ["nsenter", "--net", "--target", str(self._pids[node_id])]
+
+    def cut(self, source: int, target: int) -> None:
+        """Lose the packets of one direction, without an error for the sender. Clients still reach both."""
+        self._cuts.append((source, target))
+        _ip(self.enter(source), f"neigh replace {host_of(target)} lladdr {NOBODYS_ADDRESS} dev eth0")
+
+    def heal(self) -> None:
+        while self._cuts:
+            source, target = self._cuts.pop()
+            _ip(self.enter(source), f"neigh del {host_of(target)} dev eth0")
+
+
+def _ip(prefix: list[str], *commands: str) -> None:
+    subprocess.run(
+        [*prefix, "ip", "-batch", "-"], input="\n".join(commands), text=True, check=True, timeout=60
+    )
+
+
+@contextmanager
+def own_network() -> Iterator[Network]:
+    if sys.platform != "linux":
+        pytest.skip("network namespaces need Linux")
+    clients.require("ip", "apt-get install iproute2")
+    libc = ctypes.CDLL(None, use_errno=True)
+    with open("/proc/thread-self/ns/net") as before:
+        if libc.unshare(CLONE_NEWNET):
+            pytest.skip(f"no network namespace ({os.strerror(ctypes.get_errno())}): run as root")
+        try:
+            with ExitStack() as stack:
+                yield Network(stack)
+        finally:
+            assert 0 == libc.setns(before.fileno(), CLONE_NEWNET)
+
+
+class SeparatedCluster(Cluster):
+    def __init__(self, network: Network, **options) -> None:
+        super().__init__(3, **options)
+        self._network = network
+        for broker in self.brokers:
+            broker.host = host_of(broker.id)
+            broker.config["listeners"] = f"PLAINTEXT://{broker.bootstrap_servers}"
+        self.config["kbroker.cluster.voters"] = [
+            f"{each.id}@{each.bootstrap_servers}" for each in self.brokers
+        ]
+
+    def _command(self, broker, options):
+        return [*self._network.enter(broker.id), *super()._command(broker, options), "--insecure"]
