@@ -668,10 +668,13 @@ class PartitionLog:
             self.restart_at(offset)
             return self.end
         try:
-            self.end_installation()
             active = self._active or self.activate()
             assert active is not None
             self._write(active)
+        except (OSError, scan.Damaged) as error:  # nothing is cut yet: it can be tried again
+            raise self._take_back(error) from error
+        try:
+            self.end_installation()
             last = next(each for each in reversed(self.segments) if each.base <= offset)
             end, position = last.boundary_of(offset)
             if end < self.start:  # it starts in the middle of the batch that goes
@@ -698,9 +701,7 @@ class PartitionLog:
         self, last: Segment, end: int, position: int, producers: ProducerStates | None, *, sync: bool
     ) -> None:
         """Truncate the log to offset `end`, which is at file position `position` of segment `last`."""
-        # before anything is taken out: until the new end is on the disk, recovery must look at it
-        self.context.checkpoints.lower(self.tp, end)
-        self.context.compacted.lower(self.tp, end)
+        self._lower_checkpoints(end)
         self.snapshots.truncate_to(end)
         self._segments.truncate(self.folder, last, end, position, sync=sync)
         self._active = last
@@ -715,6 +716,14 @@ class PartitionLog:
             self.transactions.cut(end)
             self.transactions.reopen(self.producers.begun())
 
+    def _lower_checkpoints(self, offset: int) -> None:
+        """Make recovery look at the log from `offset` on, before anything is taken out there. KafkaError."""
+        try:
+            self.context.checkpoints.lower(self.tp, offset)
+        except OSError as error:
+            raise self.write_failed(error) from error
+        self.context.compacted.lower(self.tp, offset)
+
     def stop(self, error: OSError) -> KafkaError:
         """Take no more writes: a change of files failed half-way, so memory and disk do not agree.
 
@@ -725,27 +734,35 @@ class PartitionLog:
 
     def restart_at(self, offset: int) -> None:
         """Remove all records and begin anew at `offset`, as a follower does when the leader's log starts beyond its own."""
+        self._lower_checkpoints(min(offset, self.start))
         try:
             self.end_installation()
             self._drop_unwritten()
-            self.context.checkpoints.lower(self.tp, min(offset, self.start))
-            self.context.compacted.lower(self.tp, min(offset, self.start))
             self.snapshots.truncate_to(-1)
             self._segments.remove_from(self.folder, 0)
-            self._producers, self._epochs, self.transactions = (
-                ProducerStates(),
-                EpochCache([], unsaved=True),
-                None,
-            )
-            self._last_epoch = -1
-            self._active = None
-            self._end_at(offset)
-            self._start.restart_at(offset)
-            self.flushed = self._flushing = offset
-            self._roll_at(offset)
-            self._save_start()
         except OSError as error:
             raise self.stop(error) from error
+        self._producers, self._epochs, self.transactions = (
+            ProducerStates(),
+            EpochCache([], unsaved=True),
+            None,
+        )
+        self._last_epoch = -1
+        self._active = None
+        try:
+            self._roll_at(offset)
+        except (
+            OSError
+        ) as error:  # a full disk: without a segment, nothing on it says that the log has reached `offset`
+            self._empty_at(0)
+            raise self.write_failed(error) from error
+        self._empty_at(offset)
+        self._save_start()
+
+    def _empty_at(self, offset: int) -> None:
+        self._end_at(offset)
+        self._start.restart_at(offset)
+        self.flushed = self._flushing = offset
         self.observer.log_moved()
 
     def delete_before(self, offset: int, done: Callable[[BaseException | None], None]) -> None:

@@ -99,9 +99,14 @@ class OffsetCheckpoints:
 
     def lower(self, tp: TopicPartition, offset: int) -> None:
         """Let the recovery point be at most `offset`, to which the log is about to be cut. Durable when this returns."""
-        if self.recovery.get(tp, 0) > offset:
+        before = self.recovery.get(tp, 0)
+        if before > offset:
             self._recovery.offsets[tp] = offset
-            self._recovery.write_now()
+            try:
+                self._recovery.write_now()
+            except OSError:
+                self._recovery.offsets[tp] = before  # so that the next try writes it too
+                raise
 
     def lower_in_background(self, tp: TopicPartition, offset: int, done: Done) -> None:
         """Lower a recovery point as `lower` does; call `done` once it is on the disk. Many logs share one write."""

@@ -66,6 +66,7 @@ class Led:
         self.log = log
         self.config = log.config
         self.gone = None
+        self.is_replicated = False
 
     @property
     def last_stable_offset(self) -> int:

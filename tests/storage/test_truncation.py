@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from itertools import count
 
 import pytest
@@ -90,6 +91,25 @@ def test_a_restart_is_durable_once_its_cut_is_flushed(keep):
 
     after = follower.stand.crash(keep)
     assert (20, 20, False) == (after.log.start, after.log.end, after.log.lost)
+
+
+@pytest.mark.parametrize("where", [RECOVERY_FILE, "20.log"])
+def test_a_restart_that_failed_on_a_full_disk_claims_nothing_and_can_be_repeated(where):
+    follower = Follower()
+    follower.disk.fail = lambda operation, path: (
+        errno.ENOSPC if operation == "create" and where in path else None
+    )
+    follower.truncate(20, restart=True)
+    for _ in range(10):
+        follower.step()
+    assert follower.ended.pop() is not None
+    assert follower.log.flushed < 20
+
+    follower.disk.fail = None
+    follower.stand.clock.advance(60_000)
+    follower.truncate(20, restart=True)
+    follower.until_cut()
+    assert 20 == follower.log.append(batch(b"new"), 2)
 
 
 def test_an_append_before_the_flush_of_a_cut_syncs_the_cut_first():
