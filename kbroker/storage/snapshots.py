@@ -136,7 +136,7 @@ class Snapshots:
         """Remove the snapshots beyond log end `end`. Durable when this returns.
 
         What is written behind `end` is another history, and a power cut must not bring back a snapshot of the former
-        one.
+        one. If no snapshot is left, producers whose batches were all deleted are forgotten, as if they had expired.
         """
         self.remove_beyond(end)
         if self._went and self._fsync:

@@ -34,6 +34,9 @@ class LogMachine(RuleBasedStateMachine):
         self.timestamp = 1_700_000_000_000
         self.flushed_at_least = 0
         self.restarts = 0
+        self.remembered_from = (
+            0  # a truncation may forget the producers of batches that were deleted before it
+        )
         self._open()
 
     def _open(self) -> None:
@@ -85,6 +88,7 @@ class LogMachine(RuleBasedStateMachine):
             if at < len(self.batches):
                 offset = self.batches[at][0]
         got = self.log.truncate_to(offset)
+        self.remembered_from = self.first
         self.batches = [one for one in self.batches if one[1] < offset]
         assert got == self.log.end == max(self.end, self.first)
         if self.end < self.first:  # the log's start lay in the batch that went
@@ -151,7 +155,7 @@ class LogMachine(RuleBasedStateMachine):
         assert self.first >= self.log.start
         self.first = self.log.start
         self.broker.settle()
-        scratch = _from_scratch(self.batches)
+        scratch = _from_scratch([one for one in self.batches if one[1] >= self.remembered_from])
         for pid, (sequence, offset) in scratch.items():
             newest = self.log.producers.producers[pid].sent[-1]
             assert (sequence, offset) == (newest.last_sequence, newest.last_offset)
