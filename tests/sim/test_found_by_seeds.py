@@ -1,5 +1,7 @@
 """Failures that random runs have found, each as a schedule that needs no luck: a seed's run changes with the code."""
 
+import errno
+
 from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.cluster import SimCluster
 
@@ -36,7 +38,7 @@ def test_a_voter_restored_without_its_journal_forms_no_majority_with_one_that_is
     restored.kill()
 
     restored.restore(backup)
-    restored.remove("cluster/raft.journal")
+    restored.remove("cluster")
     restored.start()
     behind.start()
     sim.run(10)
@@ -44,3 +46,20 @@ def test_a_voter_restored_without_its_journal_forms_no_majority_with_one_that_is
 
     sim.start()
     assert all("later" in broker.state.topics for broker in sim.brokers)
+
+
+def test_a_follower_that_drops_its_log_on_a_full_disk_rejoins_when_there_is_room(sim):
+    client, follower = sim.client, sim[2]
+    sim.wait(client.create_topic("t", replicas=[[0, 1, 2]]))
+    sim.wait(client.produce("t", 0, b"copied"))
+    follower.fail_disk(
+        errno.ENOSPC, lambda operation, path: operation in ("append", "create") and "/t-0/" in path
+    )
+    sim.wait(client.produce("t", 0, b"missed"))
+    sim.wait(client.delete_records("t", 0, sim.wait(client.produce("t", 0, b"kept"))))
+    sim.run(10)
+
+    follower.mend_disk()
+
+    sim.until(lambda: follower.id in sim[0].state.topics["t"].partitions[0].isr)
+    assert 3 == follower.node.partitions.get("t", 0).log.flushed
