@@ -15,6 +15,8 @@ from uuid import UUID
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.heartbeats import Heartbeats
+from kbroker.cluster.isolation import Isolation
+from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.log import Done
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Broker, Change
@@ -73,6 +75,7 @@ class Membership:
         self._incarnation = UUID(int=random.getrandbits(128))
         self._registered = False
         self._replicator: Replicator | None = None
+        self._isolation: Isolation | None = None
         self._ready = False
         # It was in all its in-sync sets once. Until then a rolling restart must not take the next broker away.
         self._caught_up = False
@@ -133,7 +136,7 @@ class Membership:
 
     def open_log(self, folder: str, opened: Opened) -> RaftLog:
         """Open the Raft log, which forms or joins the cluster once the links run."""
-        has_log = bool(self._disk.list(folder))
+        has_log = any(name == RAFT_JOURNAL or is_local_file(name) for name in self._disk.list(folder))
         if opened.identity.cluster_id and not has_log:  # restored as the manual says: it may lack records
             self._directory.renew_id()
         self.log = RaftLog(
@@ -150,7 +153,12 @@ class Membership:
             on_failure=self._directory.health.fail,
         )
         self._heartbeats = Heartbeats(
-            self.log, self.links, settings=self._settings, clock=self._clock, on_lease=self._event.set
+            self.log,
+            self.links,
+            settings=self._settings,
+            clock=self._clock,
+            on_lease=self._event.set,
+            writable=self._is_writable,
         )
         self.log.on_leader(self._heartbeats.leader_changed)
         self.log.on_change(self._changed)
@@ -209,6 +217,12 @@ class Membership:
             )
         logger.info(
             "broker registered", cluster=state.cluster_id, broker=links.node_id, controller=self.log.leader
+        )
+
+    def watch_isolation(self, on_change: Callable[[bool], None]) -> None:
+        """Call `on_change` when the broker is cut off from the cluster, and when that is over."""
+        self._isolation = Isolation(
+            self.links, self._clock, leased=self.leased, has_ended=self.links.refuses, on_change=on_change
         )
 
     def _is_restored(self, opened: Opened) -> bool:
@@ -309,6 +323,13 @@ class Membership:
         broker = self.log.state.brokers.get(broker_id)
         return () if broker is None else broker.endpoints
 
+    def _is_writable(self) -> bool:
+        try:
+            self._directory.health.check_writable()
+        except KafkaError:
+            return False
+        return True
+
     def _joined(self, cluster_id: str) -> None:
         try:
             self._directory.join(cluster_id)
@@ -368,6 +389,8 @@ class Membership:
         """Stop replication, and close the log and the links."""
         if self._replicator is not None:
             self._replicator.stop()
+        if self._isolation is not None:
+            self._isolation.stop()
         self._heartbeats.stop()
         self.log.close()
         self.links.close()

@@ -226,6 +226,8 @@ class Node:
         self.monitoring.watch(parts.services, self.connections, self._listeners, parts.cleaner)
         self._listeners.serve(self.connections, parts.dispatcher)
         self.health.serve()
+        if self.membership is not None:
+            self.membership.watch_isolation(self._cut_off)
 
     async def _open_storage(self, opened: ExitStack) -> Storage:
         """Open the log directory with the cluster's log. `opened` closes them if the start fails."""
@@ -419,6 +421,13 @@ class Node:
             self.services.authorizer.follow(added, removed)
             self.connections.leave_fast_paths()
             self.services.sessions.recheck()
+
+    def _cut_off(self, cut_off: bool) -> None:
+        if cut_off:
+            self._listeners.turn_clients_away()
+            self.connections.disconnect_all()
+        else:
+            self._listeners.serve(self.connections, self._parts.dispatcher)
 
     def _follow_quotas(self) -> None:
         self.quotas.load(self.cluster.state.quotas)

@@ -221,6 +221,12 @@ class ElectLeaders(msgspec.Struct, frozen=True, array_like=True, tag="elect"):
     unclean: bool = False
 
 
+class MoveLeaders(msgspec.Struct, frozen=True, array_like=True, tag="move-leaders"):
+    """Give the partitions that these brokers lead to other in-sync replicas, where there are any. Result: None."""
+
+    brokers: Sequence[int]
+
+
 class NewReplicas(msgspec.Struct, frozen=True, array_like=True):
     """The brokers that a partition is to move to; None cancels its move."""
 
@@ -251,6 +257,7 @@ Command = (
     | AlterInSync
     | ElectLeaders
     | Reassign
+    | MoveLeaders
     | FenceBroker
     | UnfenceBroker
     | UnregisterBroker

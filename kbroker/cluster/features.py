@@ -13,14 +13,16 @@ from kbroker.errors import ErrorCode, KafkaError
 
 CLUSTER = 1  # several brokers; each partition has one replica
 REPLICATION = 2  # followers, in-sync sets, reassignments
+MOVE_LEADERS = 3  # leaders leave a full disk
 
-LEVEL = REPLICATION  # the highest that this version knows
+LEVEL = MOVE_LEADERS  # the highest that this version knows
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
 _LEVELS: dict[type, int] = {
     c.AlterInSync: REPLICATION,
     c.ElectLeaders: REPLICATION,
     c.Reassign: REPLICATION,
+    c.MoveLeaders: MOVE_LEADERS,
 }
 
 

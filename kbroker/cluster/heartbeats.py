@@ -32,6 +32,7 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=1):
     epoch: int
     ready: bool  # it has recovered its logs, and wants to be unfenced
     sent_at: float  # by the sender's clock
+    writable: bool = True  # False: its disk is full
 
 
 class Lease(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -54,11 +55,13 @@ class Heartbeats:
         settings: Settings,
         clock: Clock,
         on_lease: Callable[[], None],
+        writable: Callable[[], bool],
     ) -> None:
         self._log = log
         self._peers = peers
         self._settings = settings
         self._clock = clock
+        self._writable = writable
         self._on_lease = on_lease
         self._session_seconds = settings.broker_session_timeout_ms / 1000
         self._beat_seconds = min(
@@ -116,7 +119,7 @@ class Heartbeats:
         self._timer = self._clock.call_at(now + self._tick_seconds, self._tick)
         if self._controller is not None:
             self._controller.tick(now)
-        if now >= self._beat_at or not self.leased:
+        if now >= self._beat_at or not self.leased or not self._writable():
             self._beat()
         self._decide()
         if self._upkeep is not None and self._ready and not self._proposing:
@@ -128,7 +131,7 @@ class Heartbeats:
         if self._epoch is not None and self._log.leader != NO_BROKER:
             now = self._clock.monotonic()
             self._beat_at = now + self._beat_seconds
-            self._send(self._log.leader, Heartbeat(self._epoch, self._ready, now))
+            self._send(self._log.leader, Heartbeat(self._epoch, self._ready, now, self._writable()))
 
     def _send(self, to: BrokerId, message: Heartbeat | Lease) -> None:
         if to == self._peers.node_id:
@@ -147,8 +150,9 @@ class Heartbeats:
         if isinstance(message, Lease):
             self._leased_until = max(self._leased_until, message.until)
             self._on_lease()
-        elif self._controller is not None:
+        elif self._controller is not None and self._upkeep is not None:
             self._ended.pop(sender, None)
+            self._upkeep.heard(sender, writable=message.writable)
             if self._controller.heard(sender, message.epoch, ready=message.ready):
                 self._send(
                     sender, Lease(message.sent_at + self._session_seconds - self._unconfirmed_seconds())

@@ -118,6 +118,15 @@ class Leadership:
         self._finish_reassignment(topic, partition)
         self._changed(topic, named[1])
 
+    def move_leaders(self, brokers: Container[int]) -> None:
+        """Elect another member of the set wherever one of `brokers` leads (rule 8)."""
+        for topic, index, partition in self._state.partitions():
+            if partition.leader in brokers:
+                others = [member for member in self._state.shown_isr(partition) if member not in brokers]
+                if others:
+                    _begin_epoch(partition, others[0])
+                    self._changed(topic, index)
+
     # -- reassignments
 
     def reassign(self, wanted: c.NewReplicas) -> None:

@@ -191,6 +191,9 @@ class ClusterState:
         elect = leadership.elect_unclean if command.unclean else leadership.elect_preferred
         return _outcomes(elect, command.partitions)
 
+    def _move_leaders(self, command: c.MoveLeaders, change: Change) -> None:
+        Leadership(self, change).move_leaders(command.brokers)
+
     def _reassign(self, command: c.Reassign, change: Change) -> list[KafkaError | None]:
         return _outcomes(Leadership(self, change).reassign, command.moves)
 
@@ -481,6 +484,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.AdoptTopics: ClusterState._adopt_topics,
     c.AlterInSync: ClusterState._alter_in_sync,
     c.ElectLeaders: ClusterState._elect_leaders,
+    c.MoveLeaders: ClusterState._move_leaders,
     c.Reassign: ClusterState._reassign,
     c.FenceBroker: ClusterState._fence_broker,
     c.UnfenceBroker: ClusterState._unfence_broker,

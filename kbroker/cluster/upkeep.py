@@ -28,12 +28,19 @@ class Upkeep:
         self._voters = voters
         self._rebalanced_at = now
         self._stale = True
+        self._full: set[int] = set()  # brokers whose disks take no writes
         self._told_of_single_replicas = False
         self._weak_topics: set[str] = set()  # that a warning has named
 
     def state_changed(self) -> None:
         """Look at the partitions again."""
         self._stale = True
+
+    def heard(self, broker: int, *, writable: bool) -> None:
+        """Take note of what a heartbeat says of its broker's disk."""
+        if writable == (broker in self._full):
+            self._full ^= {broker}
+            self._stale = True
 
     def decide(self, now: float) -> Decision | None:
         """Return the next command or warning, if one is due."""
@@ -42,6 +49,7 @@ class Upkeep:
         if self._stale:
             decision = (
                 self._unclean_elections()
+                or self._leaders_on_full_disks()
                 or self._replicas_for_groups()
                 or self._single_replicas()
                 or self._weakened_topics()
@@ -60,11 +68,28 @@ class Upkeep:
         found = [
             (topic.id, index)
             for topic, index, each in state.partitions()
-            if each.leader != each.replicas[0] and each.replicas[0] in state.shown_isr(each)
+            if each.leader != each.replicas[0]
+            and each.replicas[0] in state.shown_isr(each)
+            and each.replicas[0] not in self._full
         ]
         if not found:
             return None
         return Decision(c.ElectLeaders(found), "preferred leaders elected", {"partitions": len(found)})
+
+    def _leaders_on_full_disks(self) -> Decision | None:
+        state, full = self._state, self._full
+        if not full or state.feature_level < features.MOVE_LEADERS:
+            return None
+        count = sum(
+            each.leader in full and not full.issuperset(state.shown_isr(each))
+            for _, _, each in state.partitions()
+        )
+        if not count:
+            return None
+        facts = {"brokers": ",".join(map(str, sorted(full))), "partitions": count, "cure": "free some space"}
+        return Decision(
+            c.MoveLeaders(sorted(full)), "leaders moved away from a full disk", facts, warning=True
+        )
 
     def _unclean_elections(self) -> Decision | None:
         state = self._state

@@ -184,6 +184,10 @@ class Links:
         link = self._links.get(peer)
         return 0 if link is None else min(link.hello.version_max, self._hello.version_max)
 
+    def refuses(self, peer: BrokerId) -> bool:
+        """Tell whether a peer's address refuses connections: its process has ended."""
+        return peer not in self._links and self._refusals.is_closed(peer)
+
     def why_missing(self, peer: BrokerId) -> str:
         """Return why a peer is not connected."""
         return "is connected" if peer in self._links else self._refusals.why_missing(peer)

@@ -27,7 +27,7 @@ class Refusals:
         self._clock = clock
         # One refusal may come from a stray broker. Two are the cluster's.
         self._witnesses_min = min(2, voter_count)
-        self._last: dict[int | None, str] = {}  # by wanted broker; None: the seeds
+        self._last: dict[int | None, Refusal] = {}  # by wanted broker; None: the seeds
         self._refused_since: dict[int, float] = {}  # by the broker that refuses this one
         self._logged: set[tuple[str, object]] = set()
         self._period_ends = 0.0
@@ -48,7 +48,7 @@ class Refusals:
     def note(self, wanted: int | None, refusal: Refusal) -> None:
         """Remember why a broker, or with None the seeds, could not be reached."""
         if refusal.kind != Kind.UNKNOWN:
-            self._last[wanted] = sentence_of(refusal)
+            self._last[wanted] = refusal
 
     def linked(self, peer: int) -> None:
         """Forget what was wrong before a link began."""
@@ -56,11 +56,16 @@ class Refusals:
         self._last.pop(None, None)
         self._refused_since.clear()
 
+    def is_closed(self, peer: int) -> bool:
+        """Tell whether the last attempt found that nothing listens at a peer's address."""
+        last = self._last.get(peer)
+        return last is not None and last.kind == Kind.CLOSED
+
     def why_missing(self, peer: int) -> str:
         """Return why the last attempt to reach a broker has failed."""
         if peer not in self._last and None in self._last:
-            return f"not found through the seed: {self._last[None]}"
-        return self._last.get(peer, "has not been seen yet")
+            return f"not found through the seed: {sentence_of(self._last[None])}"
+        return sentence_of(self._last[peer]) if peer in self._last else "has not been seen yet"
 
     def is_rejected(self, refusal: Refusal, by: int | None) -> bool:
         """Count a refusal of this broker, which has no link. Return whether waiting is of no use."""

@@ -282,5 +282,9 @@ class Connections:
         self._held.clear()
         for authenticator in self._authenticators.values():
             authenticator.stop()
+        self.disconnect_all()
+
+    def disconnect_all(self) -> None:
+        """Close the open connections. New ones may be added afterwards."""
         for connection in list(self._open):
             connection.close(None)

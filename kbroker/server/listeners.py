@@ -76,6 +76,10 @@ class Listeners:
         self._accept()
         self._release_early()
 
+    def turn_clients_away(self) -> None:
+        """Treat new clients as before `serve`, until that is called again."""
+        self._clients = None
+
     def serve_peers(self, links: Links) -> None:
         """Accept other brokers. Until `serve` is called, clients wait for a moment and are then disconnected."""
         self._links = links

@@ -18,6 +18,7 @@ EXAMPLES = [
     c.AlterInSync(1, [c.InSyncChange(UUID(int=7), 0, 3, (1, 2), ((2, 9),))]),
     c.ElectLeaders([(UUID(int=7), 0)], unclean=True),
     c.Reassign([c.NewReplicas(UUID(int=7), 0, (2, 3)), c.NewReplicas(UUID(int=7), 1, None)]),
+    c.MoveLeaders([1]),
     c.UnregisterBroker(1),
     c.FormCluster("MkU3OEVBNTcwNTJENDM2Qg"),
     c.RegisterBroker(

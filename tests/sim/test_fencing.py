@@ -3,6 +3,7 @@
 import pytest
 
 from kbroker.cluster import commands as c
+from kbroker.errors import KafkaError
 
 SESSION_SECONDS = 9
 
@@ -78,6 +79,30 @@ def test_a_broker_that_is_cut_off_loses_its_lease_before_it_is_fenced(sim, role)
     sim.heal()
     sim.until(lambda: broker.node.health.why_not_ready is None)
     assert 1 == len(fencings(sim))
+
+
+@pytest.mark.parametrize("from_all", [True, False])
+def test_a_broker_that_is_cut_off_sends_its_clients_to_the_others(sim, from_all):
+    broker, _ = victim(sim, "follower")
+    sim.wait(sim.client.metadata(at=broker))
+
+    sim.partition([broker], sim.others(broker) if from_all else [sim.controller()])
+    sim.run(SESSION_SECONDS + 3)
+
+    with pytest.raises(KafkaError, match="NETWORK_EXCEPTION"):
+        sim.wait(sim.client.metadata(at=broker))
+    sim.heal()
+    assert 0 == sim.wait(sim.client.produce("t", 0, b"a"))
+
+
+def test_the_last_broker_serves_on_while_the_others_are_known_to_be_down(sim):
+    broker, _ = victim(sim, "follower")
+    for other in sim.others(broker):
+        other.kill()
+
+    sim.run(3 * SESSION_SECONDS)
+
+    assert 0 == sim.wait(sim.client.produce("t", 0, b"a", at=broker))
 
 
 def test_a_stopping_controller_is_fenced_and_replaced_before_it_ends(sim):

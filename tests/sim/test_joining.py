@@ -242,7 +242,8 @@ def test_a_copy_from_a_clean_stop_counts_as_a_new_directory(id, killed_while_wai
         assert [b"copied"] == sim.wait(sim.client.values("t"))
 
 
-def test_a_copy_of_a_running_broker_without_its_cluster_log_counts_as_a_new_directory(sim):
+@pytest.mark.parametrize("removed", ["cluster", "cluster/raft.journal"])
+def test_a_copy_of_a_running_broker_without_its_cluster_log_counts_as_a_new_directory(sim, removed):
     write(sim, "kept", 2, b"copied")
     write(sim, "deleted", 2, b"copied")
     backup, before = sim[2].copy_disk(), directory_of(sim, 2)
@@ -250,7 +251,7 @@ def test_a_copy_of_a_running_broker_without_its_cluster_log_counts_as_a_new_dire
     sim[2].kill()
 
     sim[2].restore(backup)
-    sim[2].remove("cluster")
+    sim[2].remove(removed)
     sim.start()
 
     assert before != directory_of(sim, 2)

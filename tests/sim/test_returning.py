@@ -144,6 +144,25 @@ def test_a_partition_goes_back_to_its_preferred_leader(enabled, leader):
         assert leader == view(sim).leader
 
 
+def test_a_broker_with_a_full_disk_leads_again_only_when_it_has_space():
+    with SimCluster(3, options={"leader.imbalance.check.interval.seconds": "2"}) as sim:
+        sim.start()
+        create(sim)
+        sim.wait(sim.client.create_topic("idle", replicas=[[0, 1, 2]]))
+        produce(sim, b"a")
+        sim[0].disk.capacity = sim[0].disk.used() + 10_000
+        sim[0].disk.total_bytes = lambda folder: 1 << 30
+
+        produce(sim, bytes(500_000))
+        sim.run(6)
+        idle = sim.newest.state.topics["idle"].partitions[0]
+        assert (1, 1, 1) == (view(sim).leader, idle.leader, idle.leader_epoch)
+
+        sim[0].disk.capacity = None
+        sim.until(lambda: view(sim).leader == 0)
+        assert [b"a", bytes(500_000)] == sim.wait(sim.client.values("t"))
+
+
 def test_weakened_topics_are_warned_of_and_an_unclean_election_needs_its_config(sim):
     create(sim, {"min.insync.replicas": "1"})
     produce(sim, b"a")
