@@ -90,6 +90,8 @@ def find_region(
 def offset_after(region: Region, segments: list[Segment], offset: int, written: int) -> int:
     """Return the offset behind the last batch of a region that was found just now, from `offset` on."""
     after = region.at + region.size
+    if after == segments[-1].size and region.file is segments[-1].file:  # a reader that keeps up
+        return written
     at = max(bisect_right(segments, offset, key=_base_of) - 1, 0)
     while segments[at].file is not region.file:
         at += 1

@@ -30,6 +30,7 @@ from kbroker.replication.frames import (
 )
 from kbroker.replication.throttle import PORTION_SECONDS
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.unwritten import COPIED_BATCH_BYTES_MAX
 
 # Ticks of the link between two tries of a partition whose records could not be appended.
 RETRY_TICKS: Final = 2
@@ -134,7 +135,7 @@ class Fetcher:
             at += INVITATION.size
             self._open(topic_id, index, epoch)
         turn = self._context.turn
-        if turn.borrowers is not None:
+        if turn.borrowers is not None or end - at <= COPIED_BATCH_BYTES_MAX:
             return self._take_parts(frame, at, end, parts)
         turn.lend()  # the batches of a partition are written with one call
         try:

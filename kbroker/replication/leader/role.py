@@ -177,6 +177,7 @@ class Leading:
         if before is not None:
             before.session.remove(before)
         self.feeds[feed.position.broker] = feed
+        self.partition.log_moved()
 
     def remove(self, feed: Feed) -> None:
         """Forget a fetch."""
@@ -184,8 +185,10 @@ class Leading:
         feed.position.fetch_ended()
 
     def follower_moved(self, position: Position) -> None:
-        """Settle the partition, and consider a follower outside the set for it."""
-        self.partition.log_moved()
+        """Settle the partition if that frees anything, and consider a follower outside the set for it."""
+        partition = self.partition
+        if self._deletions or self.in_sync.committed(partition.log.flushed) > partition.high_watermark:
+            partition.log_moved()
         if not self._review_asked and position.broker not in self.in_sync.view.members:
             self.ask_for_review()
 
