@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from itertools import count
 
 import pytest
 
@@ -16,6 +17,7 @@ from kbroker.replication import frames
 from tests.sim.client import EARLIEST, records_in
 from tests.sim.cluster import SimCluster
 from tests.support.storage import region_bytes
+from tests.support.transactions import Writer
 
 ALL = (0, 1, 2)
 MB = 1_000_000
@@ -91,6 +93,23 @@ def test_acknowledged_batches_are_flushed_on_all_replicas(sim, size):
 
     assert [3, 3, 3] == [replica(each).log.flushed for each in sim.brokers]
     assert all(values == stored(each) for each in sim.brokers)
+
+
+def test_a_follower_knows_the_aborted_transactions_of_a_log_from_apache_kafka(sim):
+    async def write_transactions():
+        writer = Writer(replica(sim[0]).log)
+        writer.send(1), writer.send(2), writer.abort(1), writer.commit(2)
+
+    create(sim, [0], retention_ms=-1)
+    write(sim, b"plain")
+    sim.wait(sim[0].process.create_task(write_transactions()))
+    move(sim, 1)
+    until_in_sync(sim, [1])
+    sim.run(1)
+
+    copy = replica(sim[1])
+    aborted = copy.aborted_in(0, copy.read(0, MB, at_least_one=True, decided=True))
+    assert (5, [(1, 1)]) == (copy.last_stable_offset, [(each.producer_id, each.first) for each in aborted])
 
 
 def test_followers_flush_a_record_while_the_leaders_fsync_still_runs(sim):
@@ -368,6 +387,27 @@ def test_a_follower_whose_next_records_were_deleted_begins_at_the_leaders_start(
 
     assert (start, 4) == (replica(sim[2]).log.start, replica(sim[2]).log.end)
     assert [b"a", b"b", b"c", b"d"][start:] == stored(sim[2])
+
+
+def test_a_power_cut_at_any_step_of_beginning_anew_leaves_a_follower_that_catches_up(sim):
+    def cut_at(step):
+        steps = count()
+        sim[2].power_cut_at(lambda _, path: ("t-0" in path or "checkpoint" in path) and next(steps) == step)
+
+    create(sim)
+    for step in count():
+        sim.stop(sim[2])
+        sim.wait(sim.client.delete_records("t", 0, write(sim, b"deleted") + 1))
+        write(sim, b"%d" % step)
+        sim[2].start()
+        cut_at(step)
+        sim.until(lambda: not sim[2].running or view(sim).isr == ALL)
+        if sim[2].running:
+            break
+        sim.start()
+        until_in_sync(sim)
+        assert [b"%d" % step] == stored(sim[2]), step
+    assert step > 10
 
 
 def test_followers_delete_old_segments_when_their_leader_does_whatever_their_clocks_say():
