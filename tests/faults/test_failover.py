@@ -122,7 +122,7 @@ def assert_holds_everything(cluster, load, node_id):
     assert load.check() > 0
 
 
-@pytest.mark.parametrize("lost", [".", "t-0"], ids=["disk", "folder"])
+@pytest.mark.parametrize("lost", [".", pytest.param("t-0", marks=pytest.mark.long)], ids=["disk", "folder"])
 def test_a_leader_that_has_lost_its_data_gets_them_back(cluster, load_on, lost):
     load = load_on(cluster, producers=["librdkafka"])
     leader = cluster.leader_of("t")

@@ -60,7 +60,10 @@ def test_writes_go_on_while_two_brokers_reach_only_the_third(network, cluster, l
     network.cut(a, b)
     network.cut(b, a)
     eventually(lambda: "has been silent" in cluster[a].log(), "the link ends")
+    if with_controller:
+        eventually(lambda: any("broker fenced" in each.log() for each in cluster.brokers), "its session ends")
     load.wait_for_writes()
+    load.wait_for_reads()
     network.heal()
 
     load.wait_until_in_sync()

@@ -1,6 +1,6 @@
 """Brokers are restarted one by one under stock clients, which see no error: as they are, upgraded, and with security.
 
-KBROKER_UPGRADE_FROM names the commits that are upgraded from, with commas.
+KBROKER_UPGRADE_FROM names the commits that are upgraded from, with spaces between them.
 """
 
 import os
@@ -17,7 +17,11 @@ from tests.support.broker_certificates import BrokerCertificates
 
 # The first version that forms a cluster. Its topics have one replica.
 FIRST_CLUSTER = "7894063"
-UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", FIRST_CLUSTER).split(",")
+FIRST_REPLICATED = "062f96f"
+UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
+    FIRST_CLUSTER,
+    pytest.param(FIRST_REPLICATED, marks=pytest.mark.long),
+]
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
@@ -30,6 +34,7 @@ def roll(cluster, *loads):
             load.wait_for_writes()
 
 
+@pytest.mark.long
 def test_a_rolling_restart_shows_no_error_and_writes_go_on_meanwhile(cluster, load_on):
     load = load_on(cluster)
 
