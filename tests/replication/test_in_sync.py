@@ -84,6 +84,13 @@ def test_a_follower_that_is_behind_restarted_gone_or_barred_does_not_join(epoch_
     assert None is review(led(membership(0, 1), 11, 10, epoch_start=epoch_start), **facts)
 
 
+def test_a_follower_that_joins_before_any_commit_does_not_count_with_the_end_of_its_earlier_life():
+    in_sync = led(membership(0, 1), 10, 10)
+
+    assert (0, 1, 2) == review(in_sync, watermark=0, connected={2: EPOCH + 1}).members
+    assert 0 == in_sync.committed(10)
+
+
 def test_a_barred_follower_takes_the_place_of_a_fenced_member():
     in_sync = led(membership(0, 1, serving=1), 10, 10)
     assert (0, 2) == review(in_sync, barred=[2], unfenced=[0, 2]).members

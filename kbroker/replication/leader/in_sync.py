@@ -200,6 +200,8 @@ class InSyncSet:
             ):
                 continue
             if not target:  # nothing is committed, so the follower need not have opened the partition
+                if position.broker_epoch != epoch:  # what it reported before must not count (rule 7b)
+                    position.report(NOTHING, 0, 0)
                 joining.append((broker, epoch))
             elif (
                 position.broker_epoch == epoch
