@@ -278,7 +278,7 @@ class Receiver:
     def _check_size(self, size: int) -> None:
         if self._admit is not None and _foreign_protocol(size) is None:
             self._admit(size)
-        elif not FRAME_SIZE_MIN <= size <= self._frame_size_max:
+        elif self._admit is not None or not FRAME_SIZE_MIN <= size <= self._frame_size_max:
             raise ProtocolError(
                 _foreign_protocol(size)
                 or f"a frame of {size} bytes: allowed are {FRAME_SIZE_MIN} to {self._frame_size_max} "

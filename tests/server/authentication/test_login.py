@@ -230,6 +230,15 @@ def test_a_frame_is_refused_by_its_size_alone_cve_2022_34917(listen, size):
     assert client.closed
 
 
+@pytest.mark.parametrize("head", [b"\x16\x03\x01\x02", b"GET "])
+def test_a_large_request_limit_admits_no_large_frame_before_the_login(listen, head):
+    client = listen({"socket.request.max.bytes": str(2**31 - 1)}).connect()
+
+    client.write(head)
+
+    assert client.closed
+
+
 def test_unfinished_frames_share_a_budget_in_which_small_ones_win(listen, oauth, monkeypatch):
     monkeypatch.setattr(pending, "FRAME_BYTES_MAX", 1 << 20)
     listener = listen(oauth)
