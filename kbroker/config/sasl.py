@@ -26,6 +26,7 @@ LOGIN_MODULES = {
 }
 MECHANISMS = tuple(LOGIN_MODULES)
 USERS, USERS_FILE = "kbroker.sasl.users", "kbroker.sasl.users.file"
+JAAS_FILE = "kbroker.sasl.jaas.file"
 
 # A larger file of users or of JAAS is another file by mistake.
 FILE_BYTES_MAX = 1 << 20
@@ -160,13 +161,28 @@ def _jaas_options(settings: Settings, listener: str, mechanism: str) -> dict[str
             raise StartError(
                 f"{where} names a login module that kbroker does not have: name Kafka's {wanted}"
             )
-    if path := settings.kbroker_sasl_jaas_file:
-        try:
-            sections = jaas.parse_file(_read("kbroker.sasl.jaas.file", path))
-        except ValueError as error:
-            raise StartError(f"kbroker.sasl.jaas.file: {path}: {error}") from None
-        modules += sections.get(f"{listener.lower()}.KafkaServer") or sections.get("KafkaServer", [])
+    if (path := settings.kbroker_sasl_jaas_file) and not (modules and modules[0].name == wanted):
+        modules = _modules_of_file(path, listener, wanted)
     return next((module.options for module in modules if module.name == wanted), {})
+
+
+def _modules_of_file(path: str, listener: str, wanted: str) -> list[jaas.LoginModule]:
+    """Return a listener's section of the JAAS file. Refuse a file whose choice of users would be ignored."""
+    where = f"{JAAS_FILE}: {path}"
+    try:
+        sections = jaas.parse_file(_read(JAAS_FILE, path))
+    except ValueError as error:
+        raise StartError(f"{where}: {error}") from None
+    modules = sections.get(f"{listener.lower()}.KafkaServer") or sections.get("KafkaServer")
+    if not modules:
+        raise StartError(
+            f"{where} has no login module for listener {listener}: "
+            f"put {wanted} into a section KafkaServer or {listener.lower()}.KafkaServer"
+        )
+    names = {module.name for module in modules}
+    if wanted not in names and not names <= set(LOGIN_MODULES.values()):
+        raise StartError(f"{where} names a login module that kbroker does not have: name Kafka's {wanted}")
+    return modules
 
 
 def configured_passwords(inline: str | None, path: str | None) -> dict[str, str]:

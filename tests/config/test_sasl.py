@@ -66,6 +66,20 @@ def test_a_jaas_line_wins_over_the_listeners_section_and_that_over_the_general_o
     assert ["line", "inner.x", "x"] == found
 
 
+@pytest.mark.parametrize(
+    "section, module, why",
+    [
+        ("KafkaClient", MODULE, "into a section KafkaServer"),
+        ("KafkaServer", "com.example.LdapLoginModule", "login module that kbroker does not have"),
+    ],
+)
+def test_a_jaas_file_whose_users_would_be_ignored_is_refused(tmp_path, section, module, why):
+    (tmp_path / "jaas").write_text(f'{section} {{ {module} required user_a="b"; }};')
+
+    with pytest.raises(StartError, match=why):
+        sasl_options(settings_of({"kbroker.sasl.jaas.file": str(tmp_path / "jaas")}), "SASL_SSL")
+
+
 def test_a_dynamic_value_that_would_stop_the_next_start_is_refused():
     settings = settings_of({})
 
