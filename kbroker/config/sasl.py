@@ -33,6 +33,8 @@ FILE_BYTES_MAX = 1 << 20
 # The keys of each configured user are derived at every start, in some milliseconds. Others belong in the cluster's state.
 CONFIGURED_USERS_MAX = 1000
 
+_COMMENT = re.compile(r"(?<![^\r\n])[^\S\r\n]*#[^\r\n]*")  # a whole line
+
 
 @dataclass(frozen=True, slots=True)
 class KeySource:
@@ -187,11 +189,12 @@ def _modules_of_file(path: str, listener: str, wanted: str) -> list[jaas.LoginMo
 
 def configured_passwords(inline: str | None, path: str | None) -> dict[str, str]:
     """Return the password of each user in the values of `kbroker.sasl.users` and `kbroker.sasl.users.file`."""
-    entries = list(_entries(f"{USERS}: entry", re.split(r"[,\r\n]+", inline or "")))
+    entries = list(_entries(f"{USERS}: entry", re.split(r"[,\r\n]+", _COMMENT.sub("", inline or ""))))
     if path and os.path.isdir(path):
         entries += _entries_of_folder(path)
     elif path:
-        entries += _entries(f"{USERS_FILE}: {path} line", re.split(r"\r\n?|\n", _read(USERS_FILE, path)))
+        lines = re.split(r"\r\n?|\n", _COMMENT.sub("", _read(USERS_FILE, path)))
+        entries += _entries(f"{USERS_FILE}: {path} line", lines)
     if len(entries) > CONFIGURED_USERS_MAX:
         raise StartError(
             f"{USERS} and {USERS_FILE} name {len(entries)} users, and {CONFIGURED_USERS_MAX} is the limit: "
@@ -199,7 +202,7 @@ def configured_passwords(inline: str | None, path: str | None) -> dict[str, str]
         )
     passwords: dict[str, str] = {}
     for where, name, password in entries:
-        if not (name and password):
+        if not (name and password.strip("=")):  # ann:c2VjcmV0cw== would be a user with the password "="
             raise StartError(f"{where} lacks a name or a password: write name=password")
         if not (name + password).isprintable():
             raise StartError(f"{where} holds a line break or an invisible character: remove it")
@@ -211,8 +214,12 @@ def configured_passwords(inline: str | None, path: str | None) -> dict[str, str]
 
 def _entries(where: str, lines: Iterable[str]) -> Iterable[tuple[str, str, str]]:
     for number, line in enumerate(lines, 1):
-        if line.strip() and not line.lstrip().startswith("#"):
+        if line.strip():
             name, _, password = (part.strip() for part in line.partition("="))
+            if name.startswith("#"):
+                raise StartError(
+                    f"{where} {number} begins with #: a password with a comma needs {USERS_FILE}"
+                )
             if re.fullmatch(r"""(["']).*\1""", password):
                 raise StartError(
                     f"{where} {number}: the quotes would be part of the password: leave them out"

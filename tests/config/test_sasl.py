@@ -122,7 +122,9 @@ def test_a_kubernetes_secret_is_a_folder_of_users(tmp_path):
     assert {"ann": "secret"} == configured_passwords(None, str(tmp_path))
 
 
-@pytest.mark.parametrize("line", ["bob:hunter2", "bob=", "ann=hunter2", 'bob="hunter2"', "bob=hunter2\u200b"])
+@pytest.mark.parametrize(
+    "line", ["bob:hunter2", "bob:hunter2==", "bob=", "ann=hunter2", 'bob="hunter2"', "bob=hunter2\u200b"]
+)
 def test_a_doubtful_line_of_users_is_named_by_its_number(tmp_path, line):
     (tmp_path / "users").write_text(f"ann=a\n{line}\n")
 
@@ -130,3 +132,9 @@ def test_a_doubtful_line_of_users_is_named_by_its_number(tmp_path, line):
         configured_passwords(None, str(tmp_path / "users"))
 
     assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize("users", ["ann=a,#b", "ann=a,#bob=b"])
+def test_a_comment_does_not_cut_a_password_short(users):
+    with pytest.raises(StartError, match="entry 2"):
+        configured_passwords(users, None)
