@@ -39,3 +39,11 @@ def test_a_snapshot_tells_which_acls_it_adds_and_removes():
 
     assert ([new], [old]) == (change.acls_added, change.acls_removed)
     assert ahead.snapshot() == behind.snapshot()
+
+
+@pytest.mark.parametrize("size, options, warnings", [(3, AUTHORIZER, 1), (3, {}, 0), (1, AUTHORIZER, 0)])
+def test_a_cluster_with_acls_warns_of_links_without_tls(size, options, warnings):
+    with SimCluster(size, options=options) as sim:
+        sim.start()
+
+        assert warnings == len(sim[0].lines("can act as a broker"))

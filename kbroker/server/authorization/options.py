@@ -41,3 +41,15 @@ def super_users_of(settings: Settings) -> list[str]:
     if not users and not settings.allow_everyone_if_no_acl_found:
         logger.warning("no super user can create the first ACL", cure="set super.users=User:NAME")
     return users
+
+
+def warn_of_open_links(settings: Settings) -> None:
+    """Warn of each listener on which a stranger can act as a broker, to which no ACL applies."""
+    for_brokers = {settings.inter_broker_listener, *map(str.upper, settings.kbroker_cluster_listeners)}
+    for at in settings.listeners if settings.cluster else ():
+        if at.listener in for_brokers and at.protocol == "PLAINTEXT":
+            logger.warning(
+                "anybody who reaches this listener can act as a broker, past all ACLs",
+                listener=at.listener,
+                cure="name SSL listeners in inter.broker.listener.name and kbroker.cluster.listeners",
+            )
