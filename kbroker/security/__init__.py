@@ -1,1 +1,1 @@
-"""TLS contexts and certificates. Knows no sockets and no requests."""
+"""TLS contexts, certificates, SASL mechanisms, ACLs and the audit log. Knows no connections and no handlers."""

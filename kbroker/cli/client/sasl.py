@@ -37,9 +37,8 @@ class Credentials:
         if self.tokens is not None:
             token = await asyncio.to_thread(self.tokens.get)
             if await send(f"n,,\x01auth=Bearer {token}\x01\x01".encode()):
-                await send(
-                    b"\x01"
-                )  # acknowledges the error, which the broker then sends again (RFC 7628 3.2.3)
+                # acknowledges the error, which the broker then sends again (RFC 7628 3.2.3)
+                await send(b"\x01")
                 raise ValueError("it has refused the token")
         elif self.mechanism == PLAIN:
             await send(f"\0{self.user}\0{self.password}".encode())
