@@ -63,6 +63,10 @@ class Bench:
         """How many requests of `size` bytes one round may write."""
         return int(min(ROUND_BYTES_MAX, ROUND_MEMORY_SHARE * machine.free_memory()) / size)
 
+    def page_cache(self) -> contextlib.AbstractContextManager[None]:
+        """Have the memory ready that one round may write to."""
+        return machine.touched_memory(self.requests_max(1))
+
     def new_peer(
         self,
         name: str,

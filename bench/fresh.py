@@ -149,11 +149,12 @@ def fsync(bench: Bench, name: str) -> None:
     bare.mkdir(parents=True, exist_ok=True)
     with running(bench.new_peer(name, fsync=True)) as peer:
         for i in range(bench.rounds):
-            with topic(peer, f"fsync-{i}", PARTITIONS) as of_round:
+            with topic(peer, f"fsync-{i}", PARTITIONS) as of_round, bench.page_cache():
                 meter = Meter(peer)
                 most = bench.requests_max(len(batch.data))
                 run = produced(peer.plain, of_round, batch, seconds=bench.seconds, requests_max=most)
                 put_rate(bench, peer, "fsync_produce", run, meter)
+            with bench.page_cache():
                 in_flight = PARTITIONS * IN_FLIGHT
                 appends = machine.grouped_appends(bare, batch.data, seconds=bench.seconds, group=in_flight)
                 bench.put(name, "bare_produce", appends * len(batch.data) / MB)

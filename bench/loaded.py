@@ -38,7 +38,7 @@ def tls_produce(bench: Bench, peer: Peer) -> None:
 
 def _produce(bench: Bench, peer: Peer, address: Address, key: str) -> None:
     batch = frames.batch_of_size(REQUEST_SIZE, 1024)
-    with topic(peer, key, PARTITIONS) as name:
+    with topic(peer, key, PARTITIONS) as name, bench.page_cache():
         meter = Meter(peer)
         most = bench.requests_max(len(batch.data))
         run = produced(address, name, batch, seconds=bench.seconds, requests_max=most)
@@ -48,7 +48,7 @@ def _produce(bench: Bench, peer: Peer, address: Address, key: str) -> None:
 
 def small(bench: Bench, peer: Peer) -> None:
     batch = frames.batch(100, 100)
-    with topic(peer, "small", PARTITIONS) as name:
+    with topic(peer, "small", PARTITIONS) as name, bench.page_cache():
         meter = Meter(peer)
         most = bench.requests_max(len(batch.data))
         run = produced(peer.plain, name, batch, seconds=bench.seconds, requests_max=most)
@@ -92,7 +92,7 @@ def rdkafka(bench: Bench, peer: Peer) -> None:
 
     records = int(bench.seconds * 300) * librdkafka.HANDED_OVER  # about the wished seconds on either broker
     port = peer.plain.port
-    with topic(peer, "rdkafka", PARTITIONS) as name:
+    with topic(peer, "rdkafka", PARTITIONS) as name, bench.page_cache():
         meter = Meter(peer)
         run = librdkafka.produce(port, name, partitions=PARTITIONS, records=records, value_size=1024)
         put_rate(bench, peer, "rd_produce", run, meter)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import mmap
 import os
 import platform
 import resource
@@ -10,6 +11,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -100,6 +102,18 @@ def touch_memory() -> int:
     # In a process of its own, which gives everything back, and which the system may kill where it promised too much.
     done = subprocess.run([sys.executable, "-c", TOUCH, str(size)], timeout=300)
     return size if done.returncode == 0 else 0
+
+
+@contextlib.contextmanager
+def touched_memory(size: int) -> Iterator[None]:
+    """Keep `size` bytes free that the host of a virtual machine has already handed over.
+
+    Some hosts take free blocks of 2 MiB back within seconds. One page of each MiB stays in use, so that none is free.
+    """
+    with mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | mmap.MAP_POPULATE) as area:
+        for at in range(mmap.PAGESIZE, size, 1 << 20):
+            area.madvise(mmap.MADV_DONTNEED, at, (1 << 20) - mmap.PAGESIZE)
+        yield
 
 
 def allow_many_files(count: int) -> None:

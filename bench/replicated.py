@@ -54,7 +54,7 @@ def _round(bench: Bench, cluster: Cluster, prefix: str) -> None:
             cluster.leaders(topic)[0], topic, per_second=rate, seconds=bench.seconds
         )
         put_delays(bench, cluster, f"{prefix}e2e", delays)
-    with _topic(cluster, "large") as topic:
+    with _topic(cluster, "large") as topic, bench.page_cache():
         cpu_s = sum(map(machine.cpu_s, pids))
         run = _produce(
             cluster, topic, seconds=bench.seconds, requests_max=bench.requests_max(3 * REQUEST_SIZE)
