@@ -50,7 +50,7 @@ endif
 # clients and kills run on the build alone. `make everything` leaves nothing out.
 TENTH := tests/test_slow_logs.py tests/net tests/replication tests/server/test_large_requests.py
 # The tenth of the compat scenarios that `make test` runs on three brokers too: those that meet several brokers.
-CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart assigned_with_a_group)
+CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
 COMPAT_TESTS ?= tests/compat
 UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
