@@ -207,12 +207,14 @@ class Node:
                     await self._recover_alone(parts)
                 else:
                     await self._join(parts, self.membership)
-                parts.services.groups.start()
-                await self._wait_for_groups()
                 if (authenticator := parts.services.authenticator) is not None:
                     opened.callback(authenticator.stop)
-                    await authenticator.start()
+                    await authenticator.start()  # may fail or take seconds: no partition is led here yet
                     self.connections.authenticate_with(authenticator)
+                if self.membership is not None:
+                    await self.membership.unfence(startup.epoch_floors(parts.services))
+                parts.services.groups.start()
+                await self._wait_for_groups()
                 if self.failure is not None:
                     raise StartError(str(self.failure))
                 opened.pop_all()  # open to stay
@@ -380,7 +382,6 @@ class Node:
         held, self._held_changes = self._held_changes, None
         for change in held:
             self._changed(change)
-        await membership.unfence(startup.epoch_floors(services))
 
     def _load_configs(self) -> None:
         """Apply the dynamic configs, quotas and ACLs that the cluster's state holds."""
