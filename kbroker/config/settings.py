@@ -345,8 +345,8 @@ class Settings(BrokerOptions):
         controllers = self.controller_listener_names or ()
         self.listeners = lst.parse_listeners(self.listeners_option, protocols, controllers)
         self._advertised = lst.advertised(self.advertised_listeners_option, self.listeners, controllers)
-        self.inter_broker_listener = self._inter_broker_listener()
         self.cluster = self._cluster()
+        self.inter_broker_listener = self._inter_broker_listener()
         self._check_roles()
         if self.max_connections_per_ip == 0 and not self.max_connections_per_ip_overrides:
             raise StartError(
@@ -369,6 +369,11 @@ class Settings(BrokerOptions):
             for endpoint in self.listeners:
                 if endpoint.protocol == protocol:
                     return endpoint.listener
+            if protocol and self.cluster and self.listeners[0].protocol == "PLAINTEXT":
+                raise StartError(
+                    f"security.inter.broker.protocol={protocol} is the protocol of no listener: add such a "
+                    f"listener, or name one of {', '.join(names)} in inter.broker.listener.name"
+                )
             return names[0]
         if name.upper() not in names:
             raise StartError(

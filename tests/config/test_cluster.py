@@ -48,3 +48,11 @@ def test_with_a_seed_the_lowest_ids_vote():
 def test_options_that_name_no_cluster_are_refused_with_the_cure(given, said):
     with pytest.raises(StartError, match=said):
         Settings(given)
+
+
+def test_brokers_that_are_told_to_use_tls_do_not_fall_back_to_plain_text():
+    given = {"listeners": "PLAINTEXT://:1,SASL_SSL://:2", "security.inter.broker.protocol": "SSL"}
+
+    assert Settings(given).cluster is None
+    with pytest.raises(StartError, match="SSL is the protocol of no listener"):
+        Settings(given | {VOTERS: "0@a:1,1@b:1"})
