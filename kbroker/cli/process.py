@@ -39,6 +39,7 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
 
     Raises DiskFailed when the broker's disk failed, then or while it stopped.
     """
+    _hide_new_files(settings)
     raise_descriptor_limit()
     descriptors = descriptor_limit()
     open_files = open_files_of(descriptors)
@@ -106,6 +107,12 @@ def _described(endpoints: Iterable[Endpoint]) -> str:
 
 
 # -- what the process has
+
+
+def _hide_new_files(settings: Settings) -> None:
+    """Keep other local users from reading records and SCRAM keys on the disk, where clients need a login or an ACL."""
+    if settings.authorizer_class_name or any(at.has_sasl for at in settings.listeners):
+        os.umask(os.umask(0o077) | 0o007)
 
 
 def raise_descriptor_limit() -> None:

@@ -107,6 +107,15 @@ def test_the_address_that_it_prints_is_one_that_clients_take(process):
     assert 1 == len(AdminClient({"bootstrap.servers": address}).list_topics(timeout=LIMIT_S).brokers)
 
 
+def test_other_users_cannot_read_the_files_of_a_broker_with_acls(process, tmp_path):
+    broker = process("--port", 0, "--set", "authorizer.class.name=StandardAuthorizer")
+    assert "serving" in broker.stdout.readline()
+    broker.terminate()
+    broker.communicate(timeout=LIMIT_S)
+
+    assert {0} == {path.stat().st_mode & 0o007 for path in (tmp_path / "data").rglob("*")}
+
+
 def test_a_second_broker_on_the_same_data_is_refused(process):
     first = process("--port", 0)
     assert first.stdout.readline()
