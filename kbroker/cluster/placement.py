@@ -48,7 +48,7 @@ def place(
 ) -> list[tuple[int, ...]]:
     """Return the replicas of each of `partitions`, numbered from `first`.
 
-    Takes the brokers in turn from the `start`-th on, neighbours in different racks as far as there are several.
+    The brokers lead in turn from the `start`-th on. A partition's replicas stand in as many racks as they can.
     INVALID_REPLICATION_FACTOR if there are too few brokers.
     """
     ring = _ring(brokers)
@@ -60,17 +60,13 @@ def place(
             if replication_factor > 0
             else "Replication factor must be larger than 0, or -1 to use the default value.",
         )
-    placed = []
-    for number in range(first, first + partitions):
-        # after each round over all brokers the followers shift by one, so that they are not always the same
-        shift = number // len(ring)
-        leader = (start + number) % len(ring)
-        placed.append(
-            tuple(
-                ring[(leader + _step(at, shift, len(ring))) % len(ring)] for at in range(replication_factor)
-            )
-        )
-    return placed
+    # after each round over all brokers the followers shift by one, so that they are not always the same
+    turns = [
+        ((start + number) % len(ring), number // len(ring) % max(len(ring) - 1, 1))
+        for number in range(first, first + partitions)
+    ]
+    replicas = {turn: _replicas(ring, *turn, replication_factor) for turn in set(turns)}
+    return [replicas[turn] for turn in turns]
 
 
 def extended(replicas: Sequence[int], brokers: Iterable[Broker], factor: int, number: int) -> tuple[int, ...]:
@@ -78,14 +74,12 @@ def extended(replicas: Sequence[int], brokers: Iterable[Broker], factor: int, nu
 
     New ones come from the racks that have the fewest. The first replica changes with `number`, to spread the leaders.
     """
-    racks = {broker.id: broker.rack for broker in brokers}
-    ids = sorted(racks)
+    by_id = {broker.id: broker for broker in brokers}
+    ids = sorted(by_id)
     ring = ids[number % len(ids) :] + ids[: number % len(ids)]
-    chosen = [replica for replica in replicas if replica in racks]
-    while len(chosen) < factor:
-        free = (id for id in ring if id not in chosen)
-        chosen.append(min(free, key=lambda id: sum(racks[each] == racks[id] for each in chosen)))
-    return tuple(sorted(chosen, key=ring.index))
+    present = [by_id[replica] for replica in replicas if replica in by_id]
+    free = [by_id[id] for id in ring if id not in replicas]
+    return tuple(sorted(_filled(present, free, factor), key=ring.index))
 
 
 def check_assignment(replicas: Sequence[int], brokers: Iterable[int]) -> None:
@@ -105,16 +99,27 @@ def check_assignment(replicas: Sequence[int], brokers: Iterable[int]) -> None:
         raise KafkaError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, why)
 
 
-def _ring(brokers: Iterable[Broker]) -> list[int]:
-    """Return the broker ids with the racks in turn."""
-    racks: dict[str | None, list[int]] = defaultdict(list)
+def _ring(brokers: Iterable[Broker]) -> list[Broker]:
+    """Return the brokers with the racks in turn."""
+    racks: dict[str | None, list[Broker]] = defaultdict(list)
     for broker in sorted(brokers, key=lambda broker: broker.id):
-        racks[broker.rack].append(broker.id)
+        racks[broker.rack].append(broker)
     queues = [racks[rack] for rack in sorted(racks, key=lambda rack: rack or "")]
     longest = max(map(len, queues), default=0)
     return [queue[at] for at in range(longest) for queue in queues if at < len(queue)]
 
 
-def _step(at: int, shift: int, count: int) -> int:
-    """Return the distance of the `at`-th replica from the leader in the ring: 0 for the leader, never 0 for another."""
-    return 0 if at == 0 else 1 + (at - 1 + shift) % (count - 1)
+def _replicas(ring: list[Broker], leader: int, shift: int, factor: int) -> tuple[int, ...]:
+    """Return the `leader`-th broker of the ring, and followers from the `shift`-th broker behind it on."""
+    others = ring[leader + 1 :] + ring[:leader]
+    return _filled([ring[leader]], others[shift:] + others[:shift], factor)
+
+
+def _filled(present: list[Broker], free: list[Broker], factor: int) -> tuple[int, ...]:
+    """Return the ids of `present` and of further replicas: each the first free broker of a rack that has the fewest."""
+    ids, racks = [broker.id for broker in present], [broker.rack for broker in present]
+    while len(ids) < factor:
+        chosen = min((each for each in free if each.id not in ids), key=lambda each: racks.count(each.rack))
+        ids.append(chosen.id)
+        racks.append(chosen.rack)
+    return tuple(ids)

@@ -41,6 +41,13 @@ def test_neighbours_stand_in_different_racks():
     assert [set("ab")] * 4 == [{"aabb"[broker - 1] for broker in replicas} for replicas in placed]
 
 
+@pytest.mark.parametrize("racks", ["aabbcc", "aabc", "aaabbbccc", "aaaab"])
+def test_every_partition_stands_in_as_many_racks_as_it_can(racks):
+    placed = place(brokers(*range(len(racks)), racks=racks), partitions=100, replication_factor=3, start=0)
+
+    assert [set(racks)] * 100 == [{racks[broker] for broker in replicas} for replicas in placed]
+
+
 @given(st.integers(1, 7), st.integers(1, 40), st.integers(0, 99), st.data())
 def test_replicas_are_distinct_and_leaders_spread_evenly(count, partitions, start, data):
     factor = data.draw(st.integers(1, count))
