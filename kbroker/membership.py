@@ -184,8 +184,9 @@ class Membership:
             )
             self._directory.renew_id()
         self._directory.begin_writing()
-        lost = self._replicated(opened.lost)
-        named = {(topic_id, tp.partition) for tp, topic_id in lost.items()}
+        # An only replica goes on behind its lost offsets. All others begin empty, and so does a later topic of the name.
+        lost = sorted(tp for tp in opened.lost if self._replicas_of(tp) != (self._settings.node_id,))
+        named = {(self.log.state.topics[tp.topic].id, tp.partition) for tp in lost if self._replicas_of(tp)}
         await self._register(clean=opened.clean_epoch != UNKNOWN_EPOCH, lost=named | opened.missing)
         self._directory.forget_lost(lost, opened.missing)
         self._directory.clear_nameless()
@@ -232,18 +233,12 @@ class Membership:
             return False
         return opened.clean_epoch not in (UNKNOWN_EPOCH, before.epoch) or self.log.restored
 
-    def _replicated(self, named: Iterable[TopicPartition]) -> dict[TopicPartition, UUID]:
-        """Return those of the partitions that have several replicas, each with its topic's id."""
-        found = {}
-        for tp in sorted(named):
-            topic = self.log.state.topics.get(tp.topic)
-            if (
-                topic
-                and tp.partition < len(topic.partitions)
-                and len(topic.partitions[tp.partition].replicas) > 1
-            ):
-                found[tp] = topic.id
-        return found
+    def _replicas_of(self, tp: TopicPartition) -> tuple[int, ...]:
+        """Return a partition's replicas; none if it does not exist."""
+        topic = self.log.state.topics.get(tp.topic)
+        return (
+            topic.partitions[tp.partition].replicas if topic and tp.partition < len(topic.partitions) else ()
+        )
 
     async def _register(self, *, clean: bool, lost: Iterable[tuple[UUID, int]]) -> None:
         settings = self._settings

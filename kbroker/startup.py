@@ -57,8 +57,12 @@ class Storage:
         self.directory.abandon()
 
     def release(self) -> None:
-        """Close the files after a start that failed. Logs that were not recovered stay marked as such."""
-        if self.directory.unchecked:
+        """Close the files after a start that failed. The next start finds unrecovered and damaged logs again.
+
+        A clean stop would lower a damaged log's recovery point, which is the only sign of its loss.
+        """
+        directory = self.directory
+        if directory.unchecked or any(_is_damaged(directory, tp) for tp in directory.logs):
             self.abandon()
         else:
             self.close()
@@ -193,15 +197,20 @@ async def damaged_replicas(
         view = topic.partitions[tp.partition]
         if services.node_id not in view.replicas or set(view.isr) <= {services.node_id}:
             continue  # the last member of an in-sync set goes on with what it has
-        point = directory.checkpoints.recovery.get(tp, 0)
         for size in directory.opening(
             tp, topic_id, services.settings.topic_config(state.topic_config(tp.topic))
         ):
             await progress.at(number, size)
-        if directory.logs[tp].lost or directory.logs[tp].end < point:
+        if _is_damaged(directory, tp):
             damaged[tp] = topic_id
         await progress.at(number)
     return damaged
+
+
+def _is_damaged(directory: LogDirectory, tp: TopicPartition) -> bool:
+    """Tell whether a recovered log lacks records that were once flushed."""
+    log = directory.logs[tp]
+    return log.lost or log.end < directory.checkpoints.recovery.get(tp, 0)
 
 
 async def open_partitions(services: Services, folders: dict[TopicPartition, UUID]) -> None:

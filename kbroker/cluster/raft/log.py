@@ -71,7 +71,6 @@ class RaftLog:
         on_failure: Callable[[str, BaseException], None],
     ) -> None:
         self.leader = NO_BROKER  # this broker only once it has applied all entries of earlier terms
-        self.restored = False  # a peer knew this voter in a later state than its disk held
         self._peers = peers
         self._clock = clock
         self._random = random
@@ -102,6 +101,8 @@ class RaftLog:
             on_failure=self._fail,
         )
         journal = self._journal = self._store.journal
+        # A peer knew this voter in a later state than its disk held. An earlier process may have learned that.
+        self.restored = journal.ballot.learning
         self._time = RaftTime(clock, lambda: self._store.write_seconds)
         self._outbox = Outbox(peers, self._store)
         self._download = Download(clock, self._outbox.send)
