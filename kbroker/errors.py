@@ -217,7 +217,7 @@ class DiskFailed(Exception):
 
 
 class Expelled(DiskFailed):
-    """The broker's registration was replaced or removed. It may write no more, and ends as after a failed disk."""
+    """The broker has lost its place in the cluster. It may write no more, and ends as after a failed disk."""
 
 
 class StartError(Exception):

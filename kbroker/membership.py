@@ -60,7 +60,7 @@ class Membership:
         threads: Threads,
         disk: Disk,
         random: Random,
-        on_expelled: Callable[[str], None],  # the broker has lost its registration, and must stop
+        on_expelled: Callable[[str], None],  # the broker has lost its place in the cluster, and must stop
     ) -> None:
         assert settings.cluster is not None
         self._settings = settings
@@ -149,7 +149,7 @@ class Membership:
             cluster_id=opened.identity.cluster_id or None,
             may_form=has_log or not opened.partitions,
             on_joined=self._joined,
-            on_refused=self._refuse,
+            on_refused=self._log_refused,
             on_failure=self._directory.health.fail,
         )
         self._heartbeats = Heartbeats(
@@ -335,6 +335,12 @@ class Membership:
         self._refusal = self._refusal or error
         self._event.set()
 
+    def _log_refused(self, error: StartError) -> None:
+        """End the start or the broker: with a closed log it would serve an old state for ever."""
+        self._refuse(error)
+        if self._ready:
+            self._expel(str(error))
+
     def _changed(self, change: Change) -> None:
         self._event.set()
         if self._settings.node_id not in change.brokers_changed:
@@ -342,10 +348,13 @@ class Membership:
         if self.registration is not None:
             self._heartbeats.registered(self.registration.epoch, ready=self._ready)
         elif self._registered:
-            self._registered = False
-            if self._replicator is not None:
-                self._replicator.stop()
-            self._on_expelled(self._why_expelled())
+            self._expel(self._why_expelled())
+
+    def _expel(self, why: str) -> None:
+        self._registered = False
+        if self._replicator is not None:
+            self._replicator.stop()
+        self._on_expelled(why)
 
     def _why_expelled(self) -> str:
         node_id = self._settings.node_id

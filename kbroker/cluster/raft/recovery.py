@@ -12,7 +12,7 @@ from kbroker.cluster.raft import format
 from kbroker.cluster.raft.machine import StateMachine
 from kbroker.cluster.raft.store import remove_local_log, write_whole
 from kbroker.cluster.state import ClusterState
-from kbroker.model import TopicPartition
+from kbroker.model import NO_BROKER, TopicPartition
 from kbroker.seams import Disk
 
 KEPT_JOURNAL = f"{journal.RAFT_JOURNAL}.before-recovery"
@@ -49,7 +49,7 @@ def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
         if node_id not in partition.isr:
             behind.append(TopicPartition(topic.name, index))
         # The other replicas come back as new directories, which cannot be elected. No other broker has this state yet.
-        partition.isr = (node_id,)
+        partition.leader, partition.isr = NO_BROKER, (node_id,)
     for broker in list(state.unfenced.values()):
         if broker.id != node_id:
             state.apply(commands.FenceBroker(broker.id, broker.epoch))
