@@ -19,9 +19,9 @@ from kbroker.cluster.peers import Channel, Peers
 from kbroker.cluster.raft import machine
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft.core import Core
+from kbroker.cluster.raft.enrollment import Enrollment
 from kbroker.cluster.raft.format import Snapshot
 from kbroker.cluster.raft.machine import StateMachine, Unreadable
-from kbroker.cluster.raft.membership import Membership
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.raft.proposals import Proposals, call_back
 from kbroker.cluster.raft.store import Store
@@ -118,7 +118,7 @@ class RaftLog:
                 new_cluster_id=lambda: cluster_id or uuid_text(new_uuid(random)),
             )
             alone.close()
-        self._membership = Membership(
+        self._enrollment = Enrollment(
             folder,
             journal,
             peers=peers,
@@ -128,7 +128,7 @@ class RaftLog:
             alone=alone,
             may_form=may_form,
         )
-        self._proposals = Proposals(peers.node_id, self._membership.start_id, clock)
+        self._proposals = Proposals(peers.node_id, self._enrollment.start_id, clock)
         if journal.origin is not None:
             committed = journal.after(journal.base_index)[: journal.commit_index - journal.base_index]
             self._machine.load(journal.snapshot, committed, self._store.path)
@@ -164,7 +164,7 @@ class RaftLog:
         """Return why proposals are not applied yet, for a log line: who is missing and why, and the cure."""
         if self.leader != NO_BROKER:
             return f"broker {self.leader} leads, and this broker has applied the log up to entry {self._machine.index}"
-        return self._membership.waiting_for()
+        return self._enrollment.waiting_for()
 
     def on_change(self, call: Callable[[Change], None]) -> None:
         """Call `call` after each command or snapshot that changed something, before the command's `done`."""
@@ -216,7 +216,7 @@ class RaftLog:
 
     def _disconnected(self, peer: int) -> None:
         self._outbox.forget(peer)
-        self._membership.forget(peer)
+        self._enrollment.forget(peer)
         self._download.forget(peer)
         if self._core is not None:
             if peer == self._core.engine.leader:
@@ -230,7 +230,7 @@ class RaftLog:
         self._wake()
         match message := m.decode(payload):
             case m.Hello():
-                self._membership.hear(sender, message)
+                self._enrollment.hear(sender, message)
                 self._meet_members()
             case m.FetchSnapshot():
                 if self._core is not None:
@@ -245,7 +245,7 @@ class RaftLog:
 
     def _take_snapshot(self, sender: int, snapshot: Snapshot) -> None:
         if self._core is None:
-            if self._membership.join(sender, snapshot):
+            if self._enrollment.join(sender, snapshot):
                 self._begin()
         elif self._core.install(snapshot):
             logger.info("snapshot of the cluster log received", index=snapshot.index, sender=sender)
@@ -279,7 +279,7 @@ class RaftLog:
         core = self._core
         if core is None:
             return
-        witness = self._membership.compare_starts()
+        witness = self._enrollment.compare_starts()
         if witness is not None and not self._journal.ballot.learning:
             logger.warning(
                 "Raft journal is older than a peer remembers, as after a restore: no vote until it has caught up",
@@ -290,13 +290,13 @@ class RaftLog:
             self._journal.set_learning(True)
             core.engine.follow(core.engine.term)
         self._greet()
-        for peer in self._membership.members():
+        for peer in self._enrollment.members():
             if peer not in core.connected:
                 core.connect(peer)
 
     def _greet(self) -> None:
         acknowledged = {} if self._core is None else self._core.acknowledged
-        self._membership.greet(leads=self.leader == self._peers.node_id, acknowledged=acknowledged)
+        self._enrollment.greet(leads=self.leader == self._peers.node_id, acknowledged=acknowledged)
 
     # The step --------------------------------------------------------------------------------------------------
 
@@ -310,7 +310,7 @@ class RaftLog:
     def _step(self) -> None:
         self._step_at, self._timer = inf, None
         self._wake(TICK_SECONDS)
-        if error := self._membership.refusal():
+        if error := self._enrollment.refusal():
             self._greet()  # the peer may have to refuse too
             self._outbox.release()
             self._refuse(error)
@@ -328,11 +328,11 @@ class RaftLog:
             self._end_hand_over()
 
     def _form_or_join(self) -> None:
-        source = self._membership.source()
+        source = self._enrollment.source()
         if source is None:
             return
         if source.broker == self._peers.node_id:
-            self._membership.found()
+            self._enrollment.found()
             self._begin()
         else:
             self._download.fetch_from(source.broker)
@@ -404,7 +404,7 @@ class RaftLog:
         if isinstance(item, Snapshot):
             self._tell(self._machine.install(item))
             self._proposals.skipped_to(
-                self._machine.last_applied(self._peers.node_id, self._membership.start_id)
+                self._machine.last_applied(self._peers.node_id, self._enrollment.start_id)
             )
         elif outcome := self._machine.apply(*item):
             self._tell(outcome.change)

@@ -1,4 +1,4 @@
-"""`Membership`: tells peers this broker's standing, learns theirs, and gives the broker its first journal.
+"""`Enrollment`: tells peers this broker's standing, learns theirs, and gives the broker its first journal.
 
 It also finds out that a voter's disk went back in time. Each voter counts its starts on its disk, and the others keep
 the latest on theirs. They also know which committed entries it had acknowledged.
@@ -26,8 +26,8 @@ from kbroker.seams import Random
 logger = logs.get_logger("cluster")
 
 
-class Membership:
-    """This broker's place in the cluster. `alone` is the closed log of the time when it ran alone, if there is one."""
+class Enrollment:
+    """This broker's way into the Raft group. `alone` is the closed log of the time when it ran alone, if there is one."""
 
     def __init__(
         self,
