@@ -18,15 +18,13 @@ from kbroker.protocol.messages.cluster import (
 )
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, proposed
-from kbroker.server.handlers.shared import reason, unknown_partition
+from kbroker.server.handlers.shared import MESSAGES_MAX, reason, unknown_partition
 from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.services import Services
 
 logger = logs.get_logger("cluster")
 
 PREFERRED, UNCLEAN = range(2)  # types of election
-# Results with a message: a response must not be many times larger than its request.
-MESSAGES_MAX = 1000
 
 
 def handle_elect_leaders(

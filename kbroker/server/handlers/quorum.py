@@ -23,13 +23,10 @@ from kbroker.protocol.messages.cluster import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import outcome_of
-from kbroker.server.handlers.shared import reason
+from kbroker.server.handlers.shared import MESSAGES_MAX, reason
 from kbroker.server.handlers.topics import CLUSTER_METADATA_TOPIC
 from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
-
-# Results with a message: a response must not be many times larger than its request.
-MESSAGES_MAX = 1000
 
 
 def handle_describe_quorum(

@@ -22,6 +22,8 @@ OPERATIONS_NOT_ASKED = -(2**31)
 # Times that a request may name one group, or on average each partition of it that has an offset. The response repeats the
 # group's data each time, so a request of a few KB could ask for gigabytes. Clients name each once.
 TIMES_MAX = 10
+# Results with a message: a response must not be many times larger than its request.
+MESSAGES_MAX = 1000
 NAME_SHOWN_MAX = 249  # the longest valid name of a topic
 _MIN_INSYNC = "min.insync.replicas"
 
