@@ -1,7 +1,8 @@
 """`Roster`: the partitions that have a folder in a log directory, as one empty file each. Kept in a cluster only.
 
 Folders are made on first use, and checkpoints name them up to a minute later. Without the roster a replica whose folder was
-removed after a crash would pass for one that never had records, and could be elected.
+removed after a crash would pass for one that never had records, and could be elected. Flushes write the entries, so
+there are none with `kbroker.fsync.before.ack=false`.
 """
 
 from __future__ import annotations
