@@ -17,6 +17,7 @@ from tests.sim.runs.run import FAULT_SECONDS, WORK, Outcome, run_seed
 
 # Fewer seeds may miss a kind of fault by chance.
 COVERING_SEEDS_MIN = 50
+PROGRESS_SEEDS = 50
 
 
 def main() -> int:
@@ -44,6 +45,8 @@ def main() -> int:
                 outcomes.append(outcome)
                 if outcome.failure:
                     print(f"seed {outcome.seed}: {outcome.failure}", flush=True)
+                if not len(outcomes) % PROGRESS_SEEDS:
+                    print(f"{len(outcomes):,} of {given.seeds:,} seeds run", flush=True)
     passed = report(outcomes, given.seconds)
     print(f"{'passed' if passed else 'FAILED'} in {time.monotonic() - began:.0f} s")
     return 0 if passed else 1

@@ -30,8 +30,8 @@ SETTLE_SECONDS = 0.45
 
 
 @contextmanager
-def new_scene(seed: int = 0) -> Iterator[Scene]:
-    with SimCluster(6, voters=3, seed=seed, options=OPTIONS) as sim:
+def new_scene() -> Iterator[Scene]:
+    with SimCluster(6, voters=3, options=OPTIONS) as sim:
         yield Scene(sim)
 
 

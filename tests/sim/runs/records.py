@@ -108,7 +108,8 @@ class Reader(PartitionWorkload):
             sim[self.random.choice(view.replica_nodes)],
         )
         try:
-            records = records_in((await self.client.fetch(*self.tp, start, at=replica)).records, start)
+            # Followers serve only clients with a rack. No broker has one, so none sends the client elsewhere.
+            fetched = await self.client.fetch(*self.tp, start, rack="any", at=replica)
         except KafkaError as error:
             if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise
@@ -116,5 +117,6 @@ class Reader(PartitionWorkload):
             excused = start < history.deleted_before or replica.id != view.leader_id
             history.require(excused, "committed offset out of range", f"{start} at {replica}")
             return
-        if records:
+        if records := records_in(fetched.records, start):
+            self.stage.counts["reads at followers"] += replica.id != view.leader_id
             history.check_read(self.client.name, records, start, records[-1].offset + 1)

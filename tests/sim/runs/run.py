@@ -58,6 +58,7 @@ LOGGED = {
 WORK = [
     "records acknowledged",
     "records consumed",
+    "reads at followers",
     "offsets committed",
     "groups joined",
     "topics created and configured",
