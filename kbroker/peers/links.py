@@ -333,7 +333,11 @@ class Links:
             self._lost.remove(wanted)
             for call in list(self._on_gone):
                 call(wanted)
-        if refusal.kind == Kind.ID_TAKEN or (not self._links and self._refusals.is_rejected(refusal, by)):
+        # Of two processes with one id, the one at the address that the list of voters has for this id stays.
+        gives_way = refusal.kind == Kind.ID_TAKEN and (
+            wanted == self.node_id or not self._book.is_configured(self.node_id)
+        )
+        if gives_way or (not self._links and self._refusals.is_rejected(refusal, by)):
             rejected, self._on_rejected = self._on_rejected, None
             if rejected is not None:
                 rejected(sentence_of(refusal))

@@ -63,7 +63,7 @@ def claim(
             f"{meta} has version {values['version']}, 1 is known: start the version that wrote it"
         )
     found_node = values.get("node.id", values.get("broker.id", str(node_id)))
-    if found_node != str(node_id):
+    if found_node != str(node_id) and not _is_unused(disk, path, values):
         raise StartError(
             f"{path} belongs to node {found_node}, this is node {node_id}: set node.id={found_node}, "
             "or use another data directory (--data-dir)"
@@ -86,6 +86,11 @@ def claim(
     if directory_id is None or not found_cluster:
         write_identity(disk, path, identity, fsync=fsync)
     return identity
+
+
+def _is_unused(disk: Disk, path: str, values: dict[str, str]) -> bool:
+    """Tell whether a directory has neither joined a cluster nor any partition, so that its node.id may be corrected."""
+    return not values.get("cluster.id") and not any(re.search(r"-\d+$", name) for name in disk.list(path))
 
 
 def write_identity(disk: Disk, path: str, identity: Identity, *, fsync: bool) -> None:

@@ -54,6 +54,34 @@ def test_the_first_topic_of_a_new_cluster_is_spread_over_all_voters(slow):
         assert {0, 1, 2} == {sim.leader_of("t", index).id for index in range(3)}
 
 
+def test_a_newcomer_with_a_waiting_voters_id_ends_and_starts_once_its_id_is_corrected():
+    with SimCluster(3) as sim:
+        sim[0].start()
+        sim.run(1)
+        sim[1].options["node.id"] = "0"
+        sim[1].start()
+        sim.until(lambda: not sim[1].running)
+        assert "two running brokers" in str(sim[1].error)
+
+        sim[1].options["node.id"] = "1"
+        sim.start()
+
+        assert "node.id=1" in meta(sim[1])
+
+
+def test_a_voter_waits_on_when_it_finds_its_id_at_another_voters_address():
+    with SimCluster(3) as sim:
+        sim[1].options["node.id"] = "0"
+        sim[1].start()
+        sim.run(1)
+
+        sim[0].start()
+        sim.run(6)
+
+        assert sim[0].running
+        assert "two running brokers" in sim[0].lines("waiting for the cluster")[0]
+
+
 def test_a_broker_without_a_majority_says_who_is_missing_and_answers_no_client(sim):
     write(sim, "t", 0, b"a")
     sim.stop()
