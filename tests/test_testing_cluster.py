@@ -161,3 +161,4 @@ def test_seed_and_voters_become_settings():
         ["a:1", "b:2"], "3"
     )
     assert ["kbroker.cluster.voters=0@a:1,1@b:2"] == cluster_of([], "0@a:1,1@b:2")
+    assert ["kbroker.cluster.voters=a:1,b:2"] == cluster_of([], "a:1,b:2")  # refused for its missing ids

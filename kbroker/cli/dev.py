@@ -8,7 +8,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -18,6 +18,7 @@ from kbroker import __version__
 from kbroker.children.ports import reserve_port
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, spawn, start_command, voter_count
 from kbroker.cli import GivenPath
+from kbroker.errors import StartError
 
 # A broker that was killed stays away for so long: time to see the others take over.
 RESTART_SECONDS = 10
@@ -59,6 +60,8 @@ _SET_HERE = {
 def dev(*, brokers: int, port: int, data_dir: Path | None, assignments: tuple[str, ...]) -> None:
     """Start a cluster on this machine and serve until Ctrl-C."""
     given = _options_of(assignments)
+    if data_dir is not None:
+        _check_voters(data_dir, brokers)
     with ExitStack() as stack:
         ports = [
             port + n if port else stack.enter_context(reserve_port()).getsockname()[1] for n in range(brokers)
@@ -92,6 +95,20 @@ def _options_of(assignments: Sequence[str]) -> dict[str, str]:
             raise click.UsageError(f"kbroker dev sets {name} for each broker: use {_SET_HERE[name]}")
         options[name] = value
     return options
+
+
+def _check_voters(data_dir: Path, brokers: int) -> None:
+    """Refuse a number of brokers that would change the voters of the cluster in `data_dir`."""
+    from kbroker.cluster.journal import RAFT_JOURNAL
+    from kbroker.cluster.raft import format
+
+    for path in data_dir.glob(f"broker-*/cluster/{RAFT_JOURNAL}"):
+        with suppress(OSError, StartError):  # the broker reports these, with their cure
+            voters = len(format.read(path.read_bytes(), str(path)).origin.voters)
+            if voters != voter_count(brokers):
+                raise click.ClickException(
+                    f"{data_dir} holds a cluster of {voters} voters: use --brokers {voters}, or another --data-dir"
+                )
 
 
 class _Supervisor:

@@ -121,7 +121,8 @@ def cluster_of(seeds: Sequence[str], voters: str | None) -> list[str]:
     """Return --seed and --voters as settings."""
     settings = [f"kbroker.cluster.seed={','.join(seeds)}"] if seeds else []
     if voters is not None:
-        settings.append(f"kbroker.cluster.{'voters' if '@' in voters else 'voter.count'}={voters}")
+        listed = any(sign in voters for sign in "@:,")
+        settings.append(f"kbroker.cluster.{'voters' if listed else 'voter.count'}={voters}")
     return settings
 
 

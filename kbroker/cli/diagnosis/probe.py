@@ -272,7 +272,7 @@ def _why_no_answer(
         )
     return (
         f"{address} closes the connection at the first request ({reason})",
-        "see the broker's log; it may have reached a limit of connections, or be older than Kafka 0.10",
+        "see the broker's log; it may wait for its cluster, be at a limit of connections, or be older than Kafka 0.10",
     )
 
 

@@ -75,7 +75,7 @@ def refusal(
 def _refusal_of_single(
     node_id: int, voters: Sequence[int], others: Mapping[int, Standing], folder: str
 ) -> str | None:
-    holds = f"{folder} holds the data of a broker that ran alone"
+    holds = f"{folder} holds the data of a broker that ran alone or was recovered"
     if node_id not in voters:
         return f"{holds}, and broker {node_id} is no voter: let it vote in a new cluster, or use an empty data directory"
     if alone := [id for id, each in others.items() if each.ran_alone]:
@@ -85,8 +85,8 @@ def _refusal_of_single(
         )
     if holders := [id for id, each in others.items() if each.origin]:
         return (
-            f"{holds}, and a cluster exists on {brokers(holders)}: use an empty data directory to join it, "
-            "or, after `kbroker recover`, remove the folder `cluster` on the other brokers"
+            f"{holds}, and a cluster exists on {brokers(holders)}: after `kbroker recover`, remove the folder "
+            "`cluster` on the other brokers; otherwise use an empty data directory to join them"
         )
     return None
 
