@@ -35,7 +35,19 @@ xmlrpc doctest.py pdb.py sitecustomize.py _pydecimal.py _pydatetime.py _pyio.py
 _codecs_*.so _ctypes_test*.so _curses*.so _dbm*.so _interp*.so _sqlite3*.so _test*.so _xx*.so readline*.so xx*.so
 """
 # rich needs the first three for Markdown and syntax highlighting; kbroker uses only its tables and progress bars.
-UNUSED_PACKAGES = ("pygments*", "markdown_it*", "mdurl*", "bin", "*.pyi", "*.c", "*.h", "RECORD")
+# Of cffi, cryptography needs only the extension _cffi_backend, not the compiler of declarations with its parser.
+UNUSED_PACKAGES = (
+    "pygments*",
+    "markdown_it*",
+    "mdurl*",
+    "cffi",
+    "pycparser*",
+    "bin",
+    "*.pyi",
+    "*.c",
+    "*.h",
+    "RECORD",
+)
 # testcontainers edit the start scripts and write into the working directory. A new volume inherits its folder's owner.
 WRITABLE = """
 /etc/confluent/docker /etc/kafka/secrets /etc/kafka /home/appuser /mnt/shared/config /opt/kafka/config
@@ -123,7 +135,14 @@ def add_python(image: Image, packages: Path) -> None:
             raise SystemExit(f"a module in {folder} does not compile")
         for source in list(image.at(folder).rglob("*.py")):
             source.unlink()
-    for pattern in ("kbroker*.so", "kbroker/**/*.so", "crc32c/*.so", "msgspec/*.so"):
+    for pattern in (
+        "kbroker*.so",
+        "kbroker/**/*.so",
+        "crc32c/*.so",
+        "msgspec/*.so",
+        "cryptography/**/*.so",
+        "_cffi*.so",
+    ):
         for extension in image.at(SITE).glob(pattern):
             output("strip", "--strip-unneeded", extension)
 

@@ -1,25 +1,55 @@
-# A broker on localhost:9092, Prometheus on localhost:9090, and Grafana with kbroker's dashboard on localhost:3000:
+# Three brokers on localhost:9092 to 9094, Prometheus on localhost:9090, and Grafana with kbroker's dashboard on localhost:3000:
 #
 #   docker compose -f docker/compose.yaml up --build --wait
 name: kbroker
 
+x-broker: &broker
+  image: kbroker
+  pull_policy: never # the first service builds it
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  restart: unless-stopped
+  stop_grace_period: 1m
+
+x-options: &options
+  KAFKA_KBROKER_CLUSTER_VOTERS: 1@kbroker:19092,2@kbroker-2:19092,3@kbroker-3:19092
+  KAFKA_INTER_BROKER_LISTENER_NAME: CONTAINERS
+  KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: HOST:PLAINTEXT,CONTAINERS:PLAINTEXT
+  KAFKA_DEFAULT_REPLICATION_FACTOR: 3
+  KAFKA_KBROKER_ADMIN_HOST: 0.0.0.0
+
 services:
   kbroker:
-    image: kbroker
+    <<: *broker
     pull_policy: build
     build:
       context: ..
       dockerfile: docker/Dockerfile
     environment:
+      <<: *options
+      KAFKA_NODE_ID: 1
       KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9092,CONTAINERS://kbroker:19092
-      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: HOST:PLAINTEXT,CONTAINERS:PLAINTEXT
-      KAFKA_KBROKER_ADMIN_HOST: 0.0.0.0
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["data:/var/lib/kafka/data"]
-    read_only: true
-    cap_drop: [ALL]
-    security_opt: ["no-new-privileges:true"]
-    restart: unless-stopped
+
+  kbroker-2:
+    <<: *broker
+    environment:
+      <<: *options
+      KAFKA_NODE_ID: 2
+      KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9093,CONTAINERS://kbroker-2:19092
+    ports: ["127.0.0.1:9093:9093"]
+    volumes: ["data-2:/var/lib/kafka/data"]
+
+  kbroker-3:
+    <<: *broker
+    environment:
+      <<: *options
+      KAFKA_NODE_ID: 3
+      KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9094,CONTAINERS://kbroker-3:19092
+    ports: ["127.0.0.1:9094:9094"]
+    volumes: ["data-3:/var/lib/kafka/data"]
 
   prometheus:
     image: prom/prometheus:v3.5.0
@@ -44,4 +74,6 @@ services:
 
 volumes:
   data:
+  data-2:
+  data-3:
   metrics:

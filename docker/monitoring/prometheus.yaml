@@ -7,4 +7,4 @@ rule_files: [alerts.yaml]
 scrape_configs:
   - job_name: kbroker
     static_configs:
-      - targets: ["kbroker:9404"]
+      - targets: ["kbroker:9404", "kbroker-2:9404", "kbroker-3:9404"]

@@ -222,3 +222,52 @@ def test_the_health_check_asks_an_address_that_the_admin_port_listens_on(host, a
     settings = settings_of(KAFKA_KBROKER_ADMIN_HOST=host, KAFKA_KBROKER_ADMIN_PORT="8080")
 
     assert f"http://{asked}:8080/readyz" == health_url(settings)
+
+
+KRAFT_NODE = {
+    "KAFKA_NODE_ID": "2",
+    "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093, 2@b:9093, 3@c:9093",
+    "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+    "KAFKA_LISTENERS": "PLAINTEXT://:9092,CONTROLLER://:9093",
+    "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://b:9092",
+}
+
+
+def test_a_kraft_node_reaches_the_others_on_their_controller_listeners():
+    settings = settings_of(**KRAFT_NODE)
+
+    assert {1: ("a", 9093), 2: ("b", 9093), 3: ("c", 9093)} == settings.cluster.voters
+    assert "CONTROLLER" == settings.inter_broker_listener
+    assert [("b", 9092), ("b", 9093)] == addresses(settings.advertised_listeners)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"KAFKA_NODE_ID": "4"},
+        {"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT"},
+        {"KAFKA_CONTROLLER_QUORUM_VOTERS": "", "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "a:9093,b:9093"},
+    ],
+    ids=["separate controllers", "TLS between brokers", "dynamic quorum"],
+)
+def test_another_kraft_cluster_is_refused_with_the_variable_that_makes_it_start(change):
+    with pytest.raises(StartError, match="KAFKA_KBROKER_CLUSTER_VOTERS="):
+        settings_of(**KRAFT_NODE | change)
+
+    settings = settings_of(**KRAFT_NODE | change, KAFKA_KBROKER_CLUSTER_VOTERS="1@a:9092,2@b:9092,3@c:9092")
+    assert [("", 9092)] == addresses(settings.listeners)
+
+
+@pytest.mark.parametrize("spelling", ["SCRAM___SHA___512", "SCRAM-SHA-512"])
+def test_sasl_takes_the_variables_of_kafkas_image(spelling):
+    variables = {
+        "KAFKA_OPTS": "-Xmx1g -Djava.security.auth.login.config=/etc/kafka/jaas.conf -Dother=1",
+        f"KAFKA_LISTENER_NAME_SASL__SSL_{spelling}_SASL_JAAS_CONFIG_FILE": "/run/secrets/jaas",
+        "KAFKA_KBROKER_SASL_USERS_FILE": "/run/secrets/users",
+    }
+
+    options = options_of(variables, {}, FakeFiles({"/run/secrets/jaas": "Module required;\n"})).overrides
+
+    assert "/etc/kafka/jaas.conf" == options["kbroker.sasl.jaas.file"]
+    assert "Module required;" == options["listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config"]
+    assert "/run/secrets/users" == options["kbroker.sasl.users.file"]

@@ -7,6 +7,8 @@ import pytest
 import trustme
 from cryptography.hazmat.primitives import serialization
 
+from tests.image.docker import eventually
+
 FILES = Path(__file__).parent / "compose"
 
 
@@ -104,3 +106,33 @@ def test_tls_takes_its_stores_and_password_from_the_folder_of_secrets(docker, mo
     )
 
     assert "sesame" not in broker.logs()
+
+
+def test_sasl_takes_users_from_a_jaas_file_and_from_a_listeners_variable(docker, mounted):
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule"
+    (mounted / "broker_jaas.conf").write_text(
+        f'KafkaServer {{\n  {module} required\n  user_alice="sesame";\n}};\n'
+    )
+    plain = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN"]
+    (mounted / "admin").write_text("\n".join([*plain, "sasl.username=admin", "sasl.password=admin-secret"]))
+    alice = [f"-X{each}" for each in (*plain, "sasl.username=alice", "sasl.password=sesame")]
+
+    broker = write_restart_and_read(docker.compose(FILES / "sasl.yaml", SECRETS=mounted), *alice)
+
+    command = "kafka-topics --list --bootstrap-server kafka:19092 --command-config /etc/kafka/secrets/admin"
+    assert "orders" in broker.shell(command).split()
+    assert not any(password in broker.logs() for password in ("sesame", "admin-secret"))
+
+
+def test_three_kraft_nodes_become_one_cluster_that_survives_the_loss_of_one(docker):
+    project = docker.compose(FILES / "three-nodes.yaml")
+    project.run("up", "--detach")
+    for node in (1, 2, 3):
+        project.container(f"kafka-{node}").wait_until_ready()
+    for partition in "012":
+        docker.kcat("-P", "-t", "orders", "-p", partition, input=f"{partition}\n")
+
+    project.run("kill", "kafka-3")
+
+    eventually(lambda: "2 brokers" in docker.kcat("-L", "-m", 60))
+    assert ["0", "1", "2"] == sorted(docker.kcat("-C", "-e", "-q", "-t", "orders").split())

@@ -25,10 +25,10 @@ def refusal(container):
     return line
 
 
-def test_the_image_is_at_most_52_mb_and_has_a_numeric_user(docker):
+def test_the_image_is_at_most_70_mb_and_has_a_numeric_user(docker):
     sizes = docker.output("docker", "history", "--human=false", "--format={{.Size}}", IMAGE)
 
-    assert 10e6 < sum(map(int, sizes.split())) <= 52e6
+    assert 10e6 < sum(map(int, sizes.split())) <= 70e6
     assert "1000:1000\n" == docker.output("docker", "inspect", "--format={{.Config.User}}", IMAGE)
 
 
@@ -58,6 +58,10 @@ def test_the_bill_of_materials_has_the_versions_that_run(docker):
     running = shell(docker, f"python3 -c '{code}'").split()
     assert running == [versions[name] for name in ("python3.13-minimal", "libssl3t64", "msgspec")]
     assert {"libc6", "bash", "busybox"} <= debian == set(shell(docker, "ls /var/lib/dpkg/status.d").split())
+
+
+def test_init_secure_works_inside_the_image(docker):
+    assert "CN=broker-0" in shell(docker, "kbroker init --secure; kbroker certs show --dir kafka/certs")
 
 
 def test_the_readmes_command_serves_the_host_with_a_heap_of_24_mb(docker):

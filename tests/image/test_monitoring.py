@@ -11,6 +11,7 @@ from tests.support.clients import require
 from tools.image import IMAGE, ROOT
 
 COMPOSE = ROOT / "docker" / "compose.yaml"
+BROKERS = ("kbroker", "kbroker-2", "kbroker-3")
 
 
 def test_every_mounted_file_exists(docker):
@@ -21,7 +22,7 @@ def test_every_mounted_file_exists(docker):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="runs this machine's Prometheus in a container")
-def test_prometheus_scrapes_the_broker_and_loads_the_alerts(docker, tmp_path):
+def test_prometheus_scrapes_three_brokers_and_loads_the_alerts(docker, tmp_path):
     prometheus = {
         "image": IMAGE,
         "restart": "no",
@@ -29,14 +30,15 @@ def test_prometheus_scrapes_the_broker_and_loads_the_alerts(docker, tmp_path):
         "volumes": [f"{require('prometheus', 'apt-get install prometheus')}:/usr/bin/prometheus:ro"],
     }
     services = {
-        "kbroker": {"image": IMAGE, "pull_policy": "never", "restart": "no"},
+        **{name: {"image": IMAGE, "pull_policy": "never", "restart": "no"} for name in BROKERS},
         "prometheus": prometheus,
     }
     (tmp_path / "override.json").write_text(json.dumps({"services": services}))
     project = docker.compose(COMPOSE, tmp_path / "override.json")
-    project.run("up", "--detach", "--no-build", "kbroker", "prometheus")
+    project.run("up", "--detach", "--no-build", *BROKERS, "prometheus")
     broker = project.container("kbroker")
-    broker.wait_until_ready()
+    for name in BROKERS:
+        project.container(name).wait_until_ready()
 
     def ask(path):
         return broker.shell(f"wget -q -O - http://prometheus:9090/api/v1/{path} || true")
@@ -44,4 +46,7 @@ def test_prometheus_scrapes_the_broker_and_loads_the_alerts(docker, tmp_path):
     docker.kcat("-P", "-t", "orders", input="order 1\n")
 
     eventually(lambda: '"orders"' in ask("label/topic/values"), project.container("prometheus").logs)
+    eventually(lambda: 3 == ask("targets").count('"health":"up"'), lambda: ask("targets"))
+    (partition,) = json.loads(docker.kcat("-L", "-J", "-t", "orders"))["topics"][0]["partitions"]
+    assert 3 == len(partition["replicas"])
     assert '"type":"alerting"' in ask("rules")

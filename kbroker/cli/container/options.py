@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from kbroker.cli.container.mounts import Mount
+from kbroker.cli.container.quorum import cluster_overrides
 from kbroker.config.environment import FILE, PREFIX, from_environment
 from kbroker.errors import StartError
 
@@ -30,6 +31,7 @@ PASSWORDS = {
 }
 
 _HOST = re.compile(r"(?<=://)(\[[^\]]*\]|[^:,]*)(?=:)")
+_JAAS_FILE = re.compile(r"""-Djava\.security\.auth\.login\.config==?["']?(?:file:)?([^\s"']+)""")
 _CLUSTER_ID = re.compile(r"[^\s\\]{1,255}")  # need not be a UUID, but must fit a line of meta.properties
 
 
@@ -85,10 +87,9 @@ def options_of(environment: Mapping[str, str], given: Mapping[str, str], files: 
     plain = {name: text for name, text in environment.items() if name not in STORES and name not in PASSWORDS}
     named_by = {text: name for name, text in plain.items() if name.startswith(PREFIX) and name.endswith(FILE)}
     found = from_environment(plain, lambda path: _secret(named_by[path], path, "", files))
-    overrides = found.options | _tls_options(environment, files)
+    overrides = _jaas_file(environment) | found.options | _tls_options(environment, files)
     options = {**given, **overrides}
-    _check_single_node(options)
-    overrides |= _listeners(options) | _superseded(options)
+    overrides |= _listeners(options) | _superseded(options) | cluster_overrides(options)
     if "node.id" not in options and "broker.id" not in options:
         overrides["node.id"] = "1"
 
@@ -127,14 +128,10 @@ def _secret(variable: str, name: str, folder: str, files: Files) -> str:
         raise StartError(f"{variable}: {error}") from None
 
 
-def _check_single_node(options: Mapping[str, str]) -> None:
-    """Refuse a node of a larger cluster: each container would serve topics of its own under the same cluster id."""
-    for name in ("controller.quorum.voters", "controller.quorum.bootstrap.servers"):
-        nodes = [node for node in options.get(name, "").split(",") if node.strip()]
-        if len(nodes) > 1:
-            raise StartError(
-                f"{name} names {len(nodes)} nodes, and kbroker is a single broker: keep one container and name only that"
-            )
+def _jaas_file(environment: Mapping[str, str]) -> dict[str, str]:
+    """Take the JAAS file that KAFKA_OPTS names for the JVM."""
+    paths = _JAAS_FILE.findall(environment.get("KAFKA_OPTS", ""))
+    return {"kbroker.sasl.jaas.file": paths[-1]} if paths else {}
 
 
 def _listeners(options: Mapping[str, str]) -> dict[str, str]:

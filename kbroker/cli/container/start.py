@@ -51,6 +51,7 @@ def server_start(arguments: Sequence[str]) -> None:
         file, overrides = server_arguments(arguments)
         _prepare_process()
         environment = {name: text for name, text in os.environ.items() if not name.startswith("KAFKA_")}
+        environment["KAFKA_OPTS"] = os.environ.get("KAFKA_OPTS", "")  # may name the JAAS file
         _serve(load(environment, file, overrides))
 
 

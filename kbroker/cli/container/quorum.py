@@ -1,0 +1,68 @@
+"""Turns the options of a node in a KRaft cluster into those of a kbroker cluster. Pure.
+
+`controller.quorum.voters` holds the only addresses of the other nodes that a compose file gives a container. They are those
+of the controller listener, so that listener becomes the one between brokers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kbroker.config.listeners import parse_protocol_map
+from kbroker.errors import StartError
+
+VOTERS, BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
+_CURE = (
+    "set KAFKA_KBROKER_CLUSTER_VOTERS=1@kafka-1:19092,2@kafka-2:19092,3@kafka-3:19092 in every broker, "
+    "with the ids and the inter-broker listeners of three of them"
+)
+
+
+def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
+    """Return the options that make a cluster of several KRaft nodes; none for one node, or beside `kbroker.cluster.*`.
+
+    StartError where they cannot be derived: each container would serve topics of its own under the same cluster id.
+    """
+    if options.get("kbroker.cluster.voters") or options.get("kbroker.cluster.seed"):
+        return {}
+    voters = _items(options, VOTERS)
+    if len(voters) <= 1:
+        if (count := len(_items(options, BOOTSTRAP))) > 1:
+            raise StartError(f"{BOOTSTRAP} names {count} nodes without their ids: {_CURE}")
+        return {}
+    addresses = {node.strip(): address for node, _, address in (each.partition("@") for each in voters)}
+    own = addresses.get(options.get("node.id", options.get("broker.id", "")).strip())
+    listeners = _by_name(_items(options, "listeners"))
+    controller, *further = [name.upper() for name in _items(options, "controller.listener.names")] or [""]
+    if not own or controller not in listeners or "broker" not in options.get("process.roles", "broker"):
+        raise StartError(
+            f"{VOTERS} names {len(voters)} nodes, and this one is not both a broker and one of them: "
+            f"remove separate controllers, and {_CURE}"
+        )
+    protocols = {name: name for name in listeners} | {controller: "PLAINTEXT"}
+    protocols |= parse_protocol_map(options.get("listener.security.protocol.map", ""))
+    between = options.get(
+        "inter.broker.listener.name", options.get("security.inter.broker.protocol", "PLAINTEXT")
+    )
+    if {protocols[controller], protocols.get(between.strip().upper())} != {"PLAINTEXT"}:
+        # Records would travel, and clients be admitted, under other rules than the file has chosen for them.
+        raise StartError(
+            f"{VOTERS} names {len(voters)} nodes, which makes a cluster only where the controller listener and the "
+            f"inter-broker listener are both PLAINTEXT: {_CURE}"
+        )
+    advertised = _by_name(_items(options, "advertised.listeners")) | {controller: f"{controller}://{own}"}
+    return {
+        "kbroker.cluster.voters": ",".join(voters),
+        "controller.listener.names": ",".join(further),
+        "inter.broker.listener.name": controller,
+        "advertised.listeners": ",".join(advertised.values()),
+        "listener.security.protocol.map": ",".join(f"{name}:{each}" for name, each in protocols.items()),
+    }
+
+
+def _items(options: Mapping[str, str], name: str) -> list[str]:
+    return [item.strip() for item in options.get(name, "").split(",") if item.strip()]
+
+
+def _by_name(listeners: list[str]) -> dict[str, str]:
+    return {each.partition(":")[0].upper(): each for each in listeners}
