@@ -14,6 +14,7 @@ externalAccess:
 
 # Autopilot wants 500m of CPU for anti-affinity. The chart's spread over zones has no such minimum.
 podAntiAffinityPreset: ""
+zoneSpreadPreset: hard
 
 brokerRackAwareness:
   enabled: true

@@ -1,5 +1,6 @@
 # Values for GKE Standard.
 podAntiAffinityPreset: hard
+zoneSpreadPreset: hard
 
 podAnnotations:
   # The autoscaler must not move a broker to save a node. Node upgrades still move it.

@@ -1,7 +1,9 @@
 # Every value of the chart, with its default. docs/kubernetes.md has examples.
 
-# Number of brokers. This version runs one.
-replicaCount: 1
+# Number of brokers: 1, or at least voterCount. Default: 3 for a new release; an upgrade keeps the number.
+replicaCount: null
+# The first 3, 5 or 7 brokers vote, and a majority of them must run. This cannot change once the cluster exists.
+voterCount: 3
 
 # No image is published: build one from docker/Dockerfile and push it to a registry that the nodes reach.
 image:
@@ -24,7 +26,8 @@ logging:
   format: json  # or text
   level: info  # debug, info, warning, error
 
-# protocol is PLAINTEXT or SSL. With SSL, sslClientAuth says whether clients show a certificate: required, requested, none.
+# protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
+# With TLS, sslClientAuth says whether clients show a certificate: required, requested, none.
 listeners:
   client:  # inside the cluster, port 9092
     protocol: PLAINTEXT
@@ -32,6 +35,29 @@ listeners:
   external:  # see externalAccess
     protocol: SSL
     sslClientAuth: required
+  interbroker:
+    protocol: SSL  # mutual TLS on port 9093, or PLAINTEXT on 9095
+    acceptBoth: false  # true while a running cluster changes the protocol
+
+# Logins on the listeners with SASL.
+sasl:
+  enabledMechanisms: SCRAM-SHA-512  # any of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER: a list, or with commas
+  adminUser: admin  # a super user; provisioning and `helm test` log in with it
+  client:
+    users: []  # further names; all get random passwords in the secret FULLNAME-users
+  existingSecret: ""  # instead: a secret with one key for each user, adminUser included, whose value is the password
+  oauthbearer:
+    jwksEndpointUrl: ""  # the identity provider's public keys
+    jwksSecret: ""  # instead: a secret with them in jwks.json
+    expectedAudience: ""
+    expectedIssuer: ""
+    subClaimName: ""  # the claim with the user's name; default: sub
+
+auth:
+  authorization: false  # true: a principal may do only what an ACL allows; see provisioning.acls
+  superUsers: []  # such as User:alice, beside the principal of the chart's own clients
+  allowEveryoneIfNoAclFound: false
+  principalMappingRules: ""  # ssl.principal.mapping.rules, for the names in clients' certificates
 
 externalAccess:
   enabled: false
@@ -61,6 +87,8 @@ externalAccess:
 
 # Certificates of SSL listeners. By default the chart creates an authority, which signs those of brokers and of one client.
 tls:
+  authoritySecret: ""  # a secret with tls.key and tls.crt of an authority, in place of the chart's
+  # These two replace the certificate that clients see. Links between brokers always use the authority above.
   existingSecret: ""  # a secret with tls.key, tls.crt and the authority's ca.crt
   certManager:
     enabled: false
@@ -72,11 +100,16 @@ tls:
   clientCASecret: ""  # a secret whose ca.crt signs the clients' certificates; default: the brokers' authority
   clientSecret: ""  # tls.key and tls.crt for provisioning and `helm test`; default: the chart's client certificate
 
-# Topics that each install and upgrade creates or updates. Nothing is deleted.
+# Topics, ACLs and quotas that each install and upgrade creates or updates. Nothing is deleted.
 provisioning:
   enabled: true
   # - {name: orders, partitions: 6, config: {retention.ms: 86400000}}
   topics: []
+  # - {principal: "User:shop", operations: [Read, Write], topic: orders}
+  # The resource is one of topic, group, transactionalId and `cluster: true`. Optional: prefixed, deny, host.
+  acls: []
+  # - {user: shop, config: {producer_byte_rate: 1048576}}
+  quotas: []
   resources:  # of `helm test` too
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 128Mi}
@@ -100,7 +133,8 @@ brokerRackAwareness:
 
 podAntiAffinityPreset: soft  # brokers on different nodes: soft, hard, or "" for no rule
 affinity: {}  # a podAntiAffinity here replaces the preset
-topologySpreadConstraints: []  # default: over zones, where possible
+zoneSpreadPreset: soft  # brokers evenly over the zones: soft, or hard, which needs three zones
+topologySpreadConstraints: []  # these replace the preset
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
@@ -136,7 +170,7 @@ serviceAccount:
   name: ""
   annotations: {}
 rbac:
-  create: true  # only where a broker has to look up its node or its service
+  create: true  # only where a broker has to look up its node or its service, and when one broker grows to a cluster
 
 networkPolicy:
   enabled: true

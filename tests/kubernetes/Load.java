@@ -28,7 +28,7 @@ public class Load {
         try (var producer = new KafkaProducer<>(properties, new StringSerializer(), new StringSerializer())) {
             for (int number = 0; System.in.available() == 0; number++) {
                 String value = NAME + "-" + number;
-                producer.send(new ProducerRecord<>("load", value), (place, error) -> System.out.println(
+                producer.send(new ProducerRecord<>("load", value, value), (place, error) -> System.out.println(
                     error != null ? "error " + error : "acknowledged " + place.partition() + ":" + place.offset() + ":" + value));
                 Thread.sleep(5);
             }

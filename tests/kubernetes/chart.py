@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 
 import yaml
@@ -12,7 +13,10 @@ from tests.kubernetes.cluster import run
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "helm" / "kbroker"
 GKE = ROOT / "helm" / "gke"
+# `helm package` of the first released chart, which ran one broker.
+RELEASED = Path(__file__).parent / "released" / "kbroker-0.1.0.tgz"
 
+ONE = "replicaCount=1"
 EXTERNAL = "externalAccess.enabled=true"
 NODE_PORT = f"{EXTERNAL},externalAccess.service.type=NodePort"
 SHARED = f"{EXTERNAL},externalAccess.service.type=SharedLoadBalancer,externalAccess.service.domain=kafka.test"
@@ -20,6 +24,16 @@ CERT_MANAGER = "tls.certManager.enabled=true,tls.certManager.issuerRef.name=ours
 MONITORING = ",".join(
     f"metrics.{part}.enabled=true" for part in ("serviceMonitor", "prometheusRule", "dashboard")
 )
+
+
+def examples() -> list[str]:
+    """Return the files of values that the manual shows."""
+    return re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text(), re.DOTALL)
+
+
+def example(containing: str) -> str:
+    (found,) = [text for text in examples() if containing in text]
+    return found
 
 
 def flags(values) -> list[str]:

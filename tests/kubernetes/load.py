@@ -39,7 +39,9 @@ def produce():
     producer = Producer(SETTINGS)
     number = 0
     while not select.select([sys.stdin], [], [], 0.005)[0]:
-        producer.produce("load", f"{NAME}-{number}", on_delivery=partial(report, "acknowledged"))
+        producer.produce(
+            "load", f"{NAME}-{number}", key=str(number), on_delivery=partial(report, "acknowledged")
+        )
         producer.poll(0)
         number += 1
     producer.flush()

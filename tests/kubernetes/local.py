@@ -30,7 +30,7 @@ from tools import image
 STATE = programs.CACHE / "state"
 CONTROL_GROUPS = Path("/sys/fs/cgroup")
 NODES = ("node-1", "node-2", "node-3")  # the first runs the control plane too
-VOLUMES_PER_NODE = 15  # each serves one claim
+VOLUMES_PER_NODE = 25  # each serves one claim
 ROUTER_IMAGE = "localhost/haproxy:test"
 PACKAGES = {
     "containerd": "containerd",
@@ -135,6 +135,10 @@ class LocalCluster(Cluster):
         ingress = [{"ip": reserved or next(self._addresses)}]
         status = json.dumps({"status": {"loadBalancer": {"ingress": ingress}}})
         self.kubectl("-n", namespace, "patch", "service", service, "--subresource=status", "--patch", status)
+
+    def route(self, address: str, node: str) -> None:
+        """Send a load balancer's traffic to a node, as a cloud does for externalTrafficPolicy: Local."""
+        self._ip(f"route replace {address} via 10.200.0.{node.removeprefix('node-')}")
 
     def _spawn(self, name: str, *command) -> int:
         """Start a process that ends with this one at the latest. Return its id once it has left the host's network."""

@@ -12,9 +12,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.kubernetes.chart import CHART, flags
-from tests.kubernetes.cluster import LIMIT_S, Cluster, CommandFailed, eventually, run
+from tests.kubernetes.cluster import Cluster, CommandFailed, eventually, run
 
-POD = "kbroker-0"
+PODS = ("kbroker-0", "kbroker-1", "kbroker-2")
+POD = PODS[0]
+BROKERS = "--selector=app.kubernetes.io/component=broker"
 
 
 @contextmanager
@@ -49,9 +51,9 @@ class Release:
     def get(self, *arguments) -> dict:
         return self.cluster.get("--namespace", self.namespace, *arguments)
 
-    def install(self, *values, wait: bool = True) -> None:
+    def install(self, *values, chart: Path = CHART, wait: bool = True) -> None:
         options = ["--values=-", *flags(values), *["--wait"] * wait]
-        self.helm("install", "kbroker", CHART, *options, stdin=json.dumps(self.cluster.values))
+        self.helm("install", "kbroker", chart, *options, stdin=json.dumps(self.cluster.values))
 
     def upgrade(self, *values, chart: Path = CHART, wait: bool = True) -> None:
         self.helm("upgrade", "kbroker", chart, "--reuse-values", *flags(values), *["--wait"] * wait)
@@ -65,24 +67,49 @@ class Release:
         ).split()
 
     def wait_until_ready(self) -> None:
-        wait = ["wait", f"pod/{POD}", "--for=condition=Ready", f"--timeout={LIMIT_S}s"]
-        eventually("a ready pod", lambda: self.kubectl(*wait))
+        pods = PODS[: self.get("statefulset", "kbroker")["spec"]["replicas"]]
+        eventually(
+            "ready pods", lambda: self.kubectl("wait", "pod", *pods, "--for=condition=Ready", "--timeout=10s")
+        )
+
+    def containers(self) -> dict[str, str]:
+        """Return the id of each broker's container by its pod. A restart changes it."""
+        return {
+            pod["metadata"]["name"]: status["containerID"]
+            for pod in self.get("pods", BROKERS)["items"]
+            for status in pod["status"].get("containerStatuses", [])
+            if "containerID" in status
+        }
+
+    def nodes(self) -> dict[str, str]:
+        """Return the node of each broker's pod."""
+        return {
+            pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in self.get("pods", BROKERS)["items"]
+        }
+
+    def logs(self) -> str:
+        return self.kubectl("logs", BROKERS, "--tail=-1")
 
     def is_ready(self) -> bool:
         conditions = self.get("pod", POD)["status"].get("conditions", [])
         return ("Ready", "True") in [(each["type"], each["status"]) for each in conditions]
 
-    def inside(self, *command, stdin: str = "") -> str:
-        """Run a command in the broker's container."""
-        return self.kubectl("exec", "--stdin", POD, "--", *command, stdin=stdin)
+    def inside(self, *command, stdin: str = "", pod: str = POD) -> str:
+        """Run a command in a broker's container."""
+        return self.kubectl("exec", "--stdin", pod, "--", *command, stdin=stdin)
 
-    def kbroker(self, *arguments, stdin: str = "") -> str:
-        """Run the command line in the broker's container, once the broker answers."""
-        eventually("the broker", lambda: self.inside("kbroker", "group", "list", "--output=json"))
-        return self.inside("kbroker", *arguments, stdin=stdin)
+    def kbroker(self, *arguments, stdin: str = "", pod: str = POD) -> str:
+        """Run the command line in a broker's container, once the brokers answer."""
+        eventually("the brokers", lambda: self.inside("kbroker", "group", "list", "--output=json", pod=pod))
+        return self.inside("kbroker", *arguments, stdin=stdin, pod=pod)
+
+    def partitions(self, topic: str, pod: str = POD) -> list[dict]:
+        return json.loads(self.inside("kbroker", "topic", "describe", topic, "--output=json", pod=pod))[
+            "partitions"
+        ]
 
     def follow_notes(self) -> str:
-        """Type the commands that Helm printed, which end with `kbroker doctor` from outside. Return the address."""
+        """Type the commands that Helm printed, which end with `kbroker doctor` from outside. Return the addresses."""
         script = [
             f"cd {shlex.quote(str(self.folder))}",
             f'kubectl() {{ command kubectl --context {shlex.quote(self.cluster.context)} "$@"; }}',

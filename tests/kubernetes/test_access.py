@@ -10,9 +10,9 @@ import sys
 import pytest
 import trustme
 
-from tests.kubernetes.chart import EXTERNAL, NODE_PORT, SHARED
+from tests.kubernetes.chart import EXTERNAL, NODE_PORT, ONE, SHARED
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually, run
-from tests.kubernetes.release import POD
+from tests.kubernetes.release import POD, PODS
 
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 
@@ -39,29 +39,32 @@ def test_a_node_port_admits_only_clients_with_a_certificate_and_the_zone_is_the_
     label = zones if cluster.get("nodes", "--selector", zones)["items"] else "kubernetes.io/hostname"
     release.install(NODE_PORT, f"brokerRackAwareness.enabled=true,brokerRackAwareness.topologyKey={label}")
 
-    address = release.follow_notes()
+    addresses = release.follow_notes().split(",")
 
-    node = cluster.get("node", release.get("pod", POD)["spec"]["nodeName"])
-    port = release.get("service", f"{POD}-external")["spec"]["ports"][0]["nodePort"]
-    assert address in [f"{each['address']}:{port}" for each in node["status"]["addresses"]]
-    rack = release.kbroker("config", "get", "broker", "0", "broker.rack").strip()
-    assert node["metadata"]["labels"][label] == rack
+    for number, (pod, address) in enumerate(zip(PODS, addresses, strict=True)):
+        node = cluster.get("node", release.nodes()[pod])
+        port = release.get("service", f"{pod}-external")["spec"]["ports"][0]["nodePort"]
+        assert address in [f"{each['address']}:{port}" for each in node["status"]["addresses"]]
+        rack = release.kbroker("config", "get", "broker", number, "broker.rack").strip()
+        assert node["metadata"]["labels"][label] == rack
     files = release.folder
-    command = cluster.outside(sys.executable, "-m", "kbroker", "topic", "list", "-b", address)
+    command = cluster.outside(sys.executable, "-m", "kbroker", "topic", "list", "-b", addresses[0])
     run(*command, "--ca", files / "ca.crt", "--cert", files / "tls.crt", "--key", files / "tls.key")
     with pytest.raises(CommandFailed):
         run(*command, "--ca", files / "ca.crt")
 
 
-def test_one_value_gives_a_load_balancer_whose_address_is_advertised_and_certified(cluster, release):
+def test_one_value_gives_each_broker_a_load_balancer_whose_address_is_advertised_and_certified(
+    cluster, release
+):
     require(cluster, "LoadBalancer")
     release.install(EXTERNAL, wait=False)
     eventually("the init container", lambda: "waiting" in release.kubectl("logs", POD, "--container=prepare"))
 
-    host = release.load_balancer(f"{POD}-external")
+    hosts = [release.load_balancer(f"{pod}-external") for pod in PODS]
     release.wait_until_ready()
 
-    assert f"{host}:9094" == release.follow_notes()
+    assert [f"{host}:9094" for host in hosts] == release.follow_notes().split(",")
 
 
 def test_a_shared_load_balancer_routes_by_server_name(cluster, release):
@@ -78,13 +81,19 @@ def test_a_shared_load_balancer_routes_by_server_name(cluster, release):
         options = [f"-b{host}:9094", *(f"{flag}={release.folder / name}" for flag, name in files.items())]
         return run(*cluster.outside(sys.executable, "-c", WITH_WILDCARD_DNS, address, "doctor", *options))
 
-    assert "broker-0.kafka.test:9094" in eventually("an answer", lambda: doctor("kafka.test"))
+    findings = eventually("an answer", lambda: doctor("kafka.test"))
+    assert [0, 1, 2] == [number for number in range(8) if f"broker-{number}.kafka.test:9094" in findings]
     with pytest.raises(CommandFailed, match="TLS"):
         doctor("broker-7.kafka.test")  # the certificate has this name, the router does not
 
 
-def test_provisioning_and_helm_test_work_over_mutual_tls(release):
-    release.install(MUTUAL_TLS, "provisioning.topics[0].name=orders,provisioning.topics[0].partitions=5")
+def test_provisioning_and_helm_test_work_over_mutual_tls_with_acls_and_mapped_principals(release):
+    rules = r"RULE:^CN=(\w+).*$/$1/U,DEFAULT"
+    values = release.folder / "values.json"
+    values.write_text(json.dumps({"auth": {"authorization": True, "principalMappingRules": rules}}))
+    release.install(
+        ONE, values, MUTUAL_TLS, "provisioning.topics[0].name=orders,provisioning.topics[0].partitions=5"
+    )
 
     findings = release.helm("test", "kbroker", "--logs")
 

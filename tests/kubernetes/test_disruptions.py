@@ -1,11 +1,14 @@
-"""External clients write and read while the broker's pod or node goes away. They lose nothing and see no error."""
+"""External clients write and read while pods and nodes of three brokers go away. They lose nothing and see no error."""
 
 from __future__ import annotations
 
+import json
+import os
 import re
 import shutil
 import subprocess
 import sys
+from collections import Counter
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -14,9 +17,9 @@ import yaml
 
 from tests.kubernetes import programs
 from tests.kubernetes.chart import CHART, EXTERNAL, ROOT
-from tests.kubernetes.cluster import LIMIT_S, eventually, run
-from tests.kubernetes.local import LocalCluster
-from tests.kubernetes.release import POD, in_new_namespace
+from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually, run
+from tests.kubernetes.local import NODES, LocalCluster
+from tests.kubernetes.release import POD, PODS, in_new_namespace
 from tests.support import clients
 from tools import kafka
 
@@ -35,7 +38,7 @@ def release(cluster, tmp_path_factory):
         r"overrideConfiguration.group\.initial\.rebalance\.delay\.ms=0",
     ]
     if isinstance(cluster, LocalCluster):
-        values.append(r"nodeSelector.kubernetes\.io/hostname=node-2")  # away from the control plane
+        values.append("podAntiAffinityPreset=hard")
     with in_new_namespace(cluster, tmp_path_factory.mktemp("client")) as made:
         made.install(*values)
         yield made
@@ -62,10 +65,15 @@ class Load:
         return {line.partition(" ")[2] for line in lines if line.startswith(f"{kind} ")}
 
     def wait_for_traffic(self):
+        """Wait until new records of every partition are acknowledged and consumed."""
         before = self.events("acknowledged")
-        eventually(
-            "new records", lambda: len((self.events("acknowledged") - before) & self.events("consumed")) > 100
-        )
+
+        def partitions_with_traffic():
+            new = (self.events("acknowledged") - before) & self.events("consumed")
+            counts = Counter(record.partition(":")[0] for record in new)
+            return {partition for partition, count in counts.items() if count > 30}
+
+        eventually("new records", lambda: {"0", "1", "2"} == partitions_with_traffic())
 
     def finish(self):
         """End the producer, and return its acknowledged records once the consumer has them all."""
@@ -86,35 +94,72 @@ def follow_manual(release, address):
     typed, properties = re.search(r"(\$ kcat .*?)```\s+```properties\n(.*?)```", manual, re.DOTALL).groups()
     (release.folder / "client.properties").write_text(properties)
     script = 'cd "$0"; KBROKER_BOOTSTRAP=$1; ' + typed.replace("$ ", "")
-    assert f"broker 0 at {address}" in run(
-        *release.cluster.outside("sh", "-ec", script, release.folder, address)
-    )
+    assert "3 brokers" in run(*release.cluster.outside("sh", "-ec", script, release.folder, address))
 
 
 @contextmanager
-def nothing_lost_and_no_error(release):
-    """Keep clients busy while the block restarts the broker. Each acknowledged record must keep its offset."""
+def nothing_lost_and_no_error(release, *restarted):
+    """Keep clients busy while the block restarts these pods. Each acknowledged record must keep its offset."""
     address = release.follow_notes()
     follow_manual(release, address)
-    before = container(release)
+    wait_until_in_sync(release)
+    before = release.containers()
     with (
         closing(Load(release, "java", *kafka.java(str(HERE / "Load.java"), address))) as java,
         closing(Load(release, "librdkafka", sys.executable, HERE / "load.py", address)) as librdkafka,
     ):
         java.wait_for_traffic()
         librdkafka.wait_for_traffic()
-        yield
-        eventually("a new container", lambda: container(release) not in (before, ""))
+        yield java, librdkafka
+        eventually(
+            "new containers",
+            lambda: set(restarted) == dict(release.containers().items() - before.items()).keys(),
+        )
+        release.wait_until_ready()
+        wait_until_in_sync(release)
         java.wait_for_traffic()
         librdkafka.wait_for_traffic()
         acknowledged = java.finish() | librdkafka.finish()
-    release.wait_until_ready()
-    stored = release.kbroker("consume", "load", "--stop-at-end", "-f", r"%p:%o:%s\n").split()
-    assert set() == acknowledged - set(stored)
+    assert set() == acknowledged - stored(release)
 
 
-def container(release):
-    return release.kubectl("get", "pod", POD, "--output=jsonpath={.status.containerStatuses[*].containerID}")
+def wait_until_in_sync(release):
+    eventually(
+        "three replicas in sync", lambda: {3} == {len(each["in_sync"]) for each in release.partitions("load")}
+    )
+
+
+def stored(release, pod=POD):
+    return set(release.kbroker("consume", "load", "--stop-at-end", "-f", r"%p:%o:%s\n", pod=pod).split())
+
+
+def a_leader(release):
+    """Return the pod and the node of a partition's leader, away from the local cluster's control plane."""
+    nodes = release.nodes()
+    leaders = [PODS[each["leader"]] for each in release.partitions("load")]
+    return next((pod, nodes[pod]) for pod in leaders if nodes[pod] != NODES[0])
+
+
+def test_the_others_have_every_acknowledged_record_of_a_crashed_node(local_cluster, release):
+    pod, node = a_leader(release)
+    survivor = another_than(pod)
+
+    with nothing_lost_and_no_error(release, pod) as loads:
+        local_cluster.crash(node)
+        try:
+            acknowledged = set().union(*(load.events("acknowledged") for load in loads))
+            assert set() == acknowledged - stored(release, survivor)
+            for partition in range(3):
+                release.inside(
+                    "kbroker",
+                    "produce",
+                    "load",
+                    f"--partition={partition}",
+                    stdin="meanwhile\n",
+                    pod=survivor,
+                )
+        finally:
+            local_cluster.boot(node)
 
 
 def test_a_deleted_pod_drains_and_returns_with_its_records(release):
@@ -123,7 +168,7 @@ def test_a_deleted_pod_drains_and_returns_with_its_records(release):
     command = cluster.outside("env", f"PATH={programs.PATH}", *follow)
 
     with (
-        nothing_lost_and_no_error(release),
+        nothing_lost_and_no_error(release, POD),
         subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as log,
     ):
         try:
@@ -140,7 +185,7 @@ def test_an_upgrade_to_a_new_chart_with_new_options_goes_unnoticed(release, tmp_
     (newer / "Chart.yaml").write_text(yaml.dump(description | {"version": "99.0.0", "appVersion": "99.0.0"}))
     certificates = release.get("secret", "kbroker-client")["data"]
 
-    with nothing_lost_and_no_error(release):
+    with nothing_lost_and_no_error(release, *PODS):
         release.upgrade(r"overrideConfiguration.log\.retention\.ms=86400000", chart=newer)
 
     assert "86400000\n" == release.kbroker("config", "get", "topic", "load", "retention.ms")
@@ -148,31 +193,54 @@ def test_an_upgrade_to_a_new_chart_with_new_options_goes_unnoticed(release, tmp_
 
 
 def test_a_new_size_of_the_volume_is_taken_as_the_manual_says(release):
-    before = container(release)
+    before = release.containers()
 
     release.kubectl("delete", "statefulset", "kbroker", "--cascade=orphan")
     release.upgrade("persistence.size=50Gi,provisioning.enabled=false")
 
     (claim,) = release.get("statefulset", "kbroker")["spec"]["volumeClaimTemplates"]
-    assert ("50Gi", before) == (claim["spec"]["resources"]["requests"]["storage"], container(release))
+    assert ("50Gi", before) == (claim["spec"]["resources"]["requests"]["storage"], release.containers())
 
 
-def test_a_drained_node_gives_up_its_broker(cluster, release):
-    node = release.get("pod", POD)["spec"]["nodeName"]
+def test_clients_go_on_while_a_node_is_drained_and_no_second_broker_is_evicted(cluster, release):
+    pod = PODS[release.partitions("load")[0]["leader"]]
+    node = release.nodes()[pod]
     only_ours = f"drained-by={release.namespace}"
-    release.kubectl("label", "pod", POD, only_ours)
+    release.kubectl("label", "pod", pod, only_ours)
     eventually("the budget", lambda: release.get("pdb", "kbroker-broker")["status"]["disruptionsAllowed"])
 
-    with nothing_lost_and_no_error(release):
+    with nothing_lost_and_no_error(release, pod) as loads:
         try:
             cluster.kubectl("drain", node, "--delete-emptydir-data", "--pod-selector", only_ours)
+            for load in loads:
+                load.wait_for_traffic()
+            if isinstance(cluster, LocalCluster):  # elsewhere the pod may be back on another node already
+                with pytest.raises(CommandFailed, match="disruption budget"):
+                    evict(release, another_than(pod))
         finally:
             cluster.kubectl("uncordon", node)
 
 
-def test_a_crashed_node_returns_with_every_acknowledged_record(local_cluster, release):
-    node = release.get("pod", POD)["spec"]["nodeName"]
+def test_a_broker_whose_volume_is_lost_copies_its_replicas_from_the_others(release):
+    with nothing_lost_and_no_error(release, POD):
+        release.kubectl("delete", f"pvc/data-{POD}", f"pod/{POD}")
 
-    with nothing_lost_and_no_error(release):
-        local_cluster.crash(node)
-        local_cluster.boot(node)
+
+@pytest.mark.skipif(not os.environ.get("KBROKER_KUBERNETES_LONG"), reason="set KBROKER_KUBERNETES_LONG=1")
+def test_the_protocol_between_brokers_changes_in_both_directions_without_a_stop(release):
+    with nothing_lost_and_no_error(release, *PODS):
+        for protocol, port in (("PLAINTEXT", 9095), ("SSL", 9093)):
+            for step in ("acceptBoth=true", f"protocol={protocol}", "acceptBoth=false"):
+                release.upgrade(f"listeners.interbroker.{step}")
+            listening = release.inside("netstat", "-ltn")
+            assert [port] == [each for each in (9093, 9095) if f":{each} " in listening]
+
+
+def another_than(pod):
+    return next(other for other in PODS if other != pod)
+
+
+def evict(release, pod):
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+    path = f"/api/v1/namespaces/{release.namespace}/pods/{pod}/eviction"
+    release.kubectl("create", "--raw", path, "--filename=-", stdin=json.dumps(eviction))

@@ -7,6 +7,7 @@ import yaml
 
 from tests.kubernetes.chart import GKE, SHARED, containers, pod_specs, render
 from tests.kubernetes.cluster import LIMIT_S
+from tests.kubernetes.release import PODS
 
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 
@@ -68,13 +69,16 @@ def test_the_api_server_accepts_the_objects_for_disks_and_backups(local_cluster,
     assert 4 == len(release.validate(objects))
 
 
-@pytest.mark.parametrize("mode, address", [("autopilot", "10.203.0.201"), ("standard", "10.203.0.202")])
-def test_the_walk_through_serves_at_its_static_address(local_cluster, release, mode, address):
-    here = f"persistence.storageClass=local,externalAccess.service.loadBalancerIPs={{{address}}}"
-    # A cloud sends traffic to the broker's node, as externalTrafficPolicy: Local needs. Here it goes to the first.
-    node = r"nodeSelector.kubernetes\.io/hostname=node-1"
-    release.install(GKE / f"{mode}.yaml", GKE / "public.yaml", here, node, wait=False)
-    release.load_balancer("kbroker-0-external")
+@pytest.mark.parametrize("mode, first", [("autopilot", 201), ("standard", 211)])
+def test_the_walk_through_serves_at_its_static_addresses(local_cluster, release, mode, first):
+    addresses = {pod: f"10.203.0.{number}" for number, pod in enumerate(PODS, first)}
+    reserved = f"externalAccess.service.loadBalancerIPs={{{','.join(addresses.values())}}}"
+    release.install(
+        GKE / f"{mode}.yaml", GKE / "public.yaml", "persistence.storageClass=local", reserved, wait=False
+    )
     release.wait_until_ready()
+    for pod, node in release.nodes().items():
+        local_cluster.route(release.load_balancer(f"{pod}-external"), node)
 
-    assert f"{address}:9094" == release.follow_notes()
+    assert [f"{address}:9094" for address in addresses.values()] == release.follow_notes().split(",")
+    assert 3 == len(set(release.nodes().values()))

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.kubernetes.chart import CHART, ONE, RELEASED
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually
-from tests.kubernetes.release import POD
+from tests.kubernetes.release import POD, PODS
 
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 
@@ -28,15 +29,45 @@ def test_default_values_pass_helm_test_and_records_outlive_the_release(release):
     release.install()
     print(f"helm install --wait: {time.monotonic() - began:.1f} s")
 
-    assert f"{POD}.kbroker-headless.{release.namespace}" in release.helm("test", "kbroker", "--logs")
+    findings = release.helm("test", "kbroker", "--logs")
+    assert PODS == tuple(pod for pod in PODS if f"{pod}.kbroker-headless.{release.namespace}" in findings)
     release.kbroker("produce", "greetings", stdin="hello\n")
-    metrics = release.inside("wget", "-qO-", "http://kbroker-headless:9404/metrics")
+    (partition,) = release.partitions("greetings")
+    assert [0, 1, 2] == sorted(partition["replicas"])
+    metrics = release.inside(
+        "wget", "-qO-", f"http://{PODS[partition['leader']]}.kbroker-headless:9404/metrics"
+    )
     assert 'topic="greetings"' in metrics
 
     release.helm("uninstall", "kbroker", "--wait", "--cascade=foreground")
     release.install()
 
     assert "hello\n" == release.kbroker("consume", "greetings", "--stop-at-end")
+
+
+def test_a_release_of_the_first_chart_stays_one_broker_and_grows_to_three_with_its_data(release):
+    group = ("consume", "greetings", "--group=readers", "--stop-at-end")
+    quick = r"overrideConfiguration.group\.initial\.rebalance\.delay\.ms=0,drainSeconds=0"
+    release.install(quick, chart=RELEASED)
+    release.kbroker("produce", "greetings", stdin="hello\n")
+    assert "hello\n" == release.kbroker(*group)
+    # With this flag, the defaults of the newer values are missing.
+    secure = "--set=replicaCount=3,listeners.client.protocol=SASL_SSL,auth.authorization=true"
+    assert "SCRAM-SHA-512" in release.helm(
+        "upgrade", "kbroker", CHART, "--reuse-values", secure, "--dry-run=server"
+    )
+
+    release.helm("upgrade", "kbroker", CHART, "--reset-then-reuse-values", "--wait")
+    assert [POD] == list(release.nodes())
+    release.upgrade("replicaCount=3")
+
+    release.kbroker("produce", "greetings", stdin="again\n", pod=PODS[1])
+    assert "again\n" == release.kbroker(*group, pod=PODS[2])
+    assert "hello\nagain\n" == release.kbroker("consume", "greetings", "--stop-at-end", pod=PODS[2])
+    with pytest.raises(CommandFailed, match="their number cannot change"):
+        release.upgrade(ONE)
+    with pytest.raises(CommandFailed, match="changes in three upgrades"):
+        release.upgrade("listeners.interbroker.protocol=PLAINTEXT")
 
 
 def test_declared_topics_are_created_and_updated_but_never_shrunk(release, tmp_path):
@@ -49,7 +80,7 @@ def test_declared_topics_are_created_and_updated_but_never_shrunk(release, tmp_p
         topic = json.loads(release.kbroker("topic", "describe", "orders", "--output=json"))
         return len(topic["partitions"]), topic["configs"]
 
-    release.install(declared(2, {"retention.ms": 604800000}), wait=False)
+    release.install(ONE, declared(2, {"retention.ms": 604800000}), wait=False)
     pod = release.get("pod", POD)["metadata"]["uid"]
     assert (2, {"retention.ms": "604800000"}) == orders()
 
@@ -68,15 +99,15 @@ def test_a_mistyped_option_is_named_and_a_rollback_brings_the_broker_back(releas
 
     release.upgrade(r"overrideConfiguration.log\.retention\.huors=1", wait=False)
 
-    assert "log.retention.hours" in failure_message(release)
-    assert not release.is_ready()
+    assert "log.retention.hours" in failure_message(release, "kbroker-2")
+    assert release.is_ready()  # the upgrade has stopped at the first pod that it replaced
     release.helm("rollback", "kbroker", "--wait")
     release.wait_until_ready()
     assert "hello\n" == release.kbroker("consume", "greetings", "--stop-at-end")
 
 
 def test_an_unreadable_volume_is_named_and_left_untouched(local_cluster, release):
-    release.install()
+    release.install(ONE)
     release.kbroker("produce", "greetings", stdin="hello\n")
     volume = local_cluster.get("pv", release.get("pvc", f"data-{POD}")["spec"]["volumeName"])
     data = Path(volume["spec"]["local"]["path"], "logs")
@@ -94,7 +125,7 @@ def test_an_unreadable_volume_is_named_and_left_untouched(local_cluster, release
 
 
 def test_a_second_pod_from_kubectl_scale_refuses_to_serve(release):
-    release.install("persistence.enabled=false", wait=False)
+    release.install(ONE, "persistence.enabled=false", wait=False)
 
     release.kubectl("scale", "statefulset", "kbroker", "--replicas=2")
 
@@ -102,12 +133,12 @@ def test_a_second_pod_from_kubectl_scale_refuses_to_serve(release):
 
 
 def test_a_node_without_the_racks_label_is_named(release):
-    release.install("brokerRackAwareness.enabled=true,brokerRackAwareness.topologyKey=shelf", wait=False)
+    release.install(ONE, "brokerRackAwareness.enabled=true,brokerRackAwareness.topologyKey=shelf", wait=False)
 
     assert "has no label shelf" in failure_message(release)
 
 
 def test_a_missing_permission_is_named(release):
-    release.install("brokerRackAwareness.enabled=true,rbac.create=false", wait=False)
+    release.install(ONE, "brokerRackAwareness.enabled=true,rbac.create=false", wait=False)
 
     assert "403 Forbidden for nodes/" in failure_message(release)

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 import kbroker
+from kbroker.config.environment import from_environment
 from kbroker.config.properties import parse_properties
 from tests.kubernetes.chart import (
     CERT_MANAGER,
@@ -16,8 +17,9 @@ from tests.kubernetes.chart import (
     EXTERNAL,
     MONITORING,
     NODE_PORT,
-    ROOT,
+    ONE,
     SHARED,
+    examples,
     pod_specs,
     render,
 )
@@ -26,6 +28,7 @@ from tests.kubernetes.cluster import LIMIT_S, CommandFailed, run
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 
 SERVICE = "externalAccess.service"
+SASL = "listeners.client.protocol=SASL_SSL"
 TOPIC = "provisioning.topics[0]"
 
 
@@ -41,14 +44,25 @@ def test_the_chart_passes_lint_and_names_this_version_of_kbroker():
 @pytest.mark.parametrize(
     "values, message",
     [
-        ("replicaCount=3", "replicaCount.*does not replicate between brokers"),
-        ("auth.clientProtocol=sasl", "auth.*has no SASL"),
+        ("replicaCount=2", "replicaCount must be 1, or at least voterCount, 3"),
+        ("voterCount=4", "voterCount"),
+        ("auth.clientProtocol=sasl", "clientProtocol.*not allowed"),
+        ("auth.authorization=true", "would deny every client"),
+        (f"{SASL},auth.superUsers={{User:a}}", "without auth.authorization"),
+        ("auth.superUsers={alice}", "auth.superUsers"),
+        ("sasl.client.users={shop}", "no listener asks for"),
+        (f"{SASL},sasl.client.users={{shop}},sasl.existingSecret=ours", "choose one"),
+        ("sasl.enabledMechanisms=GSSAPI", "enabledMechanisms"),
+        (f"{SASL},sasl.enabledMechanisms=OAUTHBEARER", "needs SCRAM or PLAIN"),
+        (f"{SASL},sasl.enabledMechanisms={{PLAIN,OAUTHBEARER}}", "jwksEndpointUrl"),
+        ("sasl.oauthbearer.jwksSecret=ours", "has no effect"),
+        (r"overrideConfiguration.kbroker\.sasl\.users=a", "would put a secret"),
         ("replicas=1", "replicas.*not allowed"),
         ("persistence.size=8GB", "persistence.size"),
         ("persistence.size=8", "persistence.size"),
         ("resources.limits.memory=1GB", "resources.limits.memory"),
         ("image.repository=example.com/kbroker:1", "image.repository"),
-        ("listeners.client.protocol=SASL_SSL", "listeners.client.protocol.*PLAINTEXT"),
+        ("listeners.client.protocol=TLS", "listeners.client.protocol.*PLAINTEXT"),
         ("listeners.client.sslClientAuth=required", "needs listeners.client.protocol=SSL"),
         (f"{SERVICE}.type=nodeport", "type.*NodePort"),
         (f"{SERVICE}.domain=kafka.test:9094", "service.domain"),
@@ -67,7 +81,7 @@ def test_the_chart_passes_lint_and_names_this_version_of_kbroker():
         (r"overrideConfiguration.log\.dirs=/tmp", "log.dirs is set by the chart"),
         (r"overrideConfiguration.log\.roll\.ms=9223372036854775807", "log.roll.ms.*quoted"),
         (f"{TOPIC}.name=my orders", "topics.0.name"),
-        (f"{TOPIC}.name=a,{TOPIC}.replicationFactor=3", "replicationFactor of a"),
+        (f"{TOPIC}.name=a,{TOPIC}.replicationFactor=4", "replicationFactor of a"),
         (f"{TOPIC}.name=a,provisioning.topics[1].name=a", "names a twice"),
         (r"overrideConfiguration.ssl\.key\.password=x", "extraEnvVars as KAFKA_SSL_KEY_PASSWORD"),
         ("drainSeconds=60", "must be below terminationGracePeriodSeconds"),
@@ -87,7 +101,7 @@ def test_options_reach_the_broker_as_they_were_typed(start, newline):
         {"overrideConfiguration": {"large": 604800000, "ratio": 0.5, "no": False, "text": text}}
     )
 
-    files = render(text=start + typed.replace("\n", newline))["ConfigMap/kbroker"]["data"]
+    files = render(ONE, text=start + typed.replace("\n", newline))["ConfigMap/kbroker"]["data"]
 
     read = parse_properties(files["server.properties"].encode(), "server.properties")
     assert {"large": "604800000", "ratio": "0.5", "no": "false", "text": text} == read
@@ -122,11 +136,11 @@ def test_fields_that_kubernetes_cannot_change_stay_as_released():
 @pytest.mark.parametrize(
     "values, roles",
     [
-        ("replicaCount=1", set()),
+        ("replicaCount=3", set()),
         (SHARED, set()),
         (EXTERNAL, {"Role"}),
         (NODE_PORT, {"Role", "ClusterRole"}),
-        (f"{NODE_PORT},{SERVICE}.domain=nodes.test,{SERVICE}.nodePorts={{30094}}", set()),
+        (f"{NODE_PORT},{SERVICE}.domain=nodes.test,{SERVICE}.nodePorts={{30094,30095,30096}}", set()),
         ("brokerRackAwareness.enabled=true", {"ClusterRole"}),
     ],
 )
@@ -157,12 +171,36 @@ def test_the_brokers_container_has_neither_a_token_nor_the_key_of_the_authority(
     ],
 )
 def test_cert_manager_is_asked_for_the_advertised_names(values, names, addresses):
-    objects = render(values, CERT_MANAGER)
+    objects = render(ONE, values, CERT_MANAGER)
 
     spec = objects["Certificate/kbroker"]["spec"]
     assert (names, addresses) == (spec.get("dnsNames"), spec.get("ipAddresses"))
     secrets = {each["secret"]["secretName"] for each in broker_pod(objects)["volumes"] if "secret" in each}
     assert {spec["secretName"]} == secrets
+
+
+def test_secrets_of_ones_own_make_the_rendering_repeatable():
+    """Argo CD renders without a cluster, and applies every difference."""
+    values = (SASL, EXTERNAL, "tls.authoritySecret=ours,sasl.existingSecret=users")
+
+    assert render(*values) == render(*values)
+    volumes = broker_pod(render(*values))["volumes"]
+    assert {"ours", "users"} == {each["secret"]["secretName"] for each in volumes if "secret" in each}
+
+
+def test_a_fourth_broker_restarts_none_of_the_others():
+    three, four = (render(f"replicaCount={count}")["StatefulSet/kbroker"]["spec"] for count in (3, 4))
+
+    assert three | {"replicas": 4} == four
+
+
+def test_mapping_rules_reach_the_broker_as_they_were_typed():
+    rules = r"RULE:^CN=(\w+)\.shop,.*$/$1/L,DEFAULT"
+    pod = broker_pod(render(text=json.dumps({"auth": {"principalMappingRules": rules}})))
+
+    variables = {each["name"]: each.get("value") for each in pod["containers"][0]["env"]}
+
+    assert rules == from_environment(variables, read=None).options["ssl.principal.mapping.rules"]
 
 
 def test_a_closed_network_policy_admits_labelled_pods_and_the_charts_own():
@@ -179,6 +217,8 @@ def test_a_closed_network_policy_admits_labelled_pods_and_the_charts_own():
     assert admits(9092, objects["Pod/kbroker-test"]["metadata"]["labels"])
     assert admits(9094, router)
     assert not admits(9092, router)
+    assert admits(9093, objects["StatefulSet/kbroker"]["spec"]["template"]["metadata"]["labels"])
+    assert not admits(9093, objects["Pod/kbroker-test"]["metadata"]["labels"])
 
 
 def test_monitoring_has_the_projects_rules_and_dashboard_and_scrapes_each_pod_once():
@@ -205,11 +245,13 @@ persistence: {storageClass: "-", annotations: {backup: daily}}
 podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}
 serviceAccount: {name: ours, annotations: {owner: shop}}
 networkPolicy: {allowExternal: false, clientsFrom: [{namespaceSelector: {}}], metricsFrom: [{podSelector: {}}]}
-listeners: {client: {protocol: SSL, sslClientAuth: required}}
+listeners: {client: {protocol: SSL, sslClientAuth: required}, interbroker: {acceptBoth: true}}
 tls: {certManager: {enabled: true, issuerRef: {name: ours}}}
 externalAccess:
   enabled: true
-  service: {loadBalancerIPs: [192.0.2.1], loadBalancerSourceRanges: [10.0.0.0/8], loadBalancerClass: example.com/lb}
+  service: {
+    loadBalancerIPs: [192.0.2.1, 192.0.2.2, 192.0.2.3], loadBalancerSourceRanges: [10.0.0.0/8],
+    loadBalancerClass: example.com/lb}
 extraEnvVars: [{name: TZ, value: UTC}]
 extraVolumes: [{name: more, emptyDir: {}}]
 extraVolumeMounts: [{name: more, mountPath: /more}]
@@ -220,10 +262,9 @@ extraDeploy: [{apiVersion: v1, kind: ConfigMap, metadata: {name: "{{ .Release.Na
 def test_the_api_server_accepts_the_manuals_examples_and_rare_values_under_the_longest_name(
     local_cluster, release
 ):
-    examples = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text(), re.DOTALL)
-    assert examples
+    assert examples()
 
-    for text in [*examples, RARE_VALUES]:
+    for text in [*examples(), RARE_VALUES]:
         objects = render(text=text, release="r" * 53, namespace=release.namespace)
         assert len(objects) == len(release.validate(objects.values()))
 

@@ -44,7 +44,7 @@ def main() -> None:
         host, port = external_address(pod, plan["external"])
         variables["EXTERNAL_ADDRESS"] = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         names = [host, *names]
-    if plan["signs"]:
+    if AUTHORITY.exists():
         sign_certificate(pod, names)
     lines = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in variables.items())
     (RESULTS / "environment").write_text(lines)
@@ -95,15 +95,15 @@ def load_balancer_address(name: str) -> str:
 
 @functools.cache
 def node() -> Any:
-    return get(f"nodes/{os.environ['NODE_NAME']}")
+    return request(f"nodes/{os.environ['NODE_NAME']}")
 
 
 def service(name: str) -> Any:
-    return get(f"namespaces/{os.environ['POD_NAMESPACE']}/services/{name}")
+    return request(f"namespaces/{os.environ['POD_NAMESPACE']}/services/{name}")
 
 
-def get(path: str) -> Any:
-    """Read one object from the Kubernetes API."""
+def request(path: str, method: str = "GET") -> Any:
+    """Read or delete one object of the Kubernetes API."""
     # Python's default context is strict since 3.13, and refuses the authorities of older clusters.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(ACCOUNT / "ca.crt")
@@ -111,12 +111,12 @@ def get(path: str) -> Any:
     connection = http.client.HTTPSConnection(host, port, timeout=API_TIMEOUT_S, context=context)
     token = (ACCOUNT / "token").read_text()
     try:
-        connection.request("GET", f"/api/v1/{path}", headers={"Authorization": f"Bearer {token}"})
+        connection.request(method, f"/api/v1/{path}", headers={"Authorization": f"Bearer {token}"})
         response = connection.getresponse()
         if response.status != http.HTTPStatus.OK:
             raise Failure(
                 f"the Kubernetes API answers {response.status} {response.reason} for {path}; "
-                "it must exist, and the service account must be allowed to get it (rbac.create)"
+                f"it must exist, and the service account must be allowed to {method.lower()} it (rbac.create)"
             )
         return json.load(response)
     except (OSError, http.client.HTTPException) as error:
@@ -128,13 +128,18 @@ def get(path: str) -> Any:
 
 
 def sign_certificate(pod: str, names: list[str]) -> None:
+    # Brokers admit each other by this URI.
+    alternatives = [
+        *map(alternative_name, dict.fromkeys(names)),
+        f"URI:urn:kbroker:broker:{pod.rpartition('-')[2]}",
+    ]
     extensions = [
         "basicConstraints=critical,CA:FALSE",
         "keyUsage=critical,digitalSignature",
         "extendedKeyUsage=serverAuth,clientAuth",
         "subjectKeyIdentifier=hash",
         "authorityKeyIdentifier=keyid",
-        "subjectAltName=" + ",".join(map(alternative_name, dict.fromkeys(names))),
+        "subjectAltName=" + ",".join(alternatives),
     ]
     command = [
         *("openssl", "req", "-x509", "-config", os.devnull, "-subj", f"/CN={pod}"),
@@ -146,6 +151,7 @@ def sign_certificate(pod: str, names: list[str]) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise Failure(f"the authority's secret cannot sign its certificate: {done.stderr.strip()}")
+    (RESULTS / "ca.crt").write_bytes((AUTHORITY / "tls.crt").read_bytes())
 
 
 def alternative_name(name: str) -> str:

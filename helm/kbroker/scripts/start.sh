@@ -2,13 +2,20 @@
 set -eu
 
 export KAFKA_NODE_ID="${POD_NAME##*-}"
-if [ "$KAFKA_NODE_ID" != 0 ]; then
+if [ "$KAFKA_NODE_ID" != 0 ] && [ -z "${KAFKA_KBROKER_CLUSTER_SEED:-}" ]; then
     # A second broker behind the same service would have topics of its own.
-    echo "kbroker cannot start: this version does not replicate between brokers; scale the StatefulSet to 1" >&2
+    echo "kbroker cannot start: this release has one broker; scale the StatefulSet to 1, and grow it with helm upgrade --set replicaCount=3" >&2
     exit 1
 fi
 if [ -e /mnt/pod/environment ]; then
     . /mnt/pod/environment # written by prepare.py
 fi
-export KAFKA_ADVERTISED_LISTENERS="CLIENT://$POD_NAME.$POD_DOMAIN:9092${EXTERNAL_ADDRESS:+,EXTERNAL://$EXTERNAL_ADDRESS}"
+advertised=
+for listener in $(echo "$KAFKA_LISTENERS" | tr , ' '); do
+    case $listener in
+    EXTERNAL:*) advertised="$advertised,EXTERNAL://$EXTERNAL_ADDRESS" ;;
+    *) advertised="$advertised,${listener%%:*}://$POD_NAME.$POD_DOMAIN:${listener##*:}" ;;
+    esac
+done
+export KAFKA_ADVERTISED_LISTENERS="${advertised#,}"
 exec /etc/kafka/docker/run

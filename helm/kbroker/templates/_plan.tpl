@@ -1,121 +1,151 @@
 {{/*
 The decisions that follow from the values, made once. Read them with `include "kbroker.plan" . | fromYaml`.
 
+brokers           their number
+voters            how many of them vote; 1: the broker runs alone
+links             the protocols that brokers accept from each other, first the one that they speak; empty for one broker
+installed         brokers, voters and links of the release that runs; empty for a new one, and under `helm template`
+grows             whether this upgrade makes a cluster of a broker that runs alone
 external          the type of external access, or ""
 pods              the external host and port of each pod; "" and 0 where scripts/prepare.py looks them up
 readsNode         whether prepare.py reads the pod's node
 readsService      whether prepare.py reads the pod's external service
-listeners         the listeners in use, by name
-certificates      their source: chart, secret, certManager, or "" without TLS
+listeners         the listeners for clients, by name: their values, and the flags `tls`, `sasl` and `authenticates`
+ports             the port and protocol of every listener, by name
+certificates      the source of those that clients see: chart, secret, certManager, or "" without TLS
+signer            the secret of the authority with which prepare.py signs the pod's certificate, or ""
 names             the names in the brokers' certificates that are known before a pod starts
-brokerSecret      the secret with the brokers' certificate, unless the chart signs it
-authority         secret and key of the certificate that signs the brokers'
+brokerSecret      the secret with the certificate that clients see, unless prepare.py signs it
+authority         secret and key of the certificate that signs that one
 clientAuthority   likewise for the clients', or empty where no listener asks for one
 issuesClient      whether the release has a client certificate, in the secret FULLNAME-client
+sasl, auth        these values, with their defaults
+mechanisms        the SASL mechanisms; empty where no listener has SASL
+usersSecret       the secret with the passwords, or ""
 */}}
 {{- define "kbroker.plan" -}}
+{{- /* All templates share the values, so the release is looked up once. */}}
+{{- if not .Values._plan }}{{ $_ := set .Values "_plan" (include "kbroker.decide" .) }}{{ end }}
+{{- .Values._plan }}
+{{- end }}
+
+{{/* `helm upgrade --reuse-values` ignores values.yaml, so the defaults that older releases lack stand here too. */}}
+{{- define "kbroker.laterDefaults" -}}
+voterCount: 3
+listeners:
+  interbroker: {protocol: SSL}
+sasl:
+  enabledMechanisms: SCRAM-SHA-512
+  adminUser: admin
+  client: {users: []}
+  oauthbearer: {}
+auth: {superUsers: []}
+{{- end }}
+
+{{- define "kbroker.decide" -}}
 {{- $name := include "kbroker.fullname" . }}
-{{- $service := .Values.externalAccess.service }}
-{{- $tls := .Values.tls }}
-{{- $external := .Values.externalAccess.enabled | ternary $service.type "" }}
-{{- $listeners := $external | empty | ternary (pick .Values.listeners "client") .Values.listeners }}
+{{- $values := merge (toYaml .Values | fromYaml) (include "kbroker.laterDefaults" . | fromYaml) }}
+{{- $service := $values.externalAccess.service }}
+{{- $tls := $values.tls }}
+{{- $external := $values.externalAccess.enabled | ternary $service.type "" }}
+
+{{- $installed := dict }}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace $name }}
+  {{- $installed = dig "data" "cluster.json" `{"brokers": 1, "voters": 1, "links": []}` . | fromJson }}
+{{- end }}
+{{- $brokers := coalesce $values.replicaCount $installed.brokers 3 | int }}
+{{- $voters := eq $brokers 1 | ternary 1 (int $values.voterCount) }}
+{{- $links := list }}
+{{- $grows := false }}
+{{- if gt $voters 1 }}
+  {{- with and $installed (lookup "v1" "Pod" .Release.Namespace (print $name "-0")) }}
+    {{- $grows = not (dig "metadata" "annotations" "kbroker/voters" "" .) }}
+  {{- end }}
+  {{- $links = list $values.listeners.interbroker.protocol }}
+  {{- if $values.listeners.interbroker.acceptBoth }}{{ $links = concat $links (list "SSL" "PLAINTEXT") | uniq }}{{ end }}
+{{- end }}
+
+{{- $listeners := pick $values.listeners "client" (and $external "external") }}
+{{- $ports := dict }}
+{{- $certificates := "" }}
+{{- $asksClients := false }}
+{{- $mechanisms := list }}
+{{- range $listener, $_ := $listeners }}
+  {{- $_ := set . "tls" (hasSuffix "SSL" .protocol) }}
+  {{- $_ := set . "sasl" (hasPrefix "SASL" .protocol) }}
+  {{- $_ := set . "authenticates" (or .sasl (and .tls (eq .sslClientAuth "required"))) }}
+  {{- $_ := set $ports $listener (dict "port" (eq $listener "client" | ternary 9092 9094) "protocol" .protocol) }}
+  {{- if .tls }}
+    {{- $certificates = $tls.existingSecret | empty | ternary ($tls.certManager.enabled | ternary "certManager" "chart") "secret" }}
+    {{- $asksClients = or $asksClients (ne .sslClientAuth "none") }}
+  {{- end }}
+  {{- if .sasl }}
+    {{- $mechanisms = toStrings $values.sasl.enabledMechanisms | join "," | nospace | splitList "," }}
+  {{- end }}
+{{- end }}
+{{- range $links }}
+  {{- $_ := set $ports (include "kbroker.linkListener" .) (dict "port" (eq . "SSL" | ternary 9093 9095) "protocol" .) }}
+{{- end }}
 
 {{- $pods := dict }}
 {{- $names := $tls.extraNames | default list }}
-{{- range $id := until (int .Values.replicaCount) }}
+{{- range $id := until ($external | empty | ternary 0 $brokers) }}
   {{- $host := "" }}
   {{- $port := $service.port }}
   {{- if eq $external "NodePort" }}
     {{- $host = $service.domain }}
     {{- $port = 0 }}
-    {{- with $service.nodePorts }}{{ $port = index . $id }}{{ end }}
+    {{- if lt $id (len ($service.nodePorts | default list)) }}{{ $port = index $service.nodePorts $id }}{{ end }}
   {{- else if $service.domain }}
     {{- $host = printf "broker-%d.%s" $id $service.domain }}
-  {{- else if $service.loadBalancerIPs }}
+  {{- else if lt $id (len ($service.loadBalancerIPs | default list)) }}
     {{- $host = index $service.loadBalancerIPs $id }}
   {{- end }}
-  {{- if $external }}
-    {{- $_ := set $pods (printf "%s-%d" $name $id) (dict "host" $host "port" $port) }}
-    {{- $names = concat $names (list $host $service.domain) }}
-  {{- end }}
+  {{- $_ := set $pods (printf "%s-%d" $name $id) (dict "host" $host "port" $port) }}
+  {{- $names = concat $names (list $host $service.domain) }}
 {{- end }}
-{{- if eq $listeners.client.protocol "SSL" }}
+{{- if $listeners.client.tls }}
   {{- $short := printf "%s.%s" $name .Release.Namespace }}
   {{- $names = concat $names (list $name $short (print $short ".svc") (include "kbroker.serviceHost" .) (print "*." (include "kbroker.podDomain" .))) }}
 {{- end }}
 
-{{- $certificates := "" }}
-{{- $asksClients := false }}
-{{- range $listeners }}
-  {{- if eq .protocol "SSL" }}
-    {{- $certificates = $tls.existingSecret | empty | ternary ($tls.certManager.enabled | ternary "certManager" "chart") "secret" }}
-    {{- $asksClients = or $asksClients (ne .sslClientAuth "none") }}
-  {{- end }}
-{{- end }}
+{{- $signer := $tls.authoritySecret | default (print $name "-ca") }}
 {{- $brokerSecret := $tls.existingSecret | default (print $name "-tls") }}
 {{- $authority := dict "secret" $brokerSecret "key" "ca.crt" }}
-{{- if eq $certificates "chart" }}{{ $authority = dict "secret" (print $name "-ca") "key" "tls.crt" }}{{ end }}
+{{- if eq $certificates "chart" }}{{ $authority = dict "secret" $signer "key" "tls.crt" }}{{ end }}
 {{- $clientAuthority := $authority }}
 {{- with $tls.clientCASecret }}{{ $clientAuthority = dict "secret" . "key" "ca.crt" }}{{ end }}
+{{- $canIssue := or (eq $certificates "certManager") (and (eq $certificates "chart") (not $tls.authoritySecret)) }}
 
 {{- dict
+  "brokers" $brokers
+  "voters" $voters
+  "links" $links
+  "installed" $installed
+  "grows" $grows
   "external" $external
   "pods" $pods
-  "readsNode" (or .Values.brokerRackAwareness.enabled (and (eq $external "NodePort") (not $service.domain)))
+  "readsNode" (or $values.brokerRackAwareness.enabled (and (eq $external "NodePort") (not $service.domain)))
   "readsService" (or
     (and (eq $external "NodePort") (not $service.nodePorts))
     (and (eq $external "LoadBalancer") (not $service.domain) (not $service.loadBalancerIPs)))
   "listeners" $listeners
+  "ports" $ports
   "certificates" $certificates
+  "signer" (or (eq $certificates "chart") (has "SSL" $links) | ternary $signer "")
   "names" ($names | compact | uniq)
   "brokerSecret" (has $certificates (list "secret" "certManager") | ternary $brokerSecret "")
   "authority" $authority
   "clientAuthority" ($asksClients | ternary $clientAuthority dict)
-  "issuesClient" (and $asksClients (ne $certificates "secret") (not $tls.clientCASecret))
+  "issuesClient" (and $asksClients $canIssue (not $tls.clientCASecret))
+  "sasl" $values.sasl
+  "auth" $values.auth
+  "mechanisms" $mechanisms
+  "usersSecret" (without $mechanisms "OAUTHBEARER" | empty | ternary "" ($values.sasl.existingSecret | default (print $name "-users")))
   | toYaml }}
 {{- end }}
 
-{{/* The broker options that the chart sets for all pods. */}}
-{{- define "kbroker.options" -}}
-{{- $plan := include "kbroker.plan" . | fromYaml -}}
-listeners: CLIENT://:9092{{ if $plan.external }},EXTERNAL://:9094{{ end }}
-listener.security.protocol.map: CLIENT:{{ $plan.listeners.client.protocol }}{{ with $plan.listeners.external }},EXTERNAL:{{ .protocol }}{{ end }}
-inter.broker.listener.name: CLIENT
-# The root of a volume may hold lost+found.
-log.dirs: /var/lib/kafka/data/logs
-kbroker.admin.host: 0.0.0.0
-kbroker.admin.port: "9404"
-{{- range $name, $listener := $plan.listeners }}
-{{- if eq $listener.protocol "SSL" }}
-listener.name.{{ $name }}.ssl.client.auth: {{ $listener.sslClientAuth }}
-{{- end }}
-{{- end }}
-{{- if $plan.certificates }}
-ssl.keystore.type: PEM
-ssl.keystore.location: {{ if $plan.brokerSecret }}/mnt/tls{{ else }}/mnt/pod{{ end }}
-{{- end }}
-{{- if $plan.clientAuthority }}
-ssl.truststore.type: PEM
-ssl.truststore.location: /mnt/client-authority/ca.crt
-{{- end }}
-{{- end }}
-
-{{/* The files that a broker's pod reads at its start. A change of them restarts the pods. */}}
-{{- define "kbroker.files" -}}
-{{- $plan := include "kbroker.plan" . | fromYaml -}}
-server.properties: |
-  # overrideConfiguration
-  {{- range $name, $value := .Values.overrideConfiguration }}
-  {{ $name }}={{ include "kbroker.text" $value | trim | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
-  {{- end }}
-prepare.json: {{ dict
-  "rackLabel" (and .Values.brokerRackAwareness.enabled .Values.brokerRackAwareness.topologyKey)
-  "external" (and $plan.external (dict "type" $plan.external "pods" $plan.pods))
-  "signs" (eq $plan.certificates "chart")
-  "names" $plan.names
-  | toJson | quote }}
-{{- range list "start.sh" "prepare.py" }}
-{{ . }}: |
-  {{- $.Files.Get (print "scripts/" .) | trim | nindent 2 }}
-{{- end }}
+{{/* Takes a protocol: the name of the listener on which brokers speak it with each other. */}}
+{{- define "kbroker.linkListener" -}}
+{{ eq . "SSL" | ternary "internal" "internalplain" }}
 {{- end }}

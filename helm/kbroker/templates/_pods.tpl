@@ -28,6 +28,14 @@ terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{- toYaml .Values.containerSecurityContext | nindent 2 }}
 {{- end }}
 
+{{- define "kbroker.accountVolume" -}}
+- name: account
+  projected:
+    sources:
+      - serviceAccountToken: {path: token, expirationSeconds: 600}
+      - configMap: {name: kube-root-ca.crt}
+{{- end }}
+
 {{/* Takes (list ROOT VERB): the spec of a pod that runs scripts/client.py. */}}
 {{- define "kbroker.clientPod" -}}
 {{- $root := first . }}
@@ -48,7 +56,12 @@ volumes:
     projected:
       sources:
         - configMap: {name: {{ $name }}-client}
-        {{- if eq $plan.listeners.client.protocol "SSL" }}
+        {{- if $plan.listeners.client.sasl }}
+        - secret:
+            name: {{ quote $plan.usersSecret }}
+            items: [{key: {{ quote $plan.sasl.adminUser }}, path: password}]
+        {{- end }}
+        {{- if $plan.listeners.client.tls }}
         - secret:
             name: {{ quote $plan.authority.secret }}
             items: [{key: {{ $plan.authority.key }}, path: ca.crt}]

@@ -1,9 +1,9 @@
 {{- $name := include "kbroker.fullname" . }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
 
-{{- if eq $plan.certificates "chart" }}
+{{- if and $plan.signer (not .Values.tls.authoritySecret) }}
 {{- /* Upgrades keep the authority and the client's certificate. scripts/prepare.py signs those of the brokers. */}}
-{{- $authority := (lookup "v1" "Secret" .Release.Namespace $plan.authority.secret).data }}
+{{- $authority := (lookup "v1" "Secret" .Release.Namespace $plan.signer).data }}
 {{- if not $authority }}
   {{- $new := genCA (print $name " authority") 3650 }}
   {{- $authority = dict "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) }}
@@ -16,7 +16,7 @@ metadata:
     helm.sh/resource-policy: keep
 type: kubernetes.io/tls
 data: {{- toYaml $authority | nindent 2 }}
-{{- if $plan.issuesClient }}
+{{- if and $plan.issuesClient (eq $plan.certificates "chart") }}
 {{- $trusted := get $authority "tls.crt" }}
 {{- $client := (lookup "v1" "Secret" .Release.Namespace (print $name "-client")).data | default dict }}
 {{- if ne (get $client "ca.crt") $trusted }}
@@ -39,6 +39,7 @@ data: {{- toYaml $client | nindent 2 }}
   {{- $field := regexMatch "^[0-9.]+$" . | ternary "ipAddresses" "dnsNames" }}
   {{- $_ := set $names $field (append (get $names $field | default list) .) }}
 {{- end }}
+---
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:

@@ -1,4 +1,5 @@
-{{- /* The chart's own clients: the job that provisions topics, and the pod of `helm test`. */ -}}
+{{- /* The chart's own clients: the job that provisions topics, ACLs and quotas, and the pod of `helm test`. */}}
+{{- $plan := include "kbroker.plan" . | fromYaml -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -6,9 +7,13 @@ metadata:
 data:
   client.properties: |
     bootstrap.servers={{ include "kbroker.serviceHost" . }}:9092
-    {{- with .Values.listeners.client }}
+    {{- with $plan.listeners.client }}
     security.protocol={{ .protocol }}
-    {{- if eq .protocol "SSL" }}
+    {{- if .sasl }}
+    sasl.mechanism={{ without $plan.mechanisms "OAUTHBEARER" | first }}
+    sasl.username={{ $plan.sasl.adminUser }}
+    {{- end }}
+    {{- if .tls }}
     ssl.truststore.type=PEM
     ssl.truststore.location=/mnt/chart/ca.crt
     {{- end }}
@@ -17,7 +22,8 @@ data:
     ssl.keystore.location=/mnt/chart
     {{- end }}
     {{- end }}
-  topics.json: {{ toJson .Values.provisioning.topics | quote }}
+  wanted.json: {{ dict "brokers" $plan.brokers "bootstrap" (print (include "kbroker.serviceHost" .) ":9092")
+    | merge (pick .Values.provisioning "topics" "acls" "quotas") | toJson | quote }}
   client.py: |
     {{- .Files.Get "scripts/client.py" | trim | nindent 4 }}
 ---
@@ -31,7 +37,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   {{- include "kbroker.clientPod" (list . "test") | nindent 2 }}
-{{- if and .Values.provisioning.enabled .Values.provisioning.topics }}
+{{- if and .Values.provisioning.enabled (or .Values.provisioning.topics .Values.provisioning.acls .Values.provisioning.quotas) }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -41,7 +47,7 @@ metadata:
     helm.sh/hook: post-install,post-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  {{- /* Without --wait, the same upgrade may restart the broker in the middle of the job. */}}
+  {{- /* Without --wait, the same upgrade may restart a broker in the middle of the job. */}}
   backoffLimit: 1
   template:
     metadata:

@@ -29,6 +29,12 @@ spec:
             matchLabels: {{- include "kbroker.selector" (list . "router") | nindent 14 }}
       {{- end }}
     {{- end }}
+    {{- range omit $plan.ports "client" "external" }}
+    - ports: [{port: {{ .port }}}]
+      from:
+        - podSelector:
+            matchLabels: {{- include "kbroker.selector" (list $ "broker") | nindent 14 }}
+    {{- end }}
     - ports: [{port: 9404}]
       {{- with $policy.metricsFrom }}
       from: {{- toYaml . | nindent 8 }}

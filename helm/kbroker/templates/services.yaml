@@ -13,9 +13,12 @@ metadata:
   {{- include "kbroker.metadata" (list . "-headless" (dict "app.kubernetes.io/component" "headless")) | nindent 2 }}
 spec:
   clusterIP: None
-  {{- /* A broker's advertised name resolves while it starts and drains. */}}
+  {{- /* Brokers find each other by this name before they are ready, and a broker's own name resolves while it drains. */}}
   publishNotReadyAddresses: true
   selector: {{- include "kbroker.selector" (list . "broker") | nindent 4 }}
   ports:
     - {name: tcp-client, port: 9092, targetPort: client}
+    {{- range $listener, $_ := omit (include "kbroker.plan" . | fromYaml).ports "client" "external" }}
+    - {name: tcp-{{ $listener }}, port: {{ .port }}, targetPort: {{ .port }}}
+    {{- end }}
     - {name: http-admin, port: 9404, targetPort: admin}

@@ -1,19 +1,22 @@
 {{- $name := include "kbroker.fullname" . }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
 {{- $selector := include "kbroker.selector" (list . "broker") | fromYaml }}
-{{- $signs := eq $plan.certificates "chart" }}
+{{- $secrets := dict }}
+{{- with $plan.usersSecret }}{{ $_ := set $secrets "users" . }}{{ end }}
+{{- with $plan.sasl.oauthbearer.jwksSecret }}{{ $_ := set $secrets "jwks" . }}{{ end }}
 {{- $readsApi := or $plan.readsNode $plan.readsService }}
-{{- $prepares := or $plan.external $signs $readsApi -}}
+{{- $prepares := or $plan.external $plan.signer $readsApi -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "kbroker.metadata" (list . "") | nindent 2 }}
 spec:
-  replicas: {{ .Values.replicaCount }}
+  replicas: {{ $plan.brokers }}
   serviceName: {{ $name }}-headless
   {{- /* Immutable. Brokers of a quorum become ready only together, and a corrected upgrade must replace a pod that is not ready. */}}
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  {{- /* Without a partition, a pod that is deleted during an upgrade returns in its old version. */}}
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
@@ -22,6 +25,9 @@ spec:
       annotations:
         checksum/files: {{ include "kbroker.files" . | sha256sum | quote }}
         kubectl.kubernetes.io/default-container: kbroker
+        {{- if $plan.links }}
+        kbroker/voters: {{ quote $plan.voters }}
+        {{- end }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "kbroker.pod" . | nindent 6 }}
@@ -41,7 +47,13 @@ spec:
         {{- else }}
         - maxSkew: 1
           topologyKey: {{ quote .Values.brokerRackAwareness.topologyKey }}
+          {{- if eq (toString .Values.zoneSpreadPreset) "hard" }}
+          whenUnsatisfiable: DoNotSchedule
+          {{- /* Else zones that have no node yet would not count, and an autoscaler would add none there. */}}
+          minDomains: 3
+          {{- else }}
           whenUnsatisfiable: ScheduleAnyway
+          {{- end }}
           labelSelector:
             matchLabels: {{- toYaml $selector | nindent 14 }}
         {{- end }}
@@ -61,7 +73,7 @@ spec:
             {{- if $readsApi }}
             - {name: account, mountPath: /mnt/account, readOnly: true}
             {{- end }}
-            {{- if $signs }}
+            {{- if $plan.signer }}
             - {name: authority, mountPath: /mnt/authority, readOnly: true}
             {{- end }}
       {{- end }}
@@ -76,13 +88,12 @@ spec:
             - {name: KBROKER_LOG, value: {{ .Values.logging.format }}}
             - {name: KBROKER_LOG_LEVEL, value: {{ .Values.logging.level }}}
             {{- range $option, $value := include "kbroker.options" . | fromYaml }}
-            - {name: KAFKA_{{ upper $option | replace "." "_" }}, value: {{ quote $value }}}
+            - {name: KAFKA_{{ upper $option | replace "." "_" }}, value: {{ replace `\` `\\` $value | quote }}}
             {{- end }}
             {{- with .Values.extraEnvVars }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
-            - {name: client, containerPort: 9092}
-            {{- if $plan.external }}
-            - {name: external, containerPort: 9094}
+            {{- range $listener, $_ := $plan.ports }}
+            - {name: {{ $listener }}, containerPort: {{ .port }}}
             {{- end }}
             - {name: admin, containerPort: 9404}
           {{- range $probe, $path := dict "startupProbe" "/readyz" "readinessProbe" "/readyz" "livenessProbe" "/livez" }}
@@ -110,6 +121,9 @@ spec:
             {{- if $plan.clientAuthority }}
             - {name: client-authority, mountPath: /mnt/client-authority, readOnly: true}
             {{- end }}
+            {{- range $volume, $secret := $secrets }}
+            - {name: {{ $volume }}, mountPath: /mnt/{{ $volume }}, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: chart
@@ -121,15 +135,11 @@ spec:
           emptyDir: {medium: Memory, sizeLimit: 1Mi}
         {{- end }}
         {{- if $readsApi }}
-        - name: account
-          projected:
-            sources:
-              - serviceAccountToken: {path: token, expirationSeconds: 600}
-              - configMap: {name: kube-root-ca.crt}
+        {{- include "kbroker.accountVolume" . | nindent 8 }}
         {{- end }}
-        {{- if $signs }}
+        {{- if $plan.signer }}
         - name: authority
-          secret: {secretName: {{ $plan.authority.secret }}}
+          secret: {secretName: {{ quote $plan.signer }}}
         {{- end }}
         {{- with $plan.brokerSecret }}
         - name: tls
@@ -143,6 +153,10 @@ spec:
           secret:
             secretName: {{ quote .secret }}
             items: [{key: {{ .key }}, path: ca.crt}]
+        {{- end }}
+        {{- range $volume, $secret := $secrets }}
+        - name: {{ $volume }}
+          secret: {secretName: {{ quote $secret }}, defaultMode: 288}  # 0440
         {{- end }}
         {{- if not .Values.persistence.enabled }}
         - name: data

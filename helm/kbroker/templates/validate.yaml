@@ -2,14 +2,26 @@
 {{- $plan := include "kbroker.plan" . | fromYaml }}
 {{- $service := .Values.externalAccess.service }}
 {{- $tls := .Values.tls }}
-{{- $brokers := int .Values.replicaCount }}
+{{- $brokers := int $plan.brokers }}
+
+{{- if lt $brokers (int $plan.voters) }}
+  {{- fail (printf "replicaCount must be 1, or at least voterCount, %d: a cluster forms only with all its voters" (int $plan.voters)) }}
+{{- end }}
+{{- with $plan.installed.links }}
+  {{- if ne (int $plan.voters) (int $plan.installed.voters) }}
+    {{- fail (printf "this cluster has %d voters, and their number cannot change: keep voterCount, and replicaCount at least as high" (int $plan.installed.voters)) }}
+  {{- end }}
+  {{- if not (and (has (first $plan.links) .) (has (first .) $plan.links)) }}
+    {{- fail "listeners.interbroker.protocol changes in three upgrades: set listeners.interbroker.acceptBoth=true, then the protocol, then acceptBoth=false" }}
+  {{- end }}
+{{- end }}
 
 {{- if eq $plan.external "SharedLoadBalancer" }}
   {{- if not $service.domain }}
     {{- fail "externalAccess.service.domain is missing: a SharedLoadBalancer tells brokers apart by their names, broker-N.DOMAIN" }}
   {{- end }}
-  {{- if ne $plan.listeners.external.protocol "SSL" }}
-    {{- fail "listeners.external.protocol must be SSL: a SharedLoadBalancer routes by the TLS server name" }}
+  {{- if not $plan.listeners.external.tls }}
+    {{- fail "listeners.external.protocol must be SSL or SASL_SSL: a SharedLoadBalancer routes by the TLS server name" }}
   {{- end }}
 {{- end }}
 {{- if eq $plan.external "NodePort" }}
@@ -44,27 +56,54 @@
   {{- fail "tls.certManager.issuerRef.name is missing: name the issuer of the brokers' certificate" }}
 {{- end }}
 {{- range $plan.pods }}
-  {{- if and $tls.certManager.enabled (eq $plan.listeners.external.protocol "SSL") (not .host) }}
+  {{- if and $tls.certManager.enabled $plan.listeners.external.tls (not .host) }}
     {{- fail "externalAccess.service.domain or loadBalancerIPs is missing: cert-manager needs the brokers' names before they start" }}
   {{- end }}
 {{- end }}
 {{- with $plan.listeners.client }}
-  {{- if and (ne .protocol "SSL") (ne .sslClientAuth "none") }}
-    {{- fail "listeners.client.sslClientAuth needs listeners.client.protocol=SSL" }}
+  {{- if and (not .tls) (ne .sslClientAuth "none") }}
+    {{- fail "listeners.client.sslClientAuth needs listeners.client.protocol=SSL or SASL_SSL" }}
   {{- end }}
   {{- if and (eq .sslClientAuth "required") (not $plan.issuesClient) (not $tls.clientSecret) }}
     {{- fail "tls.clientSecret is missing: provisioning and `helm test` need a certificate of the clients' authority" }}
   {{- end }}
+  {{- if and .sasl (not $plan.usersSecret) }}
+    {{- fail "sasl.enabledMechanisms needs SCRAM or PLAIN beside OAUTHBEARER: provisioning and `helm test` log in with a password" }}
+  {{- end }}
+  {{- if and $plan.auth.authorization (not .authenticates) (not $plan.auth.allowEveryoneIfNoAclFound) (not (has "User:ANONYMOUS" $plan.auth.superUsers)) }}
+    {{- fail "auth.authorization would deny every client inside Kubernetes: set listeners.client.protocol=SASL_SSL, or trust them all with User:ANONYMOUS in auth.superUsers" }}
+  {{- end }}
 {{- end }}
 
-{{- $owned := concat (include "kbroker.options" . | fromYaml | keys) (list "node.id" "broker.id" "log.dir" "advertised.listeners" "ssl.client.auth") }}
+{{- $oauth := $plan.sasl.oauthbearer }}
+{{- if and (not $plan.mechanisms) (or $plan.sasl.client.users $plan.sasl.existingSecret) }}
+  {{- fail "sasl names users that no listener asks for: set listeners.client.protocol or listeners.external.protocol to SASL_SSL" }}
+{{- end }}
+{{- if and $plan.sasl.client.users $plan.sasl.existingSecret }}
+  {{- fail "sasl.client.users and sasl.existingSecret both name the users: choose one" }}
+{{- end }}
+{{- if has "OAUTHBEARER" $plan.mechanisms }}
+  {{- if eq (empty $oauth.jwksEndpointUrl) (empty $oauth.jwksSecret) }}
+    {{- fail "sasl.oauthbearer needs the identity provider's keys: set one of jwksEndpointUrl and jwksSecret" }}
+  {{- end }}
+  {{- if not $oauth.expectedAudience }}
+    {{- fail "sasl.oauthbearer.expectedAudience is missing: name the audience of the tokens that are meant for this cluster" }}
+  {{- end }}
+{{- else if or $oauth.jwksEndpointUrl $oauth.jwksSecret }}
+  {{- fail "sasl.oauthbearer has no effect: it needs OAUTHBEARER in sasl.enabledMechanisms, and a listener with SASL_SSL" }}
+{{- end }}
+{{- if and (not $plan.auth.authorization) (or $plan.auth.superUsers .Values.provisioning.acls) }}
+  {{- fail "auth.superUsers and provisioning.acls restrict nobody without auth.authorization=true" }}
+{{- end }}
+
+{{- $owned := concat (include "kbroker.options" . | fromYaml | keys) (list "node.id" "broker.id" "log.dir" "advertised.listeners" "ssl.client.auth" "kbroker.cluster.voters" "kbroker.cluster.seed") }}
 {{- if .Values.brokerRackAwareness.enabled }}{{ $owned = append $owned "broker.rack" }}{{ end }}
 {{- range $option, $_ := .Values.overrideConfiguration }}
-  {{- if regexMatch `(password|ssl\.keystore\.key|jaas\.config)$` $option }}
+  {{- if regexMatch `(password|ssl\.keystore\.key|jaas\.config|sasl\.users)$` $option }}
     {{- fail (printf "overrideConfiguration.%s would put a secret into a ConfigMap: give it in extraEnvVars as KAFKA_%s, with a secretKeyRef" $option (upper $option | replace "_" "__" | replace "-" "___" | replace "." "_")) }}
   {{- end }}
   {{- if has $option $owned }}
-    {{- fail (printf "overrideConfiguration.%s is set by the chart: remove it, and see the values listeners, externalAccess, tls and persistence" $option) }}
+    {{- fail (printf "overrideConfiguration.%s is set by the chart: remove it, and see the values listeners, externalAccess, tls, sasl, auth and persistence" $option) }}
   {{- end }}
 {{- end }}
 

@@ -1,0 +1,120 @@
+"""Logins, ACLs and quotas from values, on three brokers, as a client outside sees them."""
+
+from __future__ import annotations
+
+import base64
+import json
+import sys
+import time
+
+import pytest
+from joserfc import jwt
+from joserfc.jwk import ECKey
+
+from tests.kubernetes.chart import EXTERNAL, example
+from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually, run
+from tests.kubernetes.release import in_new_namespace
+from tests.support import clients
+
+pytestmark = pytest.mark.timeout(3 * LIMIT_S)
+
+PROVIDER = ECKey.generate_key("P-256", {"kid": "one", "alg": "ES256"})
+ALL_MECHANISMS = "sasl.enabledMechanisms={SCRAM-SHA-512,SCRAM-SHA-256,PLAIN,OAUTHBEARER}"
+TOKENS = "sasl.oauthbearer.jwksSecret=provider,sasl.oauthbearer.expectedAudience=kafka"
+
+# kcat takes no token.
+LIST_TOPICS_WITH_TOKEN = """
+import sys, time, confluent_kafka
+servers, authority, token = sys.argv[1:]
+settings = {"bootstrap.servers": servers, "security.protocol": "SASL_SSL", "ssl.ca.location": authority}
+settings |= {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": lambda _: (token, time.time() + 600)}
+client = confluent_kafka.Producer(settings)
+client.poll(0)
+print(*client.list_topics(timeout=60).topics)
+"""
+
+
+@pytest.fixture(scope="module")
+def release(cluster, tmp_path_factory):
+    clients.require("kcat", "apt-get install kcat")
+    with in_new_namespace(cluster, tmp_path_factory.mktemp("client")) as made:
+        keys = json.dumps({"keys": [PROVIDER.as_dict(private=False)]})
+        made.kubectl("create", "secret", "generic", "provider", f"--from-literal=jwks.json={keys}")
+        (made.folder / "values.yaml").write_text(example("authorization: true"))
+        outside = f"{EXTERNAL},externalAccess.service.type={cluster.reachable[0]}"
+        made.install(made.folder / "values.yaml", outside, ALL_MECHANISMS, TOKENS)
+        yield made
+
+
+@pytest.fixture(scope="module")
+def servers(release):
+    return release.follow_notes()
+
+
+def password_of(release, user):
+    return base64.b64decode(release.get("secret", "kbroker-users")["data"][user]).decode()
+
+
+@pytest.fixture
+def kcat(release, servers):
+    def as_user(user, *words, mechanism="SCRAM-SHA-512", password=None, stdin=""):
+        login = [
+            f"mechanism={mechanism}",
+            f"username={user}",
+            f"password={password or password_of(release, user)}",
+        ]
+        tls = ["-Xsecurity.protocol=SASL_SSL", f"-Xssl.ca.location={release.folder}/ca.crt"]
+        command = ["kcat", "-b", servers, *tls, *(f"-Xsasl.{each}" for each in login), *words]
+        return run(*release.cluster.outside(*command), stdin=stdin)
+
+    return as_user
+
+
+@pytest.mark.parametrize("mechanism", ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"])
+def test_a_user_writes_and_another_reads_as_their_acls_allow(release, kcat, mechanism):
+    kcat("shop", "-P", "-t", "orders", mechanism=mechanism, stdin=f"{mechanism}\n")
+
+    assert mechanism in kcat("billing", "-C", "-e", "-t", "orders", mechanism=mechanism).split()
+
+
+def test_a_wrong_password_and_an_operation_without_an_acl_are_refused(release, kcat):
+    with pytest.raises(CommandFailed, match="Authentication failed"):
+        kcat("shop", "-C", "-e", "-t", "orders", password="guessed")
+    with pytest.raises(CommandFailed, match="Topic authorization failed"):
+        kcat("billing", "-P", "-t", "orders", stdin="forged\n")
+
+    assert password_of(release, "billing") not in release.logs()
+
+
+@pytest.mark.parametrize("subject, topics", [("shop", ["orders"]), ("stranger", [])])
+def test_a_token_of_the_identity_provider_has_the_rights_of_its_subject(release, servers, subject, topics):
+    claims = {"sub": subject, "aud": "kafka", "iat": int(time.time()), "exp": int(time.time()) + 600}
+    token = jwt.encode({"alg": "ES256", "kid": "one"}, claims, PROVIDER)
+
+    command = [sys.executable, "-c", LIST_TOPICS_WITH_TOKEN, servers, release.folder / "ca.crt", token]
+
+    assert topics == run(*release.cluster.outside(*command)).split()
+
+
+def test_the_declared_quota_and_the_prefixed_acl_exist(release, servers):
+    login = release.folder / "with-authority.properties"
+    trust = f"ssl.truststore.type=PEM\nssl.truststore.location={release.folder}/ca.crt\n"
+    login.write_text((release.folder / "admin.properties").read_text() + trust)
+
+    def ask(*words):
+        connection = ["--bootstrap-server", servers, "--command-config", login]
+        return run(*release.cluster.outside(sys.executable, "-m", *words, *connection))
+
+    quotas = ask("kbroker.cli.kafka_tools", "kafka-configs", "--describe", "--user", "shop")
+    assert "producer_byte_rate=1048576" in quotas
+    (line,) = [line for line in ask("kbroker", "acl", "list").splitlines() if "billing-" in line]
+    assert "prefixed" in line.lower()
+
+
+def test_an_upgrade_adds_a_user_without_a_restart_and_keeps_the_passwords(release, kcat):
+    before = password_of(release, "shop"), release.containers()
+
+    release.upgrade("sasl.client.users={shop,billing,late}")
+
+    eventually("the new user's login", lambda: kcat("late", "-L"))
+    assert before == (password_of(release, "shop"), release.containers())
