@@ -33,6 +33,7 @@ def test_three_hosts_make_a_cluster_that_may_listen_on_every_address(cli):
 
     settings.check_exposure(insecure=False)
     assert {0: ("a.test", 9093), 1: ("a.test", 9095), 2: ("2001:db8::1", 9093)} == settings.cluster.voters
+    assert 3 == settings.default_replication_factor
     (shown,) = cli("certs", "show", settings.tls("BROKER").keystore_location, "-o", "json").json
     assert ("CN=broker-2", "2001:db8::1") == (shown["subject"], shown["hosts"][0])
 

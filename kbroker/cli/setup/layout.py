@@ -124,6 +124,7 @@ class Layout:
         count = min(len(self.members), VOTERS_MAX)
         voters = self.members[: count if count % 2 else count - 1]
         return {
+            "default.replication.factor": "3",
             "inter.broker.listener.name": "BROKER",
             "kbroker.cluster.voters": ",".join(
                 f"{each.node_id}@{host_port(each.host, each.peer_port)}" for each in voters
