@@ -148,7 +148,7 @@ pdb:
 drainSeconds: 2  # a stopping broker serves this long after it has reported "not ready"
 terminationGracePeriodSeconds: 60
 
-startupProbe: {periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 1800}  # allows for recovery after a crash
+startupProbe: {periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 1800}  # allows for 30 minutes of recovery and catching up
 readinessProbe: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 3}
 livenessProbe: {periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -221,12 +220,13 @@ def test_clients_go_on_while_a_node_is_drained_and_no_second_broker_is_evicted(c
             cluster.kubectl("uncordon", node)
 
 
+@pytest.mark.long
 def test_a_broker_whose_volume_is_lost_copies_its_replicas_from_the_others(release):
     with nothing_lost_and_no_error(release, POD):
         release.kubectl("delete", f"pvc/data-{POD}", f"pod/{POD}")
 
 
-@pytest.mark.skipif(not os.environ.get("KBROKER_KUBERNETES_LONG"), reason="set KBROKER_KUBERNETES_LONG=1")
+@pytest.mark.long
 def test_the_protocol_between_brokers_changes_in_both_directions_without_a_stop(release):
     with nothing_lost_and_no_error(release, *PODS):
         for protocol, port in (("PLAINTEXT", 9095), ("SSL", 9093)):

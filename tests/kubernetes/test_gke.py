@@ -69,7 +69,9 @@ def test_the_api_server_accepts_the_objects_for_disks_and_backups(local_cluster,
     assert 4 == len(release.validate(objects))
 
 
-@pytest.mark.parametrize("mode, first", [("autopilot", 201), ("standard", 211)])
+@pytest.mark.parametrize(
+    "mode, first", [("autopilot", 201), pytest.param("standard", 211, marks=pytest.mark.long)]
+)
 def test_the_walk_through_serves_at_its_static_addresses(local_cluster, release, mode, first):
     addresses = {pod: f"10.203.0.{number}" for number, pod in enumerate(PODS, first)}
     reserved = f"externalAccess.service.loadBalancerIPs={{{','.join(addresses.values())}}}"

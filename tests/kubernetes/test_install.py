@@ -59,8 +59,11 @@ def test_a_release_of_the_first_chart_stays_one_broker_and_grows_to_three_with_i
 
     release.helm("upgrade", "kbroker", CHART, "--reset-then-reuse-values", "--wait")
     assert [POD] == list(release.nodes())
-    release.upgrade("replicaCount=3")
+    release.upgrade(
+        "replicaCount=3,provisioning.topics[0].name=greetings,provisioning.topics[0].replicationFactor=3"
+    )
 
+    eventually("three replicas", lambda: 3 == len(release.partitions("greetings")[0]["in_sync"]))
     release.kbroker("produce", "greetings", stdin="again\n", pod=PODS[1])
     assert "again\n" == release.kbroker(*group, pod=PODS[2])
     assert "hello\nagain\n" == release.kbroker("consume", "greetings", "--stop-at-end", pod=PODS[2])

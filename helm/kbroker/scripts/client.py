@@ -79,6 +79,15 @@ def provision(topic: dict[str, Any], partitions_now: int | None) -> str:
     return kbroker("topic", "create", topic["name"], *options)
 
 
+def add_replicas(name: str, wanted: int) -> str:
+    """Begin to copy a topic that has fewer replicas than wanted. Replicas are never removed."""
+    partitions = json.loads(kbroker("topic", "describe", name, "--output=json"))["partitions"]
+    counts = [len(each["replicas"]) for each in partitions]
+    if min(counts) >= wanted or max(counts) > wanted:
+        return ""
+    return kbroker("topic", "alter", name, f"--replication-factor={wanted}", "--no-wait")
+
+
 def add_acl(acl: dict[str, Any]) -> str:
     options = [f"{flag}={acl[field]}" for field, flag in RESOURCE_FLAGS.items() if field in acl] or [
         "--cluster"
@@ -108,6 +117,8 @@ def main(verb: str) -> None:
         print(set_quota(bootstrap, quota), end="", flush=True)
     for topic in wanted.get("topics", []):
         print(provision(topic, partitions.get(topic["name"])), end="", flush=True)
+        if topic["name"] in partitions and "replicationFactor" in topic:
+            print(add_replicas(topic["name"], topic["replicationFactor"]), end="", flush=True)
 
 
 if __name__ == "__main__":
