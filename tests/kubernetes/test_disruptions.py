@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections import Counter
 from contextlib import closing, contextmanager
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -87,20 +88,22 @@ class Load:
         self.process.communicate(timeout=LIMIT_S)
 
 
-def follow_manual(release, address):
-    """Type the manual's lines for kcat and for Java's files."""
+@cache
+def follow_manual(release):
+    """Type the notes, and the manual's lines for kcat and for Java's files. Return the bootstrap servers."""
+    address = release.follow_notes()
     manual = (ROOT / "docs/kubernetes.md").read_text()
     typed, properties = re.search(r"(\$ kcat .*?)```\s+```properties\n(.*?)```", manual, re.DOTALL).groups()
     (release.folder / "client.properties").write_text(properties)
     script = 'cd "$0"; KBROKER_BOOTSTRAP=$1; ' + typed.replace("$ ", "")
     assert "3 brokers" in run(*release.cluster.outside("sh", "-ec", script, release.folder, address))
+    return address
 
 
 @contextmanager
 def nothing_lost_and_no_error(release, *restarted):
     """Keep clients busy while the block restarts these pods. Each acknowledged record must keep its offset."""
-    address = release.follow_notes()
-    follow_manual(release, address)
+    address = follow_manual(release)
     wait_until_in_sync(release)
     before = release.containers()
     with (
@@ -147,6 +150,11 @@ def test_the_others_have_every_acknowledged_record_of_a_crashed_node(local_clust
         local_cluster.crash(node)
         try:
             acknowledged = set().union(*(load.events("acknowledged") for load in loads))
+            gone = {PODS.index(pod), None}
+            eventually(
+                "new leaders",
+                lambda: gone.isdisjoint(each["leader"] for each in release.partitions("load", survivor)),
+            )
             assert set() == acknowledged - stored(release, survivor)
             for partition in range(3):
                 release.inside(
