@@ -265,6 +265,11 @@ def test_every_dynamic_option_that_is_no_topics_has_a_test_of_its_effect() -> No
         "producer.id.expiration.ms",  # below
         *("log.cleaner.threads", "log.cleaner.backoff.ms", "log.cleaner.dedupe.buffer.size"),
         "log.cleaner.io.max.bytes.per.second",
+        "leader.replication.throttled.rate",  # tests/sim/test_replication.py
+        "follower.replication.throttled.rate",
+        # read at each use; tests/sim and tests/server/authentication set them at the start
+        *("kbroker.replica.slow.ms", "kbroker.authentication.timeout.ms"),
+        *("kbroker.max.unauthenticated.connections", "kbroker.max.unauthenticated.connections.per.ip"),
     } == {name for name in DYNAMIC if name not in of_topics and not BROKER_OPTIONS[name].inert}
 
 

@@ -17,6 +17,8 @@ from kbroker.protocol.messages.configs import (
     IncrementalAlterConfigsResource,
 )
 from kbroker.security import watched_tls
+from kbroker.server.call import Call
+from kbroker.server.dispatch import Peer
 from kbroker.server.handlers.configs import handle_incremental_alter_configs
 from tests.support.inside import Broker
 
@@ -76,7 +78,8 @@ def altering(broker, name, value, *, operation=SET):
             )
         ]
     )
-    answer = broker.call(lambda node: handle_incremental_alter_configs(node.services, None, request))
+    call = Call(1, Peer("SSL", "User:ANONYMOUS"))
+    answer = broker.call(lambda node: handle_incremental_alter_configs(node.services, call, request))
     return answer.responses[0]
 
 
