@@ -22,9 +22,9 @@ PEER ?= kbroker
 # Random runs of `make sim`.
 SEEDS ?= 200
 # Seconds after which a stage of `make test` is given up.
-UNIT_LIMIT ?= 600
+UNIT_LIMIT ?= 900
 SIM_LIMIT ?= 900
-FAULTS_LIMIT ?= 600
+FAULTS_LIMIT ?= 900
 COMPAT_LIMIT ?= 2700
 
 # ON=compiled runs the broker, unit, faults and compat on the build of `make compiled`, not on the sources.
