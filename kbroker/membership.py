@@ -323,7 +323,7 @@ class Membership:
             self._directory.health.check_writable()
         except KafkaError:
             return False
-        return True
+        return not self._directory.flusher.hangs(self._settings.broker_session_timeout_ms / 1000)
 
     def _joined(self, cluster_id: str) -> None:
         try:

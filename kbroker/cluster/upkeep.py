@@ -86,9 +86,13 @@ class Upkeep:
         )
         if not count:
             return None
-        facts = {"brokers": ",".join(map(str, sorted(full))), "partitions": count, "cure": "free some space"}
+        facts = {
+            "brokers": ",".join(map(str, sorted(full))),
+            "partitions": count,
+            "cure": "free some space, or check the disk",
+        }
         return Decision(
-            c.MoveLeaders(sorted(full)), "leaders moved away from a full disk", facts, warning=True
+            c.MoveLeaders(sorted(full)), "leaders moved away from a full or hanging disk", facts, warning=True
         )
 
     def _unclean_elections(self) -> Decision | None:

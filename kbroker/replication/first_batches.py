@@ -61,9 +61,8 @@ class RefusedFirstBatches:
 
     def check(self, topic: str | bytes, partition: Partition, records: memoryview) -> None:
         """Raise KafkaError for a batch that would overtake a first one. Producers then send both again."""
-        short = (
-            partition.leading is not None and partition.leading.shortage is not None
-        )  # that error comes first
+        # that error comes first
+        short = partition.leading is not None and partition.leading.shortage is not None
         if partition.is_leader and not short and self.awaits(topic, partition, records):
             batch = RecordBatch(records)
             if batch.base_sequence:

@@ -132,8 +132,7 @@ class Partition:
         clock: Clock,
         on_waiting: Callable[[Partition], None],
         traffic: TopicTraffic,
-        committed: int
-        | None = None,  # an earlier high watermark; None: no other replica had to confirm the records
+        committed: int | None = None,  # an earlier high watermark; None: this is the only replica
     ) -> None:
         self.tp = tp
         self.topic_id = topic_id

@@ -200,9 +200,7 @@ class ReadResult:
     def __init__(self) -> None:
         self.answers: list[tuple[SessionPartition, PartitionData]] = []
         self.size = 0  # bytes of records
-        self.failed = (
-            False  # a partition has an error, a diverging epoch or a nearer replica: answer without waiting
-        )
+        self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
 
 
 class FetchSession:

@@ -70,9 +70,8 @@ class Opened:
     partitions: dict[TopicPartition, UUID]  # folders with data and their topic's id
     lost: frozenset[TopicPartition]  # once flushed, folder missing: this directory lost data
     clean_epoch: int  # the broker's epoch at the last stop; UNKNOWN_EPOCH unless that was clean
-    missing: frozenset[
-        tuple[UUID, int]
-    ]  # lost too, by topic id and number: in the roster, and without a folder
+    # lost too, by topic id and number: in the roster, and without a folder
+    missing: frozenset[tuple[UUID, int]]
 
 
 class LogDirectory:
@@ -365,9 +364,8 @@ class LogDirectory:
     def _compacted_to(self, log: PartitionLog) -> int:
         """Return an offset beyond which a log was never compacted. Only what a checkpoint has saved is compacted."""
         point = self.checkpoints.recovery.get(log.tp)
-        if point is None and self.disk.exists(
-            f"{log.folder}/{EPOCHS_FILE}"
-        ):  # it was saved, and the point is lost
+        # it was saved, and the point is lost
+        if point is None and self.disk.exists(f"{log.folder}/{EPOCHS_FILE}"):
             return OFFSET_MAX
         return max(point or 0, self.checkpoints.compacted.offsets.get(log.tp, 0))
 
@@ -559,9 +557,8 @@ class LogDirectory:
     def _looked(self, missing: list[str] | None, _: BaseException | None) -> None:
         if not missing or self._lock is None:
             return
-        needed = set(
-            self._written_files()
-        )  # a log may have gone on in another file meanwhile, or was deleted
+        # a log may have gone on in another file meanwhile, or was deleted
+        needed = set(self._written_files())
         gone = [path for path in missing if path in needed and presence.is_missing(self.disk, path)]
         if gone:
             self.health.file_removed(gone[0] if len(gone) == 1 else f"{gone[0]} (and {len(gone) - 1} more)")

@@ -125,6 +125,13 @@ class Flusher:
             self._small_in_flight or self._large_in_flight or self._small or self._large or self._put_off
         )
 
+    def hangs(self, seconds: float) -> bool:
+        """Tell whether a flush has been running for longer than `seconds`."""
+        before = self._clock.monotonic() - seconds
+        return any(began < before for began in self._small_in_flight.values()) or any(
+            began < before for began, _ in self._large_in_flight.values()
+        )
+
     def add(self, log: FlushableLog) -> None:
         """Flush `log` in the next group."""
         self._small.append(log)

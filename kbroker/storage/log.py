@@ -751,9 +751,8 @@ class PartitionLog:
         self._active = None
         try:
             self._roll_at(offset)
-        except (
-            OSError
-        ) as error:  # a full disk: without a segment, nothing on it says that the log has reached `offset`
+        # a full disk: without a segment, nothing on it says that the log has reached `offset`
+        except OSError as error:
             self._empty_at(0)
             raise self.write_failed(error) from error
         self._empty_at(offset)
@@ -945,9 +944,8 @@ class PartitionLog:
             files += self._active.save()
         if self._producers is not None and self.snapshots.offsets[-1:] != [self.end]:
             files.append(self.snapshots.take(self._producers, self.end, flushed=self.flushed))
-        files = [
-            file for file in files if context.disk.exists(file.path)
-        ]  # older snapshots may be gone again
+        # older snapshots may be gone again
+        files = [file for file in files if context.disk.exists(file.path)]
         steps: list[Callable[[], object]] = []
         epochs = self._epochs
         if epochs is not None and epochs.unsaved:

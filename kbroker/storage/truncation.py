@@ -55,9 +55,8 @@ class Truncation:
         if error is not None:
             return self._done(error)
         log = self._log
-        if (
-            self._restart
-        ):  # if it is cancelled, the snapshots are needed: they know the producers of deleted records
+        # if it is cancelled, the snapshots are needed: they know the producers of deleted records
+        if self._restart:
             return self._steps.add_last(self._cut())
         try:
             log.snapshots.remove_beyond(self._offset)

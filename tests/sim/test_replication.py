@@ -349,6 +349,26 @@ def test_too_few_in_sync_replicas_refuse_acks_all_before_anything_is_stored(sim,
     assert 1 == write(sim, b"all")
 
 
+def test_a_lagging_member_that_must_stay_does_not_count_for_acks_all_until_it_has_caught_up(sim):
+    create(sim, [0, 1])
+    syncs(sim[1]).hold()
+    write(sim, b"one", acks=1)
+    sim.run(35)
+    assert ErrorCode.NOT_ENOUGH_REPLICAS == refusal(sim, sim.client.produce("t", 0, b"all", at=sim[0]))
+
+    syncs(sim[1]).release()
+    sim.run(0.1)
+    assert 1 == write(sim, b"all", at=sim[0])
+
+
+def test_a_leader_whose_fsync_hangs_hands_its_partition_to_another_member(sim):
+    create(sim)
+    syncs(sim[0]).hold()
+
+    assert 0 == sim.wait(sim.client.produce_batch("t", 0, numbered(sim, 0)))
+    assert (1, 2) == view(sim).isr
+
+
 # -- log starts, retention, compaction
 
 

@@ -50,9 +50,8 @@ class Fetcher:
         self._to_report: dict[Following, None] = {}
         self._to_forget: list[int] = []
         self._to_retry: dict[Following, None] = {}
-        self._invited: dict[
-            tuple[bytes, int], int
-        ] = {}  # leader epochs of partitions that could not be opened yet
+        # leader epochs of partitions that could not be opened yet
+        self._invited: dict[tuple[bytes, int], int] = {}
         self._congested: list[PartitionLog] = []  # no answer is confirmed while their writes are behind
         self._taken = 0  # answers with records that are not confirmed yet
         self._portion = 0  # of the throttle, as the leader is told

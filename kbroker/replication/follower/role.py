@@ -170,9 +170,8 @@ class Following:
         for batch in split_batches(records):
             if not batch.crc_ok:
                 raise ProtocolError(f"the batch at offset {batch.base_offset} has a wrong CRC")
-            if (
-                batch.next_offset > below or not epoch <= batch.epoch <= leader_epoch
-            ):  # the CRC covers neither
+            # the CRC covers neither
+            if batch.next_offset > below or not epoch <= batch.epoch <= leader_epoch:
                 raise ProtocolError(f"the batch after offset {log.end} has a wrong offset or epoch")
             epoch = batch.epoch
             log.append_fetched(batch)

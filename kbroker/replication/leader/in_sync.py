@@ -61,6 +61,7 @@ class Position:
         "broker_epoch",
         "flushed",
         "lag_reviews",
+        "lags",
         "slow_reviews",
         "start",
     )
@@ -69,19 +70,19 @@ class Position:
         self.broker = broker
         self.broker_epoch = NOTHING  # of its fetch; NOTHING without one whose log agrees with the leader's
         self.flushed = 0
+        self.lags = False  # unfenced, and behind the leader for replica.lag.time.max.ms
         self.start = 0  # of its log, on its disk
         self.lag_reviews = self.slow_reviews = 0  # for which it has not reached the next two
         self._lag_offset = self._slow_offset = 0
-        self._near_offset, self._near_at = (
-            0,
-            -inf,
-        )  # what it had to reach at the last review, and when that was
+        # what it had to reach at the last review, and when that was
+        self._near_offset, self._near_at = (0, -inf)
 
     def report(self, broker_epoch: int, flushed: int, start: int) -> None:
         """Take the follower's report. Only its flushed end counts, never what it has appended (rule 1a)."""
         self.broker_epoch = broker_epoch
         self.flushed = flushed
         self.start = start
+        self.lags = self.lags and flushed < self._lag_offset
 
     def fetch_ended(self) -> None:
         """Take note that the follower does not fetch any more. Its flushed records stay on its disk."""
@@ -91,11 +92,12 @@ class Position:
         """Count nothing beyond `end`, where the leader's log ends now."""
         self.flushed = min(self.flushed, end)
 
-    def measure_delay(self, leader_flushed: int, majority_flushed: int) -> None:
+    def measure_delay(self, facts: Review, leader_flushed: int, majority_flushed: int) -> None:
         """Count a review in which the follower lacks what the leader, or a majority, had at an earlier one."""
         self.lag_reviews += 1
         if self.flushed >= self._lag_offset:
             self._lag_offset, self.lag_reviews = leader_flushed, 0
+        self.lags = self.lag_reviews >= facts.lag_reviews and self.broker in facts.unfenced
         self.slow_reviews += 1
         if self.flushed >= self._slow_offset:
             self._slow_offset, self.slow_reviews = majority_flushed, 0
@@ -161,13 +163,18 @@ class InSyncSet:
 
     # -- changes of the set
 
+    @property
+    def keeping_up(self) -> int:
+        """The members that are neither fenced nor lagging. Such ones stay where the set may not shrink."""
+        return self.view.serving - sum(each.lags for each in self.counted if each.broker in self.view.members)
+
     def needs_review(self, written: int) -> bool:
-        """Tell whether time alone may change the set: a member that could leave is behind, or a follower is awaited."""
+        """Tell whether time alone may change anything: a member is behind, or a follower is awaited."""
         if self._awaited:
             return True
-        return len(self.view.members) > self.view.floor and any(
-            each.flushed < written for each in self.counted
-        )
+        if all(each.flushed >= written for each in self.counted):
+            return False
+        return len(self.view.members) > self.view.floor or self.keeping_up >= self.view.needed
 
     def review(self, facts: Review, *, start: int, watermark: int, flushed: int) -> Proposal | None:
         """Propose a new set, if one is due and none is undecided. The offsets are those of the leader's log."""
@@ -203,9 +210,8 @@ class InSyncSet:
                 if position.broker_epoch != epoch:  # what it reported before must not count (rule 7b)
                     position.report(NOTHING, 0, 0)
                 joining.append((broker, epoch))
-            elif (
-                position.broker_epoch == epoch
-            ):  # rule 7b: a position of an earlier life may be of another disk
+            # rule 7b: a position of an earlier life may be of another disk
+            elif position.broker_epoch == epoch:
                 if position.flushed >= target and position.start >= start:
                     joining.append((broker, epoch))
                 elif position.is_near(target, facts.now):
@@ -220,8 +226,8 @@ class InSyncSet:
         ends = sorted([flushed, *[min(each.flushed, flushed) for each in followers]], reverse=True)
         majority_flushed = ends[enough - 1] if len(ends) > enough else 0
         for position in sorted(followers, key=lambda each: (each.broker in facts.unfenced, each.flushed)):
-            position.measure_delay(flushed, majority_flushed)
-            lost = position.broker not in facts.unfenced or position.lag_reviews >= facts.lag_reviews
+            position.measure_delay(facts, flushed, majority_flushed)
+            lost = position.broker not in facts.unfenced or position.lags
             patience = facts.slow_reviews * (BUSY_TIMES if position.broker in facts.busy else 1)
             slow = position.slow_reviews >= patience and len(members) > enough
             if (lost or slow) and position.broker in view.members and len(members) > view.floor:  # rule 4a

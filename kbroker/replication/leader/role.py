@@ -125,13 +125,15 @@ class Leading:
         if view.replicas != self.in_sync.view.replicas:
             self._invited = False
         self.in_sync.update(view)
-        self.shortage = None
-        if view.serving < view.needed:
-            self.shortage = (
-                f"{self.partition.tp} has {view.serving} in-sync replicas, and acks=all needs {view.needed}"
-            )
+        self._note_shortage()
         if view.serving < len(view.replicas):
             self.ask_for_review()
+
+    def _note_shortage(self) -> None:
+        there, needed = self.in_sync.keeping_up, self.in_sync.view.needed
+        self.shortage = None
+        if there < needed:
+            self.shortage = f"{self.partition.tp} has {there} in-sync replicas, and acks=all needs {needed}"
 
     def end(self) -> None:
         """End the role with its epoch: no position of it counts in another (rule 11)."""
@@ -187,6 +189,8 @@ class Leading:
     def follower_moved(self, position: Position) -> None:
         """Settle the partition if that frees anything, and consider a follower outside the set for it."""
         partition = self.partition
+        if self.shortage is not None:
+            self._note_shortage()
         if self._deletions or self.in_sync.committed(partition.log.flushed) > partition.high_watermark:
             partition.log_moved()
         if not self._review_asked and position.broker not in self.in_sync.view.members:
@@ -200,6 +204,7 @@ class Leading:
     def reviewed(self, now: float) -> None:
         """Ask for the next review too, while something depends on time."""
         self._review_asked = False
+        self._note_shortage()
         if self._deletions:
             self._end_deletions(now)
         if self._deletions or self.in_sync.needs_review(self.partition.log.written):

@@ -53,9 +53,8 @@ class FollowerSession:
         self.broker_epoch = broker_epoch
         self._context = context
         self._feeds: dict[int, Feed] = {}  # by number
-        self._early: dict[
-            int, Fetch
-        ] = {}  # the follower's cluster state is newer, or the log could not be read
+        # the follower's cluster state is newer, or the log could not be read
+        self._early: dict[int, Fetch] = {}
         self._ready: dict[Feed, None] = {}  # with something to send, in the order of their turns
         self._later: dict[Feed, None] = {}  # with a new watermark alone
         self._held: dict[Feed, None] = {}  # throttled, or their logs could not be read
