@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from kbroker.errors import ProtocolError
 from kbroker.observe import logs
+from kbroker.peers.accepted import Accepted, Step
 from kbroker.peers.admission import Kind, protocol_mismatch
 from kbroker.peers.messages import (
     PLAIN_PREAMBLE,
@@ -35,8 +36,6 @@ CONNECT_SECONDS = 2.0
 HANDSHAKE_SECONDS = 5.0
 # A refused peer has so long to read why. Closing a socket with unread bytes would reset the connection at once.
 LINGER_SECONDS = 1.0
-# Accepted connections that are not admitted yet. Beyond them the oldest is closed.
-ACCEPTED_MAX = 64
 
 # Takes over the wire of a further connection. The bytes must be the first that it sends.
 Take = Callable[[Wire, Hello, bytes], None]
@@ -73,22 +72,27 @@ class Handshakes:
         new_wire = partial(Wire, net=net, turn=turn, scratch=memoryview(bytearray(READ_BYTES)))
         self._tools = _Tools(host, tls, net, clock, new_wire)
         self._opened: dict[_Handshake, None] = {}
-        self._accepted: dict[_Handshake, None] = {}
+        self._accepted = Accepted(clock)
 
     def open(self, ip: str, port: int, to: int | None, done: Done, take: Take | None = None) -> None:
         """Connect to a broker: for a link, or with `take` for a further connection."""
-        _Handshake(self._tools, self._opened, done, to=to, take=take).connect(ip, port)
+        handshake = _Handshake(
+            self._tools, lambda ended: self._opened.pop(ended, None), done, to=to, take=take
+        )
+        self._opened[handshake] = None
+        handshake.connect(ip, port)
 
-    def accept(self, sock: Any, listener: str, done: Done, speaks_tls: bool) -> None:
+    def accept(self, sock: Any, ip: str, listener: str, done: Done, speaks_tls: bool) -> None:
         """Serve an accepted socket whose preamble has been read."""
-        if len(self._accepted) >= ACCEPTED_MAX:
-            next(iter(self._accepted)).close()
-        _Handshake(self._tools, self._accepted, done).accept(sock, listener, speaks_tls)
+        handshake = _Handshake(self._tools, partial(self._accepted.remove, ip), done)
+        self._accepted.add(ip, handshake)
+        handshake.accept(sock, listener, speaks_tls, partial(self._accepted.schedule, ip, handshake))
 
     def close(self) -> None:
         """End all handshakes without an outcome."""
-        for handshake in (*self._opened, *self._accepted):
+        for handshake in list(self._opened):
             handshake.close()
+        self._accepted.close()
 
 
 class _Handshake:
@@ -97,15 +101,14 @@ class _Handshake:
     def __init__(
         self,
         tools: _Tools,
-        among: dict[_Handshake, None],
+        on_close: Callable[[_Handshake], None],
         done: Done,
         *,
         to: int | None = None,
         take: Take | None = None,
     ) -> None:
         self._tools = tools
-        self._among = among
-        among[self] = None
+        self._on_close = on_close
         self._done: Done | None = done  # None: the outcome has been told
         self._to = to
         self._take = take
@@ -135,7 +138,7 @@ class _Handshake:
         self._limit(HANDSHAKE_SECONDS)
         return self._wire.send(frame_of(self._own()))
 
-    def accept(self, sock: Any, listener: str, speaks_tls: bool) -> None:
+    def accept(self, sock: Any, listener: str, speaks_tls: bool, schedule: Callable[[Step], None]) -> None:
         fits = speaks_tls == self._tools.tls.accepts_with_tls(listener)
         try:
             if fits:
@@ -144,6 +147,7 @@ class _Handshake:
         except OSError as error:
             sock.close()
             return self.on_end(error)
+        self._wire.pace_handshake(schedule)
         return self._limit(HANDSHAKE_SECONDS) if fits else self._refuse(self._wire, protocol_mismatch())
 
     def _own(self) -> Hello:
@@ -227,7 +231,7 @@ class _Handshake:
         self._timer = clock.call_at(clock.monotonic() + seconds, partial(self.on_end, TimeoutError()))
 
     def close(self) -> None:
-        self._among.pop(self, None)
+        self._on_close(self)
         for each in filter(None, (self._timer, self._attempt)):
             each.cancel()
         wire, self._wire = self._wire, None

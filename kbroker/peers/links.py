@@ -132,12 +132,13 @@ class Links:
 
     def accept(self, sock: Any, address: Any, listener: str, on_client: Callable[[], None]) -> None:
         """Serve a socket that one of `listeners` has accepted, or call `on_client` if it is not a broker's."""
+        ip = str(address[0])
 
         def done(refusal: Refusal | None, peer: int | None) -> None:
             if refusal is not None:
-                self._refusals.log(refusal, peer, str(address[0]))
+                self._refusals.log(refusal, peer, ip)
 
-        self._entrance.sort(sock, partial(self._handshakes.accept, sock, listener, done), on_client)
+        self._entrance.sort(sock, partial(self._handshakes.accept, sock, ip, listener, done), on_client)
 
     def on_rejected(self, call: Callable[[str], None]) -> None:
         """Call `call(sentence)` once if the cluster refuses this broker for a reason that waiting does not cure."""

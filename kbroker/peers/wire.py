@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import ssl
 from collections import deque
+from collections.abc import Callable
 from typing import Any, Protocol
 
 from kbroker.cluster.peers import QUEUED_BYTES_MAX
 from kbroker.errors import ProtocolError
 from kbroker.net.streams import AGAIN, Plain, Stream
 from kbroker.net.tls_stream import TlsStream
+from kbroker.peers.accepted import Step
 from kbroker.peers.messages import HEADER, HELLO_BYTES_MAX
 from kbroker.seams import Buffer, Net
 from kbroker.turn import Turn
@@ -44,6 +46,7 @@ class Wire:
         self._scratch = scratch
         self._tls = self._shaking_hands = isinstance(sock, ssl.SSLSocket)
         self._stream: Stream = TlsStream(sock) if self._tls else Plain(sock)
+        self._schedule_step: Callable[[Step], None] | None = None
         self._frame_bytes_max = HELLO_BYTES_MAX
         self._received = bytearray()
         self._unsent: deque[bytes] = deque()
@@ -53,6 +56,10 @@ class Wire:
         self._full = False
         self._heard = True
         net.watch(sock, self._on_ready, self._on_ready if self._tls else None)
+
+    def pace_handshake(self, schedule: Callable[[Step], None]) -> None:
+        """Leave it to `schedule` when each step of the TLS handshake runs."""
+        self._schedule_step = schedule
 
     def pass_to(self, owner: WireOwner, *, frame_bytes_max: int) -> None:
         """Give the next frames to another owner."""
@@ -111,6 +118,13 @@ class Wire:
             self._net.forget(self._sock)
 
     def _on_ready(self) -> None:
+        if self._shaking_hands and self._schedule_step is not None and self._owner is not None:
+            self._net.watch(self._sock, None)
+            self._schedule_step(self._serve)
+        else:
+            self._serve()
+
+    def _serve(self) -> None:
         try:
             if self._owner is None or (self._shaking_hands and not self._shake_hands()):
                 return
