@@ -97,7 +97,7 @@ class Access(Protocol):
 
     def allows(self, resource: Resource, key: str | bytes, report: bool) -> bool: ...
 
-    def allows_some(self, resource: Resource) -> bool: ...
+    def allows_some(self, resource: Resource, report: bool) -> bool: ...
 
     def holds(self, operation: Operation, resource: Resource, name: str, report: bool) -> bool: ...
 
@@ -133,9 +133,9 @@ class Call:
         """Tell what `allows` tells, for a listing: leaving a resource out is no denial."""
         return self.access is None or self.access.allows(resource, name, False)
 
-    def allows_some(self, resource: Resource) -> bool:
-        """Tell whether `allows` would be true of any name."""
-        return self.access is None or self.access.allows_some(resource)
+    def allows_some(self, resource: Resource, *, report: bool = True) -> bool:
+        """Tell whether `allows` would be true of any name. `report`: count and audit a denial."""
+        return self.access is None or self.access.allows_some(resource, report)
 
     def holds(self, operation: Operation, resource: Resource, name: str, *, report: bool = False) -> bool:
         """Tell whether the client has a further operation. `report`: count and audit a denial."""

@@ -4,7 +4,8 @@ import pytest
 
 from kbroker.cluster.commands import AlterAcls
 from kbroker.cluster.state import ClusterState
-from kbroker.errors import ErrorCode
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.topics import CreatePartitionsRequest, CreatePartitionsTopic
 from tests.sim.cluster import SimCluster
 from tests.support.acls import AUTHORIZER, allow, creating, deleting
 
@@ -47,3 +48,46 @@ def test_a_cluster_with_acls_warns_of_links_without_tls(size, options, warnings)
         sim.start()
 
         assert warnings == len(sim[0].lines("can act as a broker"))
+
+
+def grow(client):
+    request = CreatePartitionsRequest(topics=[CreatePartitionsTopic(name="t", count=2, assignments=None)])
+    return client.call(request, lambda response: response.results[0])
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda client: client.create_topic("t"),
+        lambda client: client.delete_topic("t"),
+        lambda client: client.set_config("t", "retention.ms", "1"),
+        grow,
+    ],
+    ids=["create", "delete", "configure", "grow"],
+)
+def test_a_principal_without_acls_adds_nothing_to_the_clusters_log(change):
+    with SimCluster(3, options=AUTHORIZER) as sim:
+        sim.start()
+        sim.run(5)
+        before = sim[0].node.cluster.status.index
+
+        with pytest.raises(KafkaError) as denied:
+            sim.wait(change(sim.client))
+        sim.run(1)
+
+        assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == denied.value.code
+        assert before == sim[0].node.cluster.status.index
+
+
+@pytest.mark.parametrize("resource", [("CLUSTER",), ("TOPIC", "t")])
+def test_a_principal_that_may_create_a_topic_is_checked_against_the_newest_state(resource):
+    with SimCluster(3, options=AUTHORIZER) as sim:
+        sim.start()
+        log = sim[0].node.cluster
+        log.propose(AlterAcls([allow("CREATE", *resource, user="ANONYMOUS")]), lambda *_: None)
+        sim.run(5)
+        before = log.status.index
+
+        sim.wait(sim.client.create_topic("t", at=sim[0]))
+
+        assert before + 2 == log.status.index  # a barrier and the command

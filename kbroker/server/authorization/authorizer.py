@@ -119,12 +119,12 @@ class ApiAccess:
             self._authorizer.remember(known, key)
         return allowed
 
-    def allows_some(self, resource: Resource) -> bool:
+    def allows_some(self, resource: Resource, report: bool) -> bool:
         """Tell whether the API's operation is allowed on any resource of a type, or its stand-in on the cluster."""
         index, needs = self._authorizer.index, self._needs
         if index.allows_some(self.principal, self._caller.ip, needs.operations[resource], resource):
             return True
-        return self._has_cluster_wide(report=True)
+        return self._has_cluster_wide(report=report)
 
     def holds(self, operation: Operation, resource: Resource, name: str, report: bool) -> bool:
         """Tell whether an operation is allowed. `report`: count and audit a denial."""

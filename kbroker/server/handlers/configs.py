@@ -36,7 +36,7 @@ from kbroker.protocol.messages.configs import (
 from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.loggers import LevelChange, checked_levels, logger_rows
-from kbroker.server.handlers.proposals import catch_up, proposed
+from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed
 from kbroker.server.handlers.shared import reason, topic_rows
 from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.needs import denial
@@ -322,7 +322,11 @@ def _altering(
     named = yield from _count(request.resources, pace)
     # levels of loggers are not in the cluster's state, and are needed most while there is no majority
     shared = any(each.resource_type != ResourceType.BROKER_LOGGER for each in request.resources)
-    behind = (yield from catch_up(services)) if shared else None
+    behind = (
+        (yield from catch_up_if_allowed(services, call, Resource.CLUSTER, *_WITH_ACLS.values()))
+        if shared
+        else None
+    )
     levels: list[LevelChange] = []
     changes: list[tuple[ConfigChange, AlterConfigsResourceResponse]] = []
     for each in request.resources:

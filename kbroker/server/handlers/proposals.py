@@ -12,6 +12,8 @@ from kbroker.cluster.commands import CreateTopics
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
 from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
@@ -22,6 +24,18 @@ BRIEF_SECONDS = 2.0
 _NO_MAJORITY = (
     "This broker does not reach a majority of the cluster's voters. Nothing was changed: try again."
 )
+
+
+def catch_up_if_allowed(services: Services, call: Call, *resources: Resource) -> Work[KafkaError | None]:
+    """Catch up, unless the client lacks the API's operation on all resources of these types.
+
+    Catching up makes every voter write and sync, which a request that will be denied must not cause.
+    """
+    if services.settings.cluster is None or not any(
+        call.allows_some(each, report=False) for each in resources
+    ):
+        return None
+    return (yield from catch_up(services))
 
 
 def catch_up(services: Services) -> Work[KafkaError | None]:

@@ -36,7 +36,7 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.proposals import catch_up, proposed, proposed_briefly
+from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed, proposed_briefly
 from kbroker.server.handlers.shared import reason, topic_rows
 from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.needs import denial
@@ -78,7 +78,7 @@ async def create_topics(services: Services, call: Call, request: CreateTopicsReq
 def _creating_topics(
     services: Services, call: Call, request: CreateTopicsRequest
 ) -> Work[CreateTopicsResponse]:
-    behind = yield from catch_up(services)
+    behind = yield from catch_up_if_allowed(services, call, Resource.TOPIC)
     pace = Pace()
     counted = Counter([topic.name for topic in request.topics])
     wanted = {topic.name: topic for topic in request.topics}
@@ -360,7 +360,7 @@ def _deleting_topics(
         return response
     counted = Counter([(each.name, each.topic_id) for each in asked])
     yield None
-    behind = yield from catch_up(services)
+    behind = yield from catch_up_if_allowed(services, call, Resource.TOPIC)
     found: dict[Named, Topic | KafkaError] = {}
     for each in asked:
         key = each.name, each.topic_id
@@ -480,7 +480,7 @@ def handle_create_partitions(
 def _creating_partitions(
     services: Services, call: Call, request: CreatePartitionsRequest
 ) -> Work[CreatePartitionsResponse]:
-    behind = yield from catch_up(services)
+    behind = yield from catch_up_if_allowed(services, call, Resource.TOPIC)
     pace = Pace()
     counted = Counter([topic.name for topic in request.topics])
     outcome: dict[str, MorePartitions | KafkaError] = {}
