@@ -39,13 +39,11 @@ from kbroker.security.acls import (
 )
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, outcome_of
-from kbroker.server.handlers.shared import reason
+from kbroker.server.handlers.shared import MESSAGES_MAX, reason
 from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.services import Services
 
 WHY = "No Authorizer is configured: set authorizer.class.name on the brokers to use ACLs"
-# Results with a message: a response must not be many times larger than its request.
-MESSAGES_MAX = 1000
 # ACLs that a request may create or delete, as in Kafka: they are one command, which is applied in one go.
 ACLS_PER_REQUEST_MAX = 10_000
 

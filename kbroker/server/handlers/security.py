@@ -23,11 +23,9 @@ from kbroker.security.sasl.scram import BY_CODE, ITERATIONS_MAX, ITERATIONS_MIN
 from kbroker.security.sasl.users import Credentials
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import proposed
-from kbroker.server.handlers.shared import reason
+from kbroker.server.handlers.shared import MESSAGES_MAX, reason
 from kbroker.server.services import Services
 
-# Results with a message: a response must not be many times larger than its request.
-MESSAGES_MAX = 1000
 # Credentials that one request may change, and the size of a name and of a salt: they become one command of the cluster.
 ALTERATIONS_MAX = 1000
 FIELD_BYTES_MAX = 255
