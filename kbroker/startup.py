@@ -197,9 +197,8 @@ async def damaged_replicas(
         view = topic.partitions[tp.partition]
         if services.node_id not in view.replicas or set(view.isr) <= {services.node_id}:
             continue  # the last member of an in-sync set goes on with what it has
-        for size in directory.opening(
-            tp, topic_id, services.settings.topic_config(state.topic_config(tp.topic))
-        ):
+        config = services.settings.topic_config(state.topic_config(tp.topic))
+        for size in directory.opening(tp, topic_id, config, replaceable=True):
             await progress.at(number, size)
         if _is_damaged(directory, tp):
             damaged[tp] = topic_id

@@ -315,8 +315,13 @@ class LogDirectory:
         """
         return run_now(self.opening(tp, topic_id, config))
 
-    def opening(self, tp: TopicPartition, topic_id: UUID, config: TopicConfig) -> Work[PartitionLog]:
-        """Open the log as `log` does, in slices. Nothing else may open it meanwhile."""
+    def opening(
+        self, tp: TopicPartition, topic_id: UUID, config: TopicConfig, *, replaceable: bool = False
+    ) -> Work[PartitionLog]:
+        """Open the log as `log` does, in slices. Nothing else may open it meanwhile.
+
+        `replaceable`: the caller puts the log aside if it is `lost`, so its checkpoints are not corrected.
+        """
         known = self.logs.get(tp)
         if known is not None:
             assert known.topic_id == topic_id, f"{tp} is open with another topic id"
@@ -327,7 +332,7 @@ class LogDirectory:
         if seen is not None or disk.exists(folder):
             found_id = read_partition_metadata(disk, folder) if seen is None else seen
             if found_id == topic_id:
-                yield from self._open_log(opened)
+                yield from self._open_log(opened, replaceable=replaceable)
             else:
                 self._clear(tp, found_id)
         if tp in self._lost:
@@ -340,13 +345,13 @@ class LogDirectory:
         self._unchecked.done(tp)
         return opened
 
-    def _open_log(self, opened: PartitionLog) -> Work[None]:
+    def _open_log(self, opened: PartitionLog, *, replaceable: bool) -> Work[None]:
         point = self.checkpoints.recovery.get(opened.tp, 0)
         start = self.checkpoints.starts.get(opened.tp, 0)
         if self._clean:
             found = recovery.open_clean(self.disk, opened.folder, opened.config)
             if found is not None:
-                yield from self._found(opened, found, start, found.end)
+                yield from self._found(opened, found, start, found.end, replaceable=replaceable)
                 return
         found = yield from recovery.recover(
             self.disk,
@@ -359,7 +364,7 @@ class LogDirectory:
             gaps=opened.config.compacted or opened.tp in self.checkpoints.compacted.offsets,
             compacted_to=self._compacted_to(opened),
         )
-        yield from self._found(opened, found, start, point)
+        yield from self._found(opened, found, start, point, replaceable=replaceable)
 
     def _compacted_to(self, log: PartitionLog) -> int:
         """Return an offset beyond which a log was never compacted. Only what a checkpoint has saved is compacted."""
@@ -370,8 +375,17 @@ class LogDirectory:
         return max(point or 0, self.checkpoints.compacted.offsets.get(log.tp, 0))
 
     def _found(
-        self, opened: PartitionLog, found: recovery.RecoveredLog, start: int, trusted: int
+        self,
+        opened: PartitionLog,
+        found: recovery.RecoveredLog,
+        start: int,
+        trusted: int,
+        *,
+        replaceable: bool,
     ) -> Work[None]:
+        if replaceable and start > found.end:
+            # The checkpoint may be the only sign of the loss: it stays until the cluster has heard of that.
+            found.lost, start = True, 0
         reached = self.checkpoints.reached(opened.tp)
         if found.segments or not reached:
             yield from opened.open(found, start=start, trusted=trusted)

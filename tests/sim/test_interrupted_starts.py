@@ -17,6 +17,20 @@ def view(sim):
     return sim.newest.state.topics["t"].partitions[0]
 
 
+def interrupt_start(sim, signal):
+    """Let broker 0 recover its log, and end it before it can report a loss."""
+    sim[0].start()
+    sim.until(lambda: sim[0].node.directory.logs)
+    sim.isolate(sim[0])
+    sim.run(8)
+    getattr(sim[0], signal)()
+    sim.run(1)
+    for other in sim.others(sim[0]):
+        if other.running:
+            sim.break_connections(other, sim[0])
+    sim.heal()
+
+
 @pytest.mark.parametrize("signal", ["stop", "kill"])
 def test_a_shortened_log_is_not_elected_after_a_start_that_could_not_report_it(signal):
     with SimCluster(5) as sim:
@@ -28,22 +42,36 @@ def test_a_shortened_log_is_not_elected_after_a_start_that_could_not_report_it(s
         sim.stop(sim[1])
         sim.stop(sim[0])
         sim[0].disk.open(SEGMENT).truncate(size)
-        sim[0].start()
-        sim.until(lambda: sim[0].node.directory.logs)
-        sim.isolate(sim[0])
-        sim.run(8)
-        getattr(sim[0], signal)()
-        sim.run(1)
-        for other in sim.others(sim[0]):
-            if other.running:
-                sim.break_connections(other, sim[0])
-        sim.heal()
+        interrupt_start(sim, signal)
 
         sim.start(sim[0], sim[2])
         sim.run(2)
         sim.start()
 
         assert [b"a", b"b"] == sim.wait(sim.client.values("t"))
+
+
+@pytest.mark.parametrize("signal", ["stop", "kill"])
+@pytest.mark.parametrize("batches_left", [0, 1])
+def test_a_log_that_ends_before_its_start_is_not_elected_after_an_interrupted_start(signal, batches_left):
+    with SimCluster(5) as sim:
+        sim.start()
+        write(sim, b"a")
+        size = sim[0].disk.size(SEGMENT)
+        sim.stop(sim[2])
+        for value in b"b", b"c":
+            sim.wait(sim.client.produce("t", 0, value))
+        sim.wait(sim.client.delete_records("t", 0, 2))
+        sim.stop(sim[1])
+        sim[0].kill()  # before it has saved a recovery point
+        sim[0].disk.open(SEGMENT).truncate(size * batches_left)
+        interrupt_start(sim, signal)
+
+        sim.start(sim[0], sim[2])
+        sim.run(2)
+        sim.start()
+
+        assert [b"c"] == sim.wait(sim.client.values("t"))
 
 
 def test_a_copy_that_a_peer_has_recognised_counts_as_a_new_directory_after_a_crash(sim):
