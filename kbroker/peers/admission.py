@@ -8,9 +8,7 @@ from typing import Any
 from uuid import UUID
 
 from kbroker.peers.messages import Hello, Refusal
-
-# In a certificate's subjectAltName: its holder is a broker. With ":<node id>" behind it: that broker alone.
-BROKER_URI = "urn:kbroker:broker"
+from kbroker.security.broker_uri import BROKER_URI, admits, uri_with_id
 
 
 class Kind(StrEnum):
@@ -89,14 +87,14 @@ def check_certificate(certificate: Mapping[str, Any], node_id: int, names: Colle
     """
     alternatives = certificate.get("subjectAltName", ())
     uris = [value for kind, value in alternatives if kind == "URI"]
-    if BROKER_URI in uris or f"{BROKER_URI}:{node_id}" in uris:
+    if admits(uris, node_id):
         return None
     common = [value for part in certificate.get("subject", ()) for key, value in part if key == "commonName"]
     shown = f"the certificate{f' CN={common[0]:.64}' if common else ''} that was shown for broker {node_id}"
-    if others := [uri for uri in uris if uri.startswith(f"{BROKER_URI}:")]:
+    if other := uri_with_id(uris):
         return Refusal(
             Kind.CERTIFICATE,
-            f"{shown} is for {others[0]:.64}",
+            f"{shown} is for {other:.64}",
             "give each broker the certificate of its node.id",
         )
     held = {name.lower() for name in common + [value for kind, value in alternatives if kind == "DNS"]}
@@ -105,7 +103,8 @@ def check_certificate(certificate: Mapping[str, Any], node_id: int, names: Colle
     return Refusal(
         Kind.CERTIFICATE,
         f"{shown} is not a broker's",
-        f"use one from `kbroker certs`, or one with the URI {BROKER_URI} in subjectAltName, "
+        f"use one from `kbroker certs broker HOST --node-id {node_id}`, "
+        f"or one with the URI {BROKER_URI} in subjectAltName, "
         "or list its name in kbroker.cluster.certificate.names",
     )
 

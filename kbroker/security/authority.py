@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-# In subjectAltName, this URI admits the holder to the cluster: under any node id, or under the one that follows a colon.
-BROKER_URI = "urn:kbroker:broker"
+from kbroker.security.broker_uri import BROKER_URI
+
 AUTHORITY_DAYS = 3650
 CERTIFICATE_DAYS = 365
 # A certificate is valid from this long ago, for machines whose clocks are behind.

@@ -1,4 +1,4 @@
-"""Fields of X.509 certificates: the time in which they are valid, and whether they may sign others. Knows no clock.
+"""Fields of X.509 certificates: their validity, their URIs, and whether they may sign others. Knows no clock.
 
 Python's ssl module shows the fields of the peer's certificate only, not of a keystore's or a truststore's: these are read
 from their DER here.
@@ -24,8 +24,9 @@ SOON_DAYS = 30
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 # DER's tags: X.690, and RFC 5280 4.1 for where they stand.
-_SEQUENCE, _UTC_TIME, _EXTENSIONS = 0x30, 0x17, 0xA3
+_SEQUENCE, _UTC_TIME, _EXTENSIONS, _URI = 0x30, 0x17, 0xA3, 0x86
 _BASIC_CONSTRAINTS, _KEY_USAGE = b"\x55\x1d\x13", b"\x55\x1d\x0f"
+_ALTERNATIVE_NAMES = b"\x55\x1d\x11"
 _NETSCAPE_TYPE = b"\x60\x86\x48\x01\x86\xf8\x42\x01\x01"
 # Bits by which OpenSSL takes a certificate for an authority's that has no basicConstraints.
 _SIGNS = {_KEY_USAGE: 0x04, _NETSCAPE_TYPE: 0x07}
@@ -78,6 +79,19 @@ class Validity(NamedTuple):
 def validity_of(options: TlsOptions) -> Validity | None:
     """Return the validity of the certificate in the keystore; None if it cannot be read."""
     return validity(_own_pem(options))
+
+
+def uris_of(options: TlsOptions) -> list[str] | None:
+    """Return the URIs in subjectAltName of the certificate in the keystore; None if it cannot be read."""
+    try:
+        der = ssl.PEM_cert_to_DER_cert(_CERTIFICATE.findall(_own_pem(options))[0])
+        names = dict(_extensions(der, certificate_fields(der))).get(_ALTERNATIVE_NAMES)
+        if names is None:
+            return []
+        _, begin, end = element_at(names, 0)
+        return [names[at:after].decode() for tag, at, after in elements(names, begin, end) if tag == _URI]
+    except (ValueError, IndexError):
+        return None  # building the context names the cause
 
 
 def _own_pem(options: TlsOptions) -> str:

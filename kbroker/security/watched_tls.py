@@ -13,10 +13,12 @@ from kbroker.config import Settings, TlsOptions
 from kbroker.errors import StartError
 from kbroker.observe import logs
 from kbroker.seams import Clock
+from kbroker.security.broker_uri import admits, uri_with_id
 from kbroker.security.certificates import (
     Validity,
     files_of_store,
     trusted_validities,
+    uris_of,
     validity_of,
 )
 from kbroker.security.tls import Context, build_client_context, build_server_context
@@ -60,6 +62,7 @@ class WatchedTls:
         """Read the options and their files again. StartError if they cannot be used: the former context stays."""
         options = self._settings.tls(self._listener)
         self._check_replacement(options)
+        self._check_node_id(options)
         self._load(options)
 
     def look(self) -> None:
@@ -111,6 +114,27 @@ class WatchedTls:
         if new is not None and not new.holds(now) and self.own is not None and self.own.holds(now):
             raise StartError(
                 f"the new certificate {new.fault(now)}; supply a valid one, or set the clock right."
+            )
+
+    def _check_node_id(self, options: TlsOptions) -> None:
+        """Refuse a certificate that the other brokers would refuse. Open links would hide that until they break."""
+        settings, node_id = self._settings, self._settings.node_id
+        if settings.cluster is None:
+            return
+        if self._listener not in (
+            settings.inter_broker_listener,
+            *map(str.upper, settings.kbroker_cluster_listeners),
+        ):
+            return
+        uris = uris_of(options)
+        if uris is None or admits(uris, node_id):
+            return
+        other = uri_with_id(uris)
+        if other or not settings.kbroker_cluster_certificate_names:
+            fault = f"is for {other:.64}" if other else "is not a broker's"
+            raise StartError(
+                f"the new certificate {fault}, and the other brokers would refuse it; "
+                f"use one from `kbroker certs broker HOST --node-id {node_id}`."
             )
 
 

@@ -1,10 +1,14 @@
 """Links over mutual TLS: who passes as a broker."""
 
+import shutil
+
 import pytest
 
 from kbroker.cluster.peers import Channel
+from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.peers import dialer
+from kbroker.security import watched_tls
 from tests.support.broker_certificates import BrokerCertificates
 
 
@@ -33,11 +37,12 @@ def test_brokers_exchange_large_messages_and_kafka_frames_over_tls(stage, certif
     ("issue", "logged", "told"),
     [
         (BrokerCertificates.of_client, "CN=alice", "is not a broker's"),
+        (BrokerCertificates.of_client, "certs broker HOST --node-id 3", "is not a broker's"),
         (lambda certificates: certificates.of_broker(1), "is for urn:kbroker:broker:1", "of its node.id"),
         (BrokerCertificates.of_another_authority, "certificate is not accepted", "UNKNOWN_CA"),
         (BrokerCertificates.expired, "has expired", "EXPIRED"),
     ],
-    ids=["of a client", "of another id", "of another authority", "expired"],
+    ids=["of a client", "cure for a client's", "of another id", "of another authority", "expired"],
 )
 def test_a_wrong_certificate_is_refused_in_one_line(
     stage, certificates, caplog, monkeypatch, issue, logged, told
@@ -109,3 +114,34 @@ def test_a_broker_accepts_both_listeners_while_the_cluster_moves(stage, certific
 def test_a_listener_that_cannot_connect_brokers_stops_the_start(stage, protocol, options, sentence):
     with pytest.raises(StartError, match=sentence):
         stage.start(0, options, protocol=protocol)
+
+
+@pytest.mark.parametrize(
+    ("listener", "issue", "names", "fault"),
+    [
+        ("BROKERS", lambda certificates: certificates.of_broker(1), "", "is for urn:kbroker:broker:1"),
+        ("BROKERS", BrokerCertificates.of_client, "", "is not a broker's"),
+        ("BROKERS", BrokerCertificates.of_client, "alice", None),
+        ("BROKERS", BrokerCertificates.of_broker, "", None),
+        ("BROKERS", lambda certificates: certificates.of_broker(2), "", None),
+        ("APPS", lambda certificates: certificates.of_broker(1), "", None),
+    ],
+)
+def test_a_replaced_certificate_is_taken_unless_the_other_brokers_would_refuse_it(
+    stage, certificates, caplog, monkeypatch, listener, issue, names, fault
+):
+    monkeypatch.setattr(watched_tls, "LOOK_SECONDS", 0)
+    options = certificates.of_broker(2) | {
+        "node.id": "2",
+        "listeners": "BROKERS://127.0.0.1:9093,APPS://127.0.0.1:9092",
+        "listener.security.protocol.map": "BROKERS:SSL,APPS:SSL",
+        "kbroker.cluster.voters": "0@127.0.0.2:9093,1@127.0.0.3:9093,2@127.0.0.1:9093",
+        "kbroker.cluster.certificate.names": names,
+    }
+    watched = watched_tls.WatchedTls(Settings.load(options), listener, stage.clock)
+    before = watched.context()
+
+    shutil.move(issue(certificates)["ssl.keystore.location"], options["ssl.keystore.location"])
+
+    assert (fault is not None) == (watched.context() is before)
+    assert fault is None or fault in caplog.text

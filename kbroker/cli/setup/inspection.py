@@ -14,7 +14,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from kbroker.cli.common import Failure
 from kbroker.cli.output import printable
 from kbroker.cli.setup.store import certificates
-from kbroker.security.authority import BROKER_URI
+from kbroker.security.broker_uri import BROKER_URI
 from kbroker.security.certificates import SOON_DAYS
 
 USABLE = ("valid", "expires soon")
