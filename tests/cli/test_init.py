@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import ssl
 from pathlib import Path
 
 import pytest
 
+from kbroker.cli.client.properties import load_properties, reach
 from kbroker.config import Settings
 
 
@@ -75,3 +77,29 @@ def test_a_refusal_names_the_cause_and_writes_nothing(cli, line, said):
 
     assert (True, True) == (done.code != 0, said in done.err), done.err
     assert ["mine"] == [path.read_text() for path in Path().iterdir()]
+
+
+@pytest.mark.parametrize("flags", [(), ("--dir", "kafka")])
+def test_a_renewal_in_the_wrong_folder_names_the_right_one(cli, flags):
+    cli("init", "--secure")
+
+    assert "say --dir kafka/certs" in cli("certs", "renew", *flags, code=1).err
+
+
+def test_replacing_the_brokers_certificate_asks_for_its_node_id(cli):
+    cli("init", "--secure")
+    line = ("certs", "broker", "other.test", "--force", "--dir", "kafka/certs")
+
+    assert "say --node-id 0" in cli(*line, code=1).err
+    assert "broker-0.pem for other.test" in cli(*line, "--node-id", "0").out
+    assert not Path("kafka/certs/broker.pem").exists()
+
+
+def test_the_verbs_trust_the_authority_that_kcats_file_names(cli):
+    cli("init", "--secure")
+    properties = load_properties(Path("kafka/kcat.conf"))
+
+    settings = reach(bootstrap=None, properties=properties, tls=False, ca=None, cert=None, key=None)
+
+    authority = ssl.PEM_cert_to_DER_cert(Path("kafka/certs/ca.pem").read_text())
+    assert [authority] == settings.context().get_ca_certs(binary_form=True)

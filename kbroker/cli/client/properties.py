@@ -124,6 +124,9 @@ def reach(
         options.pop("ssl.truststore.location", None)
         options |= {"ssl.truststore.type": PEM, "ssl.truststore.certificates": _authorities(ca)}
         typed["ssl.truststore.certificates"] = f"--ca {ca}"
+    elif location := _librdkafka_authorities(options):
+        options |= {"ssl.truststore.type": PEM, "ssl.truststore.location": location}
+        typed["ssl.truststore.location"] = "ssl.ca.location"
     own = [(flag, path) for flag, path in (("--cert", cert), ("--key", key)) if path is not None]
     if own:
         options.pop("ssl.keystore.location", None)
@@ -145,6 +148,14 @@ def reach(
         sasl=_credentials(properties, sasl_user, sasl_mechanism, password) if has_sasl else None,
         notice=_notice(servers, properties, file) if by_variable else "",
     )
+
+
+def _librdkafka_authorities(options: Mapping[str, str]) -> str:
+    """Return the file in ssl.ca.location, unless there is a truststore. "probe" and a folder mean the system's."""
+    if options.get("ssl.truststore.location") or options.get("ssl.truststore.certificates"):
+        return ""
+    location = options.get("ssl.ca.location", "").strip()
+    return "" if location == "probe" or os.path.isdir(location) else location
 
 
 def _credentials(

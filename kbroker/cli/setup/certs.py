@@ -73,6 +73,8 @@ def broker(hosts: list[str], node_id: int | None, folder: Path, days: int, force
     """
     now, name = datetime.now(UTC), broker_name(node_id)
     with opened(folder, now) as store:
+        if force and node_id is None:
+            _check_replaces_a_broker(store, name)
         store.add(
             name, store.issuer().issue_broker(hosts, now=now, node_id=node_id, days=days), replace=force
         )
@@ -173,6 +175,16 @@ def show(files: tuple[Path, ...], folder: Path, output: str) -> None:
             table(("file", "kind", "subject", "hosts", "expires", "status"), rows, folding=("hosts",))
     if any(each.status not in USABLE for each in found):
         raise click.exceptions.Exit(1)
+
+
+def _check_replaces_a_broker(store: Store, name: str) -> None:
+    """Refuse a --force that would write a new keystore beside those that the brokers read."""
+    ids = [found[1] for each in store.names() if (found := re.fullmatch(r"broker-(\d+)", each))]
+    if ids and name not in store.names() and not store.path(name).exists():
+        raise Failure(
+            f"there is no {store.path(name)} to replace: say --node-id {' or '.join(ids)} for that broker's "
+            "keystore, or leave --force out for a new one"
+        )
 
 
 def _until(store: Store, name: str) -> str:

@@ -14,7 +14,7 @@ from kbroker.cli import GivenPath
 from kbroker.cli.common import Failure
 from kbroker.cli.setup import files
 from kbroker.cli.setup.certs import parse_hosts
-from kbroker.cli.setup.layout import ADMIN, CERTS, USERS_FILE, Layout, members_of
+from kbroker.cli.setup.layout import ADMIN, CERTS, DEFAULT_FOLDER, USERS_FILE, Layout, members_of
 from kbroker.cli.setup.store import create_authority, opened
 from kbroker.config.listeners import is_loopback
 from kbroker.security.authority import AUTHORITY_DAYS, broker_name
@@ -24,7 +24,9 @@ PORT_MAX = 65_535
 
 
 @click.command()
-@click.argument("folder", metavar="[DIR]", default="kafka", type=GivenPath(path_type=Path, file_okay=False))
+@click.argument(
+    "folder", metavar="[DIR]", default=DEFAULT_FOLDER, type=GivenPath(path_type=Path, file_okay=False)
+)
 @click.option("--secure", is_flag=True, help="TLS, SCRAM and ACLs, with an authority and the user admin.")
 @click.option(
     "--host",

@@ -17,6 +17,7 @@ ADMIN = "admin"
 MECHANISM = "SCRAM-SHA-512"
 USERS_FILE = "users.txt"
 CERTS = "certs"
+DEFAULT_FOLDER = "kafka"
 # Brokers with lower ids vote. More voters make every change of metadata slower, and few need to survive three losses.
 VOTERS_MAX = 5
 
@@ -146,7 +147,9 @@ class Layout:
             "super.users": f"User:{ADMIN}",
         }
         return [
-            _properties("`kbroker certs renew` replaces the keystore, and the broker needs no restart.", tls),
+            _properties(
+                "`kbroker certs renew` in this folder replaces the keystore, without a restart.", tls
+            ),
             _properties("`kbroker user` adds further users.", users),
             _properties("Other users may do only what `kbroker acl` allows them.", rights),
         ]

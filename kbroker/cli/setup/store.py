@@ -11,6 +11,7 @@ from __future__ import annotations
 import fcntl
 import os
 import re
+import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
@@ -23,6 +24,7 @@ from cryptography.hazmat.primitives import serialization
 from kbroker.cli.common import Failure
 from kbroker.cli.output import did_you_mean, printable
 from kbroker.cli.setup import files
+from kbroker.cli.setup.layout import CERTS, DEFAULT_FOLDER
 from kbroker.security.authority import Authority, Identity, Key, new_authority
 
 AUTHORITY = "ca"
@@ -158,12 +160,19 @@ def opened(folder: Path, now: datetime) -> Iterator[Store]:
         key = (folder / "ca.key").open("rb")
     except OSError as error:
         raise Failure(
-            f"{folder / 'ca.key'} cannot be read ({error.strerror}): "
-            "name the authority's folder with --dir, or create one with `kbroker certs authority`"
+            f"{folder / 'ca.key'} cannot be read ({error.strerror}): {_cure_without_authority(folder)}"
         ) from None
     with key:
         fcntl.flock(key, fcntl.LOCK_EX)
         yield Store(folder, now)
+
+
+def _cure_without_authority(folder: Path) -> str:
+    """Name the authority that `kbroker init` has written nearby, if there is one."""
+    for near in (folder / CERTS, Path(DEFAULT_FOLDER, CERTS)):
+        if os.access(near / "ca.key", os.R_OK):
+            return f"for the authority in {near}, say --dir {shlex.quote(str(near))}"
+    return "name the authority's folder with --dir, or create one with `kbroker certs authority`"
 
 
 def certificates(path: Path) -> list[x509.Certificate]:
