@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
+import shlex
 import sys
 from collections.abc import Callable, Sequence
 from ipaddress import ip_address
@@ -145,6 +146,10 @@ def _add_command(permission: Permission, help: str) -> None:
         async with session.cluster() as cluster:
             await acls.create(cluster, new)
         _show(session, new)
+        readable = {each.resource for each in new if each.operation is Operation.READ}
+        if permission is Permission.ALLOW and readable == {Resource.TOPIC}:
+            line = f"kbroker acl allow {shlex.quote(user.removeprefix('User:'))} consume --group NAME"
+            click.echo(f"a consumer in a group also needs: {line}", err=True)
 
 
 _add_command(Permission.ALLOW, "Allow operations. A consumer needs consume on its topics and on its group.")

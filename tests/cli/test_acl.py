@@ -81,3 +81,16 @@ def test_removing_what_a_user_may_do_keeps_the_denials(acl):
 )
 def test_an_acl_that_would_never_apply_is_refused(acl, words, cure):
     assert cure in acl(f"deny {words}", code=2).err
+
+
+def test_a_denial_says_what_was_denied_and_how_to_allow_it(cli, acl):
+    denied = cli("produce", "closed", *ANNE, stdin=b"a\n", code=1).err
+
+    assert "you may not use or create the topic 'closed'" in denied
+    assert "kbroker acl allow USER OPERATION --cluster" in cli("user", "list", *ANNE, code=1).err
+
+
+def test_allowing_a_consumer_only_its_topic_tells_of_the_group(acl):
+    assert "kbroker acl allow zoe consume --group NAME" in acl("allow zoe consume --topic news").err
+    assert "" == acl("allow zoe consume --topic news --group zoe").err
+    acl("remove zoe")

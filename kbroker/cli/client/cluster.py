@@ -36,6 +36,7 @@ GROUP = 0  # FindCoordinator's kind of key
 
 # Why there is no such topic, by what the broker answers.
 _WITHOUT = {
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "you may not use or create the topic {name!r}",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no topic {name!r}",
     ErrorCode.INVALID_REPLICATION_FACTOR: "there is no topic {name!r}, and the broker cannot create it: its "
     "default.replication.factor is more than there are brokers; lower it, or say how many replicas: "
