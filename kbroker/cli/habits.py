@@ -143,6 +143,8 @@ def _hint(option: str, ctx: click.Context) -> str:
         if isinstance(param, click.Argument) and option.strip("-") in _names(param.name or ""):
             name = (param.name or "").removesuffix("s")
             return f"the {name} stands by itself, as in {path} {name.upper()}"
+    if ctx.info_name == "start" and option in ("--node-id", "--broker-id"):
+        return "say --set node.id=N"
     known = ELSEWHERE.get(option, "") or (_OF_PRODUCE.get(option, "") if ctx.info_name == "produce" else "")
     if (
         known

@@ -35,6 +35,7 @@ import pytest
         ("doctor localhost:9092", "the cluster is given by -b HOST:PORT"),
         ("config get orders", "it stands before the name, as in kbroker config get topic NAME"),
         ("start server.properties", "a file of options is given by --config FILE"),
+        ("start --node-id 1", "say --set node.id=N"),
         ("start --override num.partitions=3", "say --set NAME=VALUE"),
         ("produce orders -m hello", "records come from stdin: echo VALUE | kbroker produce TOPIC"),
         ("produce orders --file a.txt", "or for a file kbroker produce TOPIC < FILE"),
