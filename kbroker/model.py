@@ -19,6 +19,8 @@ LeaderEpoch = NewType(
 NO_BROKER = BrokerId(-1)
 NO_EPOCH = LeaderEpoch(-1)
 ZERO_UUID = UUID(int=0)  # "no topic id" on the wire
+# Kafka's log of the cluster's state. It is no topic here, and none of this name can be created.
+CLUSTER_METADATA_TOPIC = "__cluster_metadata"
 
 
 class TopicPartition(NamedTuple):

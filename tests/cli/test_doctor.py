@@ -7,6 +7,7 @@ import datetime
 import ipaddress
 import socket
 import threading
+import time
 
 import pytest
 import trustme
@@ -20,7 +21,7 @@ from kbroker.cli.client.connection import Address
 from kbroker.cli.diagnosis import probe, walk
 from kbroker.protocol.frames import encode_response
 from kbroker.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
-from kbroker.testing import Broker
+from kbroker.testing import Broker, Cluster
 
 LIMIT_S = 60
 
@@ -483,3 +484,22 @@ def test_the_brokers_clock_is_compared_with_the_local_one(broker_s, status, said
 
 def test_an_address_is_written_as_it_is_typed():
     assert ["host:1", "[::1]:2"] == [str(Address("host", 1)), str(Address("::1", 2))]
+
+
+def test_the_survivor_of_a_lost_majority_has_no_controller(cli, monkeypatch):
+    monkeypatch.setattr(walk, "ELECTION_SECONDS", 0.1)
+    with Cluster(3) as cluster:
+        survivor = cluster.bootstrap_servers.split(",")[0]
+        cluster.kill(1, 2)
+
+        deadline = time.monotonic() + LIMIT_S
+        while "controller" not in (found := checks(cli("doctor", "-b", survivor, code=1))):
+            assert time.monotonic() < deadline, found
+            time.sleep(0.1)
+        cluster.kill(0)
+
+    status, detail, cure = found["controller"]
+    assert "failed" == status
+    assert "no majority" in detail
+    assert "kbroker recover" in cure
+    assert "partitions" not in found

@@ -12,7 +12,7 @@ from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS, check_topic_nam
 from kbroker.cluster.state import Topic
 from kbroker.cooperative import Pace, Work, slices
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import NO_BROKER
+from kbroker.model import CLUSTER_METADATA_TOPIC, NO_BROKER
 from kbroker.protocol.messages.cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,
@@ -33,7 +33,7 @@ from kbroker.server.handlers.shared import (
     OPERATIONS_NOT_ASKED,
     reachable,
 )
-from kbroker.server.handlers.topics import CLUSTER_METADATA_TOPIC, auto_create
+from kbroker.server.handlers.topics import auto_create
 from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.needs import denial
 from kbroker.server.services import Services

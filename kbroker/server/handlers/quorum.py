@@ -8,7 +8,7 @@ from kbroker.cluster.commands import UnregisterBroker
 from kbroker.cluster.log import MemberStatus
 from kbroker.cooperative import Pace, Work
 from kbroker.errors import ErrorCode
-from kbroker.model import NO_BROKER
+from kbroker.model import CLUSTER_METADATA_TOPIC, NO_BROKER
 from kbroker.protocol.messages.cluster import (
     DescribeQuorumPartitionData,
     DescribeQuorumRequest,
@@ -24,7 +24,6 @@ from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import outcome_of
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason
-from kbroker.server.handlers.topics import CLUSTER_METADATA_TOPIC
 from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
 

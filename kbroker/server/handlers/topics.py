@@ -16,7 +16,7 @@ from kbroker.cluster.placement import check_assignment, check_replication_factor
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.cooperative import Pace, Work, is_large
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import new_uuid
+from kbroker.model import CLUSTER_METADATA_TOPIC, new_uuid
 from kbroker.protocol.messages.topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -43,8 +43,6 @@ from kbroker.server.needs import denial
 from kbroker.server.quotas.limits import Mutations
 from kbroker.server.services import Services
 
-# Kafka's log of the cluster's state. It is no topic here, and none of this name can be created.
-CLUSTER_METADATA_TOPIC = "__cluster_metadata"
 # Partitions that one request may create, as Kafka's: the command that creates them is applied in one go, everywhere.
 PARTITIONS_PER_REQUEST_MAX = 10_000
 DEFAULT = -1  # a number that the broker's configuration decides
