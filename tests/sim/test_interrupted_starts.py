@@ -65,7 +65,10 @@ def test_a_log_that_ends_before_its_start_is_not_elected_after_an_interrupted_st
         sim.stop(sim[1])
         sim[0].kill()  # before it has saved a recovery point
         sim[0].disk.open(SEGMENT).truncate(size * batches_left)
-        interrupt_start(sim, signal)
+        sim[0].start()
+        sim.until(lambda: sim[0].node.directory.logs)
+        getattr(sim[0], signal)()
+        sim.run(1)
 
         sim.start(sim[0], sim[2])
         sim.run(2)
