@@ -16,6 +16,8 @@ from bench.common import GB, IN_FLIGHT, MB, PARTITIONS, REQUEST_SIZE, Bench, put
 from bench.generator import Run
 
 MANY_PARTITIONS = 10_000
+# Warming for each measured round, in lengths of a round. Three JVMs that share two cores compile for minutes.
+KAFKA_WARM_ROUNDS = 24
 # Records per second of the latency case where Kafka has not run; else a tenth of its round trips.
 LATENCY_RATE = 100
 
@@ -25,7 +27,7 @@ def loads(bench: Bench, name: str) -> None:
     for fsync in (False,) if name == "kafka" else (False, True):
         prefix = "rf3_fsync_" if fsync else "rf3_"
         with running_cluster(bench, name, fsync=fsync) as cluster:
-            _warm(cluster, bench.seconds * (12 if name == "kafka" else 0))
+            _warm(cluster, bench.seconds * bench.rounds * (KAFKA_WARM_ROUNDS if name == "kafka" else 0))
             for _ in range(bench.rounds):
                 _round(bench, cluster, prefix)
     bench.told(name, *(key for key in bench.values if key.startswith("rf3_")))
@@ -34,10 +36,11 @@ def loads(bench: Bench, name: str) -> None:
 def _warm(cluster: Cluster, seconds: float) -> None:
     """Send enough large and small requests for Kafka's compiler."""
     end = time.monotonic() + seconds
-    with _topic(cluster, "warm") as topic:
-        while time.monotonic() < end:
-            _produce(cluster, topic, seconds=1, requests_max=500)
-            _round_trips(cluster, topic, 16, seconds=2)
+    while time.monotonic() < end:
+        with _topic(cluster, "warm") as topic:
+            _produce(cluster, topic, seconds=4, requests_max=3_000)
+            for connections in (1, 16):
+                _round_trips(cluster, topic, connections, seconds=6)
 
 
 def _round(bench: Bench, cluster: Cluster, prefix: str) -> None:
@@ -177,11 +180,13 @@ def catch_up(bench: Bench, name: str) -> None:
                 for partition in range(PARTITIONS):
                     until(partial(cluster.takes_record, topic, partition))
                 run = _produce(cluster, topic, seconds=60, requests_max=bench.requests_max(2 * REQUEST_SIZE))
-                cluster.brokers[2].launch()
-                until(lambda: cluster.metadata("none").brokers == len(NODES))
-                began = time.perf_counter()
-                cluster.until_in_sync(topic)
-                bench.put(name, "catch_up", run.bytes / (time.perf_counter() - began) / MB)
-            appends = machine.grouped_appends(bench.folder, bytes(1 << 20), seconds=1, group=12)
+                with bench.page_cache():
+                    cluster.brokers[2].launch()
+                    until(lambda: cluster.metadata("none").brokers == len(NODES))
+                    began = time.perf_counter()
+                    cluster.until_in_sync(topic)
+                    bench.put(name, "catch_up", run.bytes / (time.perf_counter() - began) / MB)
+            with bench.page_cache():
+                appends = machine.grouped_appends(bench.folder, bytes(1 << 20), seconds=1, group=12)
             bench.put(name, "catch_up_bare", appends * (1 << 20) / MB)
     bench.told(name, "catch_up", "catch_up_bare")
