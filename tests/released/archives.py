@@ -46,6 +46,17 @@ def keep(data: Path, to: Path) -> None:
         archive.add(data, "data", filter=_of_nobody)
 
 
+def keep_cluster(to, write):
+    """Archive the three brokers that `write(folder)` leaves in `data`, with what it returns as expected."""
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        (folder / "expected.json").write_text(json.dumps(write(folder)), "utf-8")
+        to.parent.mkdir(parents=True, exist_ok=True)
+        with tarfile.open(to, "w:xz", preset=9) as archive:
+            for path in "expected.json", *(f"data/broker-{id}" for id in range(3)):
+                archive.add(folder / path, path, filter=_of_nobody)
+
+
 def _of_nobody(member: tarfile.TarInfo) -> tarfile.TarInfo:
     member.uid = member.gid = 0
     member.uname = member.gname = ""

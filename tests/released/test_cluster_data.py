@@ -6,12 +6,9 @@ python -m tests.released.test_cluster_data tests/released/data/N/cluster/killed.
 
 from __future__ import annotations
 
-import json
 import shutil
 import subprocess
 import sys
-import tarfile
-import tempfile
 from pathlib import Path
 
 import pytest
@@ -74,15 +71,5 @@ def test_one_directory_of_a_released_cluster_is_recovered_and_starts_alone(name,
         assert expected == read(broker.address)
 
 
-def keep(to):
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        (folder / "expected.json").write_text(json.dumps(grow(folder)), "utf-8")
-        to.parent.mkdir(parents=True, exist_ok=True)
-        with tarfile.open(to, "w:xz", preset=9) as archive:
-            for path in "expected.json", *(f"data/broker-{id}" for id in range(3)):
-                archive.add(folder / path, path, filter=archives._of_nobody)
-
-
 if __name__ == "__main__":
-    keep(Path(sys.argv[1]))
+    archives.keep_cluster(Path(sys.argv[1]), grow)
