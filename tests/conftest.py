@@ -22,8 +22,11 @@ settings.register_profile(
     max_examples=60,
     print_blob=True,
     database=None,
+    derandomize=True,
     suppress_health_check=[HealthCheck.too_slow],
 )
+# pytest --hypothesis-profile=search tries new examples in each run
+settings.register_profile("search", settings.get_profile("kbroker"), derandomize=False, max_examples=600)
 settings.load_profile("kbroker")
 
 

@@ -6,7 +6,7 @@ import errno
 import random
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kbroker.errors import ErrorCode
@@ -102,6 +102,7 @@ def begin(**fields):
 
 
 @given(steps)
+@example([("restart", None), ("delete topic", "t"), ("delete topic", "t"), ("commit", "a", {("t", 0): 0})])
 def test_committed_offsets_behave_like_a_dictionary_that_survives_restarts(history):
     house, naive = begin(topic={"segment.bytes": "1048576"}), Naive()
     for step in history:

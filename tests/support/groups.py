@@ -64,7 +64,6 @@ class GroupHouse:
             {"log.dirs": path, "group.initial.rebalance.delay.ms": "0", **self.given}
         )
         self.fsync = fsync
-        self.created = 0
         self.leased = True
         self.path = path
         self.broker = Broker(self.disk, path, fsync=fsync, clock=clock)
@@ -121,8 +120,7 @@ class GroupHouse:
 
     def create(self, name: str, partitions: int = 1, **configs: str) -> bytes:
         """A topic; its id."""
-        self.created += 1
-        topic_id = UUID(int=random.Random(f"{name}{self.created}").getrandbits(128), version=4)
+        topic_id = UUID(int=random.Random(f"{name}{len(self.state.deleted)}").getrandbits(128), version=4)
         self.do(CreateTopics([NewTopic(name, topic_id, [(NODE,)] * partitions, dict(configs))]))
         return topic_id.bytes
 
