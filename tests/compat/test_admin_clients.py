@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.compat.driver import Client, Record
+from tests.compat.scenario import eventually
 from tests.support.clients import require
 from tests.support.peers import Endpoint, Peer
 
@@ -224,7 +225,8 @@ def test_librdkafka_changes_topics(rdkafka: Any, place: str) -> None:
     assert 2 == result(rdkafka.delete_records([TopicPartition(place, 0, 2)])).low_watermark
     elected = rdkafka.elect_leaders(ElectionType.PREFERRED, [first]).result(LIMIT_S)
     assert [84] == [error.code() for error in elected.values()]  # ELECTION_NOT_NEEDED
-    assert {} == rdkafka.elect_leaders(ElectionType.PREFERRED, None).result(LIMIT_S)
+    # in a cluster, the restarts of other tests have moved leaders
+    eventually(lambda: rdkafka.elect_leaders(ElectionType.PREFERRED, None).result(LIMIT_S), {})
     assert result(rdkafka.delete_topics([place])) is None
 
 

@@ -325,7 +325,8 @@ def test_elections_are_not_needed(
     wanted.write_text(json.dumps({"partitions": [{"topic": topic, "partition": index} for index in (0, 1)]}))
     preferred, unclean = ("--election-type", "preferred"), ("--election-type", "unclean")
 
-    assert "" == run(ELECTION, *preferred, "--all-topic-partitions")
+    # in a cluster, the restarts of other tests have moved leaders
+    eventually(lambda: run(ELECTION, *preferred, "--all-topic-partitions"), "")
     told = run(ELECTION, *preferred, "--path-to-json-file", str(wanted)).strip()
     elected = "Valid replica already elected for partitions "
     assert {f"{topic}-0", f"{topic}-1"} == set(told.removeprefix(elected).split(", "))

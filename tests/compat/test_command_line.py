@@ -61,10 +61,14 @@ def lines(text: str) -> list[dict[str, Any]]:
     return [json.loads(line) for line in text.splitlines()]
 
 
-def test_topics_from_their_creation_to_their_end(kbroker: Callable[..., str], topic: str) -> None:
+def test_topics_from_their_creation_to_their_end(
+    kbroker: Callable[..., str], at: Endpoint, topic: str
+) -> None:
     kbroker("topic", "create", topic, "-p", 2, "-c", "retention.ms=3600000")
 
-    assert [topic, "2", "1"] in [line.split("\t") for line in kbroker("topic", "list").splitlines()]
+    assert [topic, "2", str(at.replicas)] in [
+        line.split("\t") for line in kbroker("topic", "list").splitlines()
+    ]
     assert "TOPIC_ALREADY_EXISTS" in kbroker("topic", "create", topic, code=1)
     kbroker("topic", "alter", topic, "-p", 5, "-c", "segment.bytes=2000000", "-u", "retention.ms")
 
