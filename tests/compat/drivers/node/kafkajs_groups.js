@@ -12,7 +12,11 @@ const RETRIES = 200
 module.exports = (client, withAdmin, codeOf) => {
   async function join (ask, notes) {
     const member = { consumer: null, next: new Map(), left: false }
-    await open(ask, notes, member)
+    // subscribe() does not retry a Metadata request whose broker dies
+    await open(ask, notes, member).catch(error => {
+      if (!error.name.startsWith('KafkaJSConnection')) throw error
+      again(ask, notes, member)
+    })
     return {
       commit: metadata => member.consumer.commitOffsets([...member.next].map(([partition, offset]) => (
         { topic: ask.topic, partition, offset: String(offset), metadata: metadata ?? undefined }
