@@ -383,15 +383,23 @@ def _roll_overdue(partition: Partition, now_ms: int) -> None:
         plog.roll()
 
 
+def _batches_to_keep(partition: Partition) -> dict[int, tuple[int, int]]:
+    """Return `Job.producers`. A follower learns from the log alone which batches a producer may send again."""
+    states, oldest = partition.log.producers, 0 if partition.is_replicated else -1
+    if partition.is_replicated and states.producers and states.recall is not None:
+        states.recall(states)
+        states.recall_with(None)
+    return {
+        producer_id: (known.sent[oldest].last_offset if known.sent else -1, known.epoch)
+        for producer_id, known in states.producers.items()
+    }
+
+
 def _job_for(dirty: DirtyLog, settings: Settings, now_ms: int) -> Job:
     from kbroker.storage.compaction.cleaner import Job
 
     plog, config = dirty.partition.log, dirty.partition.config
     segments = plog.segments
-    producers = {
-        producer_id: (known.sent[-1].last_offset if known.sent else -1, known.epoch)
-        for producer_id, known in plog.producers.producers.items()
-    }
     upper = segments[dirty.last].base
     transactions = plog.transactions
     return Job(
@@ -404,7 +412,7 @@ def _job_for(dirty: DirtyLog, settings: Settings, now_ms: int) -> Job:
         segment_bytes=config.segment_bytes,
         index_interval_bytes=config.index_interval_bytes,
         segment_index_bytes=config.segment_index_bytes,
-        producers=producers,
+        producers=_batches_to_keep(dirty.partition),
         aborted=[]
         if transactions is None
         else transactions.aborted.within(segments[dirty.first].base, upper),

@@ -469,6 +469,29 @@ def test_a_copy_of_a_compacted_log_has_its_epochs_and_survives_a_power_cut(polic
         assert [b"7", b"8"] == stored(sim[2])
 
 
+@pytest.mark.parametrize("restarted", [False, True])
+def test_a_copy_of_a_compacted_log_recognises_retries_of_a_producers_last_five_batches(restarted):
+    with SimCluster(3, options={"log.cleaner.backoff.ms": "1000"}) as sim:
+        sim.start()
+        create(sim, [0, 1], cleanup_policy="compact", segment_ms=100, min_cleanable_dirty_ratio=0.01)
+        records = [record(b"v", key=b"k", timestamp=sim[0].node.services.clock.wall_ms())]
+        batches = [build_batch(records, producer_id=7, producer_epoch=0, base_sequence=n) for n in range(7)]
+        for batch in batches:
+            sim.wait(sim.client.produce_batch("t", 0, batch))
+        for node in (0, 1) if restarted else ():  # a snapshot has only the newest batch
+            sim.stop(sim[node])
+            sim.start()
+        for value in (b"a", b"b"):
+            sim.run(0.2)
+            write(sim, value, key=b"k")
+        sim.run(10)
+        move(sim, 2)
+        sim.until(lambda: replica(sim[0]) is None)
+
+        assert [2, 3, 4, 5, 6] == [sim.wait(sim.client.produce_batch("t", 0, each)) for each in batches[2:]]
+        assert [b"a", b"b"] == stored(sim[2])
+
+
 # -- moves and throttles
 
 

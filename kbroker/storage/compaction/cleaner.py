@@ -72,9 +72,8 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     segment_bytes: int
     index_interval_bytes: int
     segment_index_bytes: int
-    producers: dict[
-        int, tuple[int, int]
-    ]  # id -> (offset of its last record, or -1; epoch): their last batches stay
+    # id -> (last offset of its oldest batch that stays at least as a header, or -1; epoch)
+    producers: dict[int, tuple[int, int]]
     # Aborted transactions with records below `upper`, in the order of their markers, which may lie beyond it. None of the
     # others are open there.
     aborted: list[AbortedTxn]
@@ -311,7 +310,7 @@ class _Round:
         return self._job.now_ms + self._job.delete_retention_ms
 
     def _must_stay(self, batch: RecordBatch) -> bool:
-        """Whether to keep an empty batch: as its producer's last one, or as the last one below `upper`.
+        """Whether to keep an empty batch: as one of its producer's last, or as the last one below `upper`.
 
         Offsets and sequence numbers go on from these.
         """
@@ -320,8 +319,10 @@ class _Round:
         known = self._job.producers.get(batch.producer_id) if batch.producer_id >= 0 else None
         if known is None:
             return False
-        last, epoch = known
-        return batch.last_offset == last if last >= 0 else batch.is_control and batch.producer_epoch == epoch
+        oldest, epoch = known
+        if oldest < 0:
+            return batch.is_control and batch.producer_epoch == epoch
+        return batch.last_offset >= oldest and not batch.is_control
 
     # -- both
 
