@@ -386,9 +386,8 @@ def _roll_overdue(partition: Partition, now_ms: int) -> None:
 def _batches_to_keep(partition: Partition) -> dict[int, tuple[int, int]]:
     """Return `Job.producers`. A follower learns from the log alone which batches a producer may send again."""
     states, oldest = partition.log.producers, 0 if partition.is_replicated else -1
-    if partition.is_replicated and states.producers and states.recall is not None:
-        states.recall(states)
-        states.recall_with(None)
+    if partition.is_replicated and states.producers:
+        states.read_earlier_batches()
     return {
         producer_id: (known.sent[oldest].last_offset if known.sent else -1, known.epoch)
         for producer_id, known in states.producers.items()

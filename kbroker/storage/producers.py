@@ -61,6 +61,12 @@ class ProducerStates:
         """Read earlier batches with `recall` when they are needed."""
         self.recall = recall
 
+    def read_earlier_batches(self) -> None:
+        """Read the batches that the snapshot lacks from the log, once. OSError when they cannot be read now."""
+        if self.recall is not None:
+            self.recall(self)
+            self.recall = None
+
     def check(self, producer_id: int, epoch: int, first: int, count: int) -> int | None:
         """Check whether a batch may be appended. Returns None, or the base offset of the batch that it repeats.
 
@@ -85,8 +91,7 @@ class ProducerStates:
         expected = (known.sent[-1].last_sequence + 1) % SEQUENCES if known.sent else 0
         if first != expected:
             if self.recall is not None:
-                self.recall(self)
-                self.recall = None
+                self.read_earlier_batches()
                 return self.check(producer_id, epoch, first, count)
             why = f"producer {producer_id} sends sequence {first}, {expected} is next"
             raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)
