@@ -8,7 +8,7 @@ from kbroker.replication.leader.in_sync import (
     NOTHING,
     REVIEW_SECONDS,
     InSyncSet,
-    Membership,
+    InSyncView,
     Proposal,
     Review,
 )
@@ -17,14 +17,14 @@ EPOCH = 7  # of every broker's registration
 SLOW, LAG = 5, 20
 
 
-def membership(*members: int, replicas: int = 3, **other: int) -> Membership:
+def membership(*members: int, replicas: int = 3, **other: int) -> InSyncView:
     majority = replicas // 2 + 1
-    return Membership(
+    return InSyncView(
         0, tuple(range(replicas)), members, len(members), majority, majority, majority
     )._replace(**other)
 
 
-def led(view: Membership, *flushed: int, epoch_start: int = 0) -> InSyncSet:
+def led(view: InSyncView, *flushed: int, epoch_start: int = 0) -> InSyncSet:
     """Broker 0 leads; its followers have flushed so far."""
     in_sync = InSyncSet(0, view, epoch_start=epoch_start)
     for broker, end in enumerate(flushed, 1):

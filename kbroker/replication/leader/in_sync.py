@@ -17,7 +17,7 @@ REVIEW_SECONDS: Final = 0.1
 BUSY_TIMES: Final = 10
 
 
-class Membership(NamedTuple):
+class InSyncView(NamedTuple):
     """The cluster state's view of a partition that this broker leads."""
 
     version: int
@@ -115,7 +115,7 @@ class InSyncSet:
     __slots__ = ("_awaited", "_leader", "counted", "epoch_start", "is_short", "positions", "proposal", "view")
 
     def __init__(
-        self, leader: int, view: Membership, *, epoch_start: int, proposal: Proposal | None = None
+        self, leader: int, view: InSyncView, *, epoch_start: int, proposal: Proposal | None = None
     ) -> None:
         self._leader = leader
         self.epoch_start = epoch_start  # every record that an earlier leader committed lies below
@@ -127,7 +127,7 @@ class InSyncSet:
         self._awaited: tuple[int, ...] = ()  # followers outside the set that are about to reach the watermark
         self.update(view)
 
-    def update(self, view: Membership) -> None:
+    def update(self, view: InSyncView) -> None:
         """Follow the cluster state. A new version decides the proposal, in one way or the other."""
         self.view = view
         self.is_short = len(view.members) < view.needed

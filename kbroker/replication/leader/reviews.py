@@ -18,7 +18,7 @@ from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import PartitionState, Topic
 from kbroker.observe import logs
 from kbroker.replication.context import ReplicationContext
-from kbroker.replication.leader.in_sync import REVIEW_SECONDS, InSyncSet, Membership, Proposal, Review
+from kbroker.replication.leader.in_sync import REVIEW_SECONDS, InSyncSet, InSyncView, Proposal, Review
 from kbroker.replication.leader.role import Leading, role_of
 from kbroker.replication.leader.session import FollowerSession
 from kbroker.seams import Timer
@@ -65,14 +65,14 @@ class Reviews:
         if self._timer is not None:
             self._timer.cancel()
 
-    def membership(self, topic: Topic, view: PartitionState) -> Membership:
+    def membership(self, topic: Topic, view: PartitionState) -> InSyncView:
         """Return what the cluster state says of a partition's in-sync set."""
         state = self._context.state
         floor = state.in_sync_floor(topic.name, view)
         # KIP-966: nobody can ask for more in-sync replicas than there are replicas
         wanted = min(state.min_insync_replicas(topic.name, view), len(view.replicas) - len(view.adding))
         serving = len(state.shown_isr(view))
-        return Membership(
+        return InSyncView(
             view.version, view.replicas, view.isr, serving, view.majority, floor, max(floor, wanted)
         )
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
 from kbroker.errors import ErrorCode
-from kbroker.replication.leader.in_sync import InSyncSet, Membership, Position
+from kbroker.replication.leader.in_sync import InSyncSet, InSyncView, Position
 
 if TYPE_CHECKING:
     from kbroker.replication.partition import Partition
@@ -120,7 +120,7 @@ class Leading:
         """The log's end when this role began."""
         return self.in_sync.epoch_start
 
-    def update(self, view: Membership) -> None:
+    def update(self, view: InSyncView) -> None:
         """Follow the cluster state within the epoch."""
         if view.replicas != self.in_sync.view.replicas:
             self._invited = False
