@@ -25,8 +25,9 @@ def test_kbroker_and_kafka_refuse_a_log_directory_that_the_other_has_locked(tmp_
     broker = BrokerProcess(tmp_path, data=kafka.data_dir, node_id="1")
     broker.start()
     try:
-        with pytest.raises(KafkaUnavailable, match="Failed to acquire lock on file"):
+        with pytest.raises(KafkaUnavailable):
             kafka.start()
+        assert "Failed to acquire lock on file" in kafka.log_text()
         with broker.admin() as admin:
             assert "t" == admin.create_topic("t")
         assert 0 == broker.stop()
