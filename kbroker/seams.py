@@ -36,8 +36,11 @@ class Threads(Protocol):
 
     def run(self, work: Callable[[], T], done: Callable[[T | None, BaseException | None], None]) -> None: ...
 
-    def pool(self, name: str, threads_max: int) -> Threads:
-        """Return threads with a queue of their own: their work neither waits for other work nor holds it up."""
+    def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> Threads:
+        """Return threads with a queue of their own: their work neither waits for other work nor holds it up.
+
+        With `low_priority` they get less of a busy core than the loop does.
+        """
 
 
 class NotOpened(OSError):

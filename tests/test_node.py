@@ -71,7 +71,7 @@ class SoonThreads:
     def __init__(self) -> None:
         self.hang = False  # what is asked for from now on never ends
 
-    def pool(self, name: str, threads_max: int) -> SoonThreads:
+    def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> SoonThreads:
         return self
 
     def run(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:

@@ -19,6 +19,9 @@ logger = logs.get_logger("net")
 
 # How long a stop waits for work that hangs in the system.
 STOP_SECONDS_MAX = 5.0
+# Added to the nice value of threads of low priority: a fifth of the loop's weight. With 12 a producer at full speed
+# loses a fifth of its throughput.
+LOW_PRIORITY_NICE = 7
 
 
 class Bell:
@@ -73,10 +76,11 @@ Done = Callable[[Any, BaseException | None], None]
 class _Pool:
     """A queue of work and its daemon threads, which are started when needed."""
 
-    def __init__(self, owner: LoopThreads, name: str, threads_max: int) -> None:
+    def __init__(self, owner: LoopThreads, name: str, threads_max: int, *, low_priority: bool) -> None:
         self._owner = owner
         self._name = name
         self._threads_max = threads_max
+        self._low_priority = low_priority
         self.threads: list[threading.Thread] = []
         self._work: queue.SimpleQueue[tuple[Callable[[], Any], Done] | None] = queue.SimpleQueue()
         # one entry for each work that waits or runs; unlike a number, safe in any thread
@@ -96,9 +100,9 @@ class _Pool:
         pool._unfinished.append(None)
         pool._work.put((work, done))
 
-    def pool(self, name: str, threads_max: int) -> _Pool:
+    def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> _Pool:
         """Return the pool of this name."""
-        return self._owner.pool(name, threads_max)
+        return self._owner.pool(name, threads_max, low_priority=low_priority)
 
     def _start_one(self) -> None:
         name = f"kbroker-{self._name}-{len(self.threads)}"
@@ -107,6 +111,9 @@ class _Pool:
         self.threads.append(thread)
 
     def _serve(self) -> None:
+        if sys.platform == "linux" and self._low_priority:  # elsewhere the nice value is the whole process's
+            with suppress(OSError):  # a sandbox may forbid the call
+                os.nice(LOW_PRIORITY_NICE)
         while (item := self._work.get()) is not None:
             work, done = item
             result: Any = None
@@ -145,10 +152,10 @@ class LoopThreads:
         """Run `work` in a thread of the common pool, then `done(result, error)` on the loop."""
         self._common.run(work, done)
 
-    def pool(self, name: str, threads_max: int) -> _Pool:
+    def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> _Pool:
         """Return the pool of this name, which has a queue of its own."""
         if name not in self.pools:
-            self.pools[name] = _Pool(self, name, threads_max)
+            self.pools[name] = _Pool(self, name, threads_max, low_priority=low_priority)
         return self.pools[name]
 
     def work_ended(self, done: Done, result: Any, error: BaseException | None) -> None:

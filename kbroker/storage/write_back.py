@@ -22,7 +22,7 @@ class WriteBack:
 
     def __init__(self, disk: Disk, threads: Threads) -> None:
         self._disk = disk
-        self._threads = threads.pool("write-back", 1)
+        self._threads = threads.pool("write-back", 1, low_priority=True)
         self._dirty: dict[str, int] = {}  # bytes, by path
         self._dirty_bytes = 0
         self._due: dict[str, None] = {}  # paths, in order

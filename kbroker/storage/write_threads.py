@@ -60,7 +60,7 @@ class WriteThreads:
 
     def __init__(self, threads: Threads) -> None:
         self._small_threads = threads.pool("write", WRITE_THREADS_MAX)
-        self._large_threads = threads.pool("large-write", WRITE_THREADS_MAX)
+        self._large_threads = threads.pool("large-write", WRITE_THREADS_MAX, low_priority=True)
         self._backlog_bytes = 0
         self._waiters: list[Callable[[], None]] = []
 

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import sys
 import threading
 from collections.abc import Callable
 
 import pytest
 
 from kbroker.net.loop import LoopNet, new_loop
-from kbroker.net.threads import Bell, LoopThreads
+from kbroker.net.threads import LOW_PRIORITY_NICE, Bell, LoopThreads
 from kbroker.turn import Turn
 
 WAIT_S = 60
@@ -190,3 +192,30 @@ def test_work_does_not_wait_behind_the_work_of_another_pool(house: House):
         threads.pool("other", 1).run(lambda: freed.set() or True, house.done)
 
     assert [(True, None)] * 11 == house.run(story, until=11)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a nice value for each thread")
+def test_a_pool_of_low_priority_lowers_no_other_thread(house: House):
+    own = os.nice(0)
+
+    def story(threads: LoopThreads) -> None:
+        def then(result, error):
+            house.done(result, error)
+            threads.run(lambda: os.nice(0), house.done)
+
+        threads.pool("low", 1, low_priority=True).run(lambda: os.nice(0), then)
+
+    assert [(min(19, own + LOW_PRIORITY_NICE), None), (own, None)] == house.run(story, until=2)
+    assert own == os.nice(0)
+
+
+def test_a_pool_works_where_the_system_refuses_a_lower_priority(house: House, monkeypatch):
+    def refuse(increment):
+        raise PermissionError
+
+    def story(threads: LoopThreads) -> None:
+        threads.pool("low", 1, low_priority=True).run(lambda: "written", house.done)
+
+    monkeypatch.setattr(os, "nice", refuse)
+
+    assert [("written", None)] == house.run(story, until=1)

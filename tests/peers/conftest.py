@@ -24,7 +24,7 @@ class LoopThreads:
     def __init__(self, loop):
         self._loop = loop
 
-    def pool(self, name, threads_max):
+    def pool(self, name, threads_max, *, low_priority=False):
         return self
 
     def run(self, work, done):

@@ -85,7 +85,7 @@ class Process:
         heapq.heappush(self.group.events, event)
         return event
 
-    def pool(self, name, threads_max):
+    def pool(self, name, threads_max, *, low_priority=False):
         return self
 
     def run(self, work, done):

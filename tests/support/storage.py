@@ -65,7 +65,7 @@ class ManualThreads:
     def run(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:
         self.waiting.append((work, done))
 
-    def pool(self, name: str, threads_max: int) -> ManualThreads:
+    def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> ManualThreads:
         return self
 
     def step(self) -> bool:

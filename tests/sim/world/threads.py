@@ -54,7 +54,7 @@ class SimThreads:
         self._free = threads_max
         self._queue: deque[Callable[[], None]] = deque()
 
-    def pool(self, name: str, threads_max: int) -> SimThreads:
+    def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> SimThreads:
         if name not in self.pools:
             self.pools[name] = SimThreads(self._process, self._delay, threads_max, self.pools)
         return self.pools[name]
