@@ -7,6 +7,7 @@ import mmap
 import os
 import platform
 import resource
+import socket
 import subprocess
 import sys
 import threading
@@ -191,6 +192,44 @@ def grouped_appends(
 
         _run_threads(work, threads)
     return done / seconds
+
+
+_COPY = """
+import os, sys
+file = int(sys.argv[1])
+while payload := os.read(0, 65536):
+    os.write(file, payload)
+    os.fdatasync(file)
+    os.write(0, b"1")
+"""
+
+
+def replicated_appends(folder: Path, payload: bytes, *, seconds: float) -> float:
+    """Return the appends per second when three processes append and fdatasync each one at the same time."""
+    with _open_files(folder, 3) as ((own, *others), _), contextlib.ExitStack() as stack:
+        links = []
+        for handle in others:
+            ours, theirs = socket.socketpair()
+            with theirs:
+                command = [sys.executable, "-c", _COPY, str(handle)]
+                stack.enter_context(subprocess.Popen(command, stdin=theirs, pass_fds=[handle]))
+            ours.settimeout(60)
+            links.append(stack.enter_context(ours))
+
+        def append() -> None:
+            for link in links:
+                link.sendall(payload)
+            os.write(own, payload)
+            os.fdatasync(own)
+            if not all(link.recv(1) for link in links):
+                raise RuntimeError("a process of the bare loop failed; its output is above")
+
+        append()  # waits for the start of the processes
+        done, began = 0, time.perf_counter()
+        while (took := time.perf_counter() - began) < seconds:
+            append()
+            done += 1
+    return done / took
 
 
 @contextlib.contextmanager

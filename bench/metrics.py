@@ -175,6 +175,12 @@ METRICS = (
     _less("cluster_kill", "from the kill of a broker to a new topic, the worst", "s", limit=3.0, digits=2),
     *_replicated(fsync=False),
     *_replicated(fsync=True),
+    _more(
+        "rf3_bare_sync1",
+        "bare loop: three processes append and fdatasync, against Kafka with 1 connection",
+        "appends/s",
+        against="rf3_sync1",
+    ),
     _less(
         "failover", "from the kill of a leader to an acknowledged record, median", "s", limit=1.5, digits=2
     ),

@@ -60,7 +60,7 @@ def _warm(peer: Peer, seconds: float) -> None:
 def _round(bench: Bench, peer: Peer, key: str, rate: int | None, *, fsync: bool) -> None:
     seconds = LONGER * bench.seconds
     os.sync()  # what the round before has left for the disk
-    with contextlib.ExitStack() as stack:
+    with bench.page_cache(), contextlib.ExitStack() as stack:
         quiet = stack.enter_context(topic(peer, "quiet", 1))
         loud = None if rate is None else stack.enter_context(topic(peer, "loud", PARTITIONS))
         clients = [stack.enter_context(_client(peer, quiet, QUIET_PER_SECOND, timed=True))]

@@ -29,6 +29,8 @@ def loads(bench: Bench, name: str) -> None:
         with running_cluster(bench, name, fsync=fsync) as cluster:
             _warm(cluster, bench.seconds * bench.rounds * (KAFKA_WARM_ROUNDS if name == "kafka" else 0))
             for _ in range(bench.rounds):
+                if fsync:
+                    _bare_round(bench, name)
                 _round(bench, cluster, prefix)
     bench.told(name, *(key for key in bench.values if key.startswith("rf3_")))
 
@@ -41,6 +43,13 @@ def _warm(cluster: Cluster, seconds: float) -> None:
             _produce(cluster, topic, seconds=4, requests_max=3_000)
             for connections in (1, 16):
                 _round_trips(cluster, topic, connections, seconds=6)
+
+
+def _bare_round(bench: Bench, name: str) -> None:
+    """Measure the round trips that the disk allows one connection, without brokers and without a client."""
+    os.sync()
+    rate = machine.replicated_appends(bench.folder, frames.batch(1, 100).data, seconds=bench.seconds)
+    bench.put(name, "rf3_bare_sync1", rate)
 
 
 def _round(bench: Bench, cluster: Cluster, prefix: str) -> None:
