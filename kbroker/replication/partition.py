@@ -179,6 +179,8 @@ class Partition:
     def lead(self, leader: BrokerId, epoch: int, leading: LeaderRole | None = None) -> None:
         """Serve as the leader of `epoch`; without `leading`, as the only replica."""
         self._take_role(leader, epoch, leading, None, leads=True)
+        if self.leading is not None:
+            self.log.save_found_start()
 
     def follow(self, leader: BrokerId, epoch: int, following: FollowerRole | None = None) -> None:
         """Stop leading: `leader` leads in `epoch`, or no broker does."""

@@ -36,6 +36,7 @@ from kbroker.storage.identity import (
 from kbroker.storage.indexes import IndexCache
 from kbroker.storage.locks import NO_LOCKS
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.missing_segments import first_missing
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.recovery_progress import RecoveryProgress
 from kbroker.storage.roster import Roster
@@ -361,10 +362,13 @@ class LogDirectory:
             start=start,
             fsync=self.fsync,
             rewrite=self._rewrite,
-            gaps=opened.config.compacted or opened.tp in self.checkpoints.compacted.offsets,
+            gaps=self._may_have_gaps(opened),
             compacted_to=self._compacted_to(opened),
         )
         yield from self._found(opened, found, start, point, replaceable=replaceable)
+
+    def _may_have_gaps(self, log: PartitionLog) -> bool:
+        return log.config.compacted or log.tp in self.checkpoints.compacted.offsets
 
     def _compacted_to(self, log: PartitionLog) -> int:
         """Return an offset beyond which a log was never compacted. Only what a checkpoint has saved is compacted."""
@@ -386,6 +390,16 @@ class LogDirectory:
         if replaceable and start > found.end:
             # The checkpoint may be the only sign of the loss: it stays until the cluster has heard of that.
             found.lost, start = True, 0
+        elif replaceable and not self._may_have_gaps(opened):
+            missing = yield from first_missing(self.disk, found.segments, start=start, point=trusted)
+            if missing is not None:
+                found.lost = True
+                logger.error(
+                    "a segment is missing or too short",
+                    partition=str(opened.tp),
+                    offset=missing,
+                    cure="none is needed: the partition is fetched anew. To free space, lower retention.bytes",
+                )
         reached = self.checkpoints.reached(opened.tp)
         if found.segments or not reached:
             yield from opened.open(found, start=start, trusted=trusted)

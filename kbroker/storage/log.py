@@ -791,6 +791,11 @@ class PartitionLog:
             self._save_start()
         return count
 
+    def save_found_start(self) -> None:
+        """Save a start that only the first segment's name tells: a replica would take it for a loss at its next start."""
+        if self.start > self.context.checkpoints.starts.get(self.tp, 0):
+            self._save_start()
+
     def _save_start(self, done: Callable[[BaseException | None], None] | None = None) -> None:
         """Put the log's start on the disk, then remove the segments below it."""
         self._start.save(partial(self._start_saved, done))

@@ -57,20 +57,20 @@ def open_clean(disk: Disk, folder: str, config: TopicConfig) -> RecoveredLog | N
     if not segments:
         return found
     while len(segments) > 1 and not segments[-1].size:
-        end = _end_of(segments[-2])
+        end = end_of(segments[-2])
         if end is None or end <= segments[-1].base:
             break
         # a roll that failed left it, and those before it went on
         segments.pop().remove()
     last = segments[-1]
-    end = _end_of(last) if last.size else last.base
+    end = end_of(last) if last.size else last.base
     if end is None:
         return None
     found.end = end
     return found
 
 
-def _end_of(segment: Segment) -> int | None:
+def end_of(segment: Segment) -> int | None:
     """Return the offset behind a segment's last batch; None when the segment is damaged."""
     try:
         # most are, of ten thousand; their indexes say nothing, or are not there
@@ -198,7 +198,7 @@ def _first_emptied(segments: list[Segment], known: int) -> list[Segment]:
     if at == len(segments) or segments[at].size:
         return []
     before = [segment for segment in segments[:at] if segment.size][-1:]
-    end = _end_of(before[0]) if before else known
+    end = end_of(before[0]) if before else known
     return [segments[at]] if end is not None and end <= segments[at].base else []
 
 

@@ -126,6 +126,8 @@ def _play(stage: Stage, fault_seconds: float) -> None:
         sim.wait(verifying, HEAL_SECONDS_MAX)
     sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
     stage.replicas.check_whole_logs()
+    for broker in sim.brokers:  # no fault takes single segments
+        require(not broker.lines("segment is missing"), f"whole log taken for a damaged one: {broker}")
 
 
 def _workloads(stage: Stage) -> list[Workload]:

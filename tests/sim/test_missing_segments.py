@@ -1,0 +1,90 @@
+"""A replica that lacks closed segments is fetched anew. A log that is whole keeps its folder."""
+
+import pytest
+
+from tests.sim.broker import DATA_DIR
+
+# each fills a segment
+VALUES = [letter * 600_000 for letter in (b"a", b"b", b"c")]
+
+
+def path(base, suffix="log"):
+    return f"{DATA_DIR}/t-0/{base:020}.{suffix}"
+
+
+def fill(sim, replicas=(0, 1, 2)):
+    sim.wait(sim.client.create_topic("t", replicas=[list(replicas)], config={"segment.bytes": str(1 << 20)}))
+    for value in VALUES:
+        sim.wait(sim.client.produce("t", 0, value))
+
+
+def lead_again(sim):
+    """Start broker 0, and make it the leader once all replicas are in sync."""
+    sim.start()
+    sim.until(lambda: len(sim.newest.state.topics["t"].partitions[0].isr) == 3)
+    if sim.leader_of("t") is not sim[0]:
+        sim.wait(sim.client.elect_preferred("t", 0))
+    sim.run(1)
+    assert sim[0] is sim.leader_of("t")
+
+
+@pytest.mark.parametrize("crash", [False, True])
+@pytest.mark.parametrize("base", [0, 1])
+@pytest.mark.parametrize("bytes_left", [None, 0, 1000])
+def test_a_removed_or_shortened_segment_comes_back_from_the_other_replicas(sim, base, bytes_left, crash):
+    fill(sim)
+    sim.stop(sim[0])
+    if crash:
+        sim.start()
+        sim[0].kill()
+    if bytes_left is None:
+        sim[0].disk.remove(path(base))
+    else:
+        sim[0].disk.open(path(base)).truncate(bytes_left)
+
+    lead_again(sim)
+
+    assert VALUES == sim.wait(sim.client.values("t"))
+    assert all(each.disk.exists(path(base)) for each in sim.brokers)
+    assert f"offset={base}" in sim[0].lines("segment is missing")[0]
+
+
+@pytest.mark.parametrize("entry", [None, b"\0\0\0\0\0\0\0\7", b"\xff" * 8, b"\1"])
+def test_a_missing_or_wrong_index_is_no_loss(sim, entry):
+    fill(sim)
+    sim.stop(sim[0])
+    if entry is None:
+        sim[0].disk.remove(path(1, "index"))
+    else:
+        sim[0].disk.open(path(1, "index")).append([entry])
+
+    lead_again(sim)
+
+    assert [] == sim[0].lines("put aside")
+
+
+def test_segments_that_a_client_has_deleted_are_no_loss(sim):
+    fill(sim)
+    sim.wait(sim.client.delete_records("t", 0, 2))
+    sim.stop(sim[0])
+    assert not sim[0].disk.exists(path(0))
+
+    lead_again(sim)
+
+    assert [] == sim[0].lines("put aside")
+
+
+def test_segments_that_were_gone_before_the_log_had_followers_are_no_loss(sim):
+    """A directory of Apache Kafka looks the same: its checkpoint leaves out a start at a segment's base."""
+    fill(sim, replicas=[0])
+    sim.stop(sim[0])
+    sim[0].disk.remove(path(0))
+    sim.start()
+    sim.wait(sim.client.reassign("t", 0, [0, 1, 2]))
+    lead_again(sim)
+    sim.stop(*sim.brokers)
+
+    lead_again(sim)
+
+    assert [] == [line for each in sim.brokers for line in each.lines("put aside")]
+    assert VALUES[1:] == sim.wait(sim.client.values("t"))
