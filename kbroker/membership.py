@@ -192,12 +192,28 @@ class Membership:
         self._directory.clear_nameless()
 
     async def give_up(self, damaged: Mapping[TopicPartition, UUID]) -> None:
-        """Leave the in-sync sets of damaged logs, and put their folders aside: they are fetched anew."""
-        await self._register(clean=False, lost=[(topic_id, tp.partition) for tp, topic_id in damaged.items()])
-        for tp in damaged:
-            self._directory.put_aside(
-                tp, "it lacks records that were flushed, and is fetched from its leader"
-            )
+        """Leave the in-sync sets of damaged logs, and put their folders aside: they are fetched anew.
+
+        Other members may report damage at the same time. The last one stays in the set, and keeps its folder.
+        """
+        named = [(topic_id, tp.partition) for tp, topic_id in damaged.items()]
+        if self.log.state.feature_level >= features.DAMAGED_LOGS:
+            await self._register(clean=False, damaged=named)
+        else:
+            await self._register(clean=False, lost=named)
+        for tp, topic_id in damaged.items():
+            topic = self.log.state.topics.get(tp.topic)
+            if (
+                topic
+                and topic.id == topic_id
+                and self._settings.node_id in topic.partitions[tp.partition].isr
+            ):
+                logger.error("damaged log is served: no other replica is in sync", partition=str(tp))
+                self._directory.release_log(tp)  # it is opened again as an only replica's
+            else:
+                self._directory.put_aside(
+                    tp, "it lacks records that were flushed, and is fetched from its leader"
+                )
 
     async def unfence(self, floors: Sequence[c.EpochFloor]) -> None:
         """Begin to lead, in epochs above those of the recovered logs."""
@@ -240,7 +256,9 @@ class Membership:
             topic.partitions[tp.partition].replicas if topic and tp.partition < len(topic.partitions) else ()
         )
 
-    async def _register(self, *, clean: bool, lost: Iterable[tuple[UUID, int]]) -> None:
+    async def _register(
+        self, *, clean: bool, lost: Iterable[tuple[UUID, int]] = (), damaged: Iterable[tuple[UUID, int]] = ()
+    ) -> None:
         settings = self._settings
         self._directory.registered(UNKNOWN_EPOCH)  # a stop may come before the outcome is known
         await self._propose(
@@ -254,6 +272,7 @@ class Membership:
                 fenced=True,
                 clean=clean,
                 lost=sorted(lost),
+                damaged=sorted(damaged),
                 min_insync_replicas=settings.static_min_insync_replicas,
             )
         )

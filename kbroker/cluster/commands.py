@@ -50,6 +50,7 @@ class RegisterBroker(msgspec.Struct, frozen=True, array_like=True, tag="register
     clean: bool = True  # its last stop was a clean one
     lost: Sequence[tuple[UUID, int]] = []  # topic id and number of the partitions whose records it has lost
     min_insync_replicas: int | None = None  # of its static configuration
+    damaged: Sequence[tuple[UUID, int]] = []  # as `lost`, but a part is left: the last member of a set stays
 
 
 class FenceBroker(msgspec.Struct, frozen=True, array_like=True, tag="fence"):

@@ -14,8 +14,9 @@ from kbroker.errors import ErrorCode, KafkaError
 CLUSTER = 1  # several brokers; each partition has one replica
 REPLICATION = 2  # followers, in-sync sets, reassignments
 MOVE_LEADERS = 3  # leaders leave a full disk
+DAMAGED_LOGS = 4  # a registration tells damaged logs from lost ones
 
-LEVEL = MOVE_LEADERS  # the highest that this version knows
+LEVEL = DAMAGED_LOGS  # the highest that this version knows
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
 _LEVELS: dict[type, int] = {
@@ -42,4 +43,6 @@ def level_of(command: c.Command) -> int:
     if isinstance(command, c.CreateTopics | c.CreatePartitions):
         replicated = any(len(replicas) > 1 for topic in command.topics for replicas in topic.replicas)
         return REPLICATION if replicated else CLUSTER
+    if isinstance(command, c.RegisterBroker) and command.damaged:
+        return DAMAGED_LOGS
     return _LEVELS.get(type(command), CLUSTER)

@@ -31,11 +31,13 @@ class Leadership:
 
     def registered(self, command: c.RegisterBroker, *, new_directory: bool) -> None:
         """Take a restarted broker out of the sets whose records it may lack, and end the epochs that it led."""
-        broker, lost = command.broker, set(command.lost)
+        broker, lost, damaged = command.broker, set(command.lost), set(command.damaged)
         for topic, index, partition in self._changing(broker):
             if new_directory or (topic.id, index) in lost:
                 if len(partition.replicas) > 1:  # rule 7a. An only replica goes on with what it has.
                     self._shrink(partition, (broker,), floor=0)
+            elif (topic.id, index) in damaged:
+                self._shrink(partition, (broker,), floor=1)
             elif not command.clean:
                 self._shrink(partition, (broker,), floor=partition.majority)
             if not self._keep_led(partition) and partition.leader == broker:  # rule 9

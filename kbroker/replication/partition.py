@@ -179,8 +179,6 @@ class Partition:
     def lead(self, leader: BrokerId, epoch: int, leading: LeaderRole | None = None) -> None:
         """Serve as the leader of `epoch`; without `leading`, as the only replica."""
         self._take_role(leader, epoch, leading, None, leads=True)
-        if self.leading is not None:
-            self.log.save_found_start()
 
     def follow(self, leader: BrokerId, epoch: int, following: FollowerRole | None = None) -> None:
         """Stop leading: `leader` leads in `epoch`, or no broker does."""
@@ -201,6 +199,8 @@ class Partition:
         assert epoch >= before, f"{self.tp}: leader epoch {epoch} after {before}"
         self.leader, self.leader_epoch, self.is_leader = leader, epoch, leads
         self._replace_roles(leading, following)
+        if self.is_replicated:
+            self.log.save_found_start()
         if epoch != before or leads != led:  # rule 18: other records may take the offsets that are waited for
             self._fail_waiters(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             self.call_watchers()

@@ -58,6 +58,7 @@ class CheckpointFile:
 
     __slots__ = (
         "_disk",
+        "_failed",
         "_folder",
         "_fsync",
         "_health",
@@ -85,6 +86,7 @@ class CheckpointFile:
         self._health = health
         self._fsync = fsync
         self._writing = False  # in the background
+        self._failed = False  # the last write did
         self._outdated = (
             False  # `write_now` was called since the content that is written in the background was made
         )
@@ -95,6 +97,11 @@ class CheckpointFile:
     def idle(self) -> bool:
         """Whether nothing is written in the background."""
         return not self._writing
+
+    @property
+    def behind(self) -> bool:
+        """Whether a write is in progress, or the last one has failed."""
+        return self._writing or self._failed
 
     def read(self) -> None:
         """Read the file; there are no offsets when it is missing. Raises ValueError when it is damaged, OSError."""
@@ -121,7 +128,7 @@ class CheckpointFile:
     def write_now(self) -> None:
         """Replace the file. Durable when this returns; raises OSError."""
         # even if this fails: the rename may have been done
-        self._outdated = True
+        self._outdated = self._failed = True
         mark = self.deleted.begin()
         # a thread may be writing the other name
         fresh = prepare_file(
@@ -130,6 +137,7 @@ class CheckpointFile:
         self._disk.rename(fresh, self._path)
         if self._fsync:
             self._disk.sync_dir(self._folder)
+        self._failed = False
         self.deleted.written(mark)
 
     def write_in_background(self, done: Done) -> None:
@@ -183,7 +191,7 @@ class CheckpointFile:
         self._end(waiters, mark, error)
 
     def _end(self, waiters: list[Done], mark: int, error: BaseException | None) -> None:
-        self._writing = False
+        self._writing, self._failed = False, error is not None
         if error is None:
             self.deleted.written(mark)
         for done in waiters:

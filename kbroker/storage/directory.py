@@ -391,14 +391,16 @@ class LogDirectory:
             # The checkpoint may be the only sign of the loss: it stays until the cluster has heard of that.
             found.lost, start = True, 0
         elif replaceable and not self._may_have_gaps(opened):
-            missing = yield from first_missing(self.disk, found.segments, start=start, point=trusted)
+            # without fsync, a power cut may keep the removal of segments and lose the start that allowed it
+            point = trusted if self.fsync or self._clean else 0
+            missing = yield from first_missing(self.disk, found.segments, start=start, point=point)
             if missing is not None:
                 found.lost = True
                 logger.error(
                     "a segment is missing or too short",
                     partition=str(opened.tp),
                     offset=missing,
-                    cure="none is needed: the partition is fetched anew. To free space, lower retention.bytes",
+                    cure="none is needed if another replica is whole. To free space, lower retention.bytes",
                 )
         reached = self.checkpoints.reached(opened.tp)
         if found.segments or not reached:
@@ -427,13 +429,17 @@ class LogDirectory:
 
     def put_aside(self, tp: TopicPartition, why: str) -> None:
         """Rename a partition's folder of unknown origin to `-stray`, as Kafka does: its data is kept, and not served."""
-        damaged = self.logs.pop(tp, None)  # recovered and flushed, and not in use yet
-        if damaged is not None:
-            damaged.release()
+        self.release_log(tp)
         self._rename_aside(tp, why)
         self.checkpoints.remove(tp)
         self.checkpoints.write_without_deleted()  # who is named and has no folder is taken for lost
         self._unchecked.done(tp)
+
+    def release_log(self, tp: TopicPartition) -> None:
+        """Forget a log that is recovered and flushed, and not in use yet. Its files stay."""
+        log = self.logs.pop(tp, None)
+        if log is not None:
+            log.release()
 
     def _rename_aside(self, tp: TopicPartition, why: str) -> None:
         self._seen.pop(tp, None)

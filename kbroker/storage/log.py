@@ -734,7 +734,7 @@ class PartitionLog:
 
     def restart_at(self, offset: int) -> None:
         """Remove all records and begin anew at `offset`, as a follower does when the leader's log starts beyond its own."""
-        self._lower_checkpoints(min(offset, self.start))
+        self._lower_checkpoints(min(offset, self.saved_start))
         try:
             self.end_installation()
             self._drop_unwritten()
@@ -792,7 +792,10 @@ class PartitionLog:
         return count
 
     def save_found_start(self) -> None:
-        """Save a start that only the first segment's name tells: a replica would take it for a loss at its next start."""
+        """Save a log start that only the first segment's name tells.
+
+        A replica whose first segment begins behind the saved log start counts as damaged when it is opened.
+        """
         if self.start > self.context.checkpoints.starts.get(self.tp, 0):
             self._save_start()
 

@@ -23,7 +23,7 @@ def first_missing(disk: Disk, segments: list[Segment], *, start: int, point: int
     """
     segments = segments[retention.below(segments, start) :]
     # A follower that begins anew lowers its recovery point first, and saves its new start last.
-    if segments and start < segments[0].base <= point:
+    if segments and start < min(segments[0].base, point):
         return start
     for segment, following in pairwise(segments):
         yield 0

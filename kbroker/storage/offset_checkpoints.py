@@ -37,7 +37,7 @@ class OffsetCheckpoints:
         self._recovery = file(RECOVERY_FILE)
         self._starts = file(STARTS_FILE)
         self._watermarks = file(WATERMARKS_FILE)  # hints: min(this, log end)
-        self._files = (self._recovery, self._starts, self._watermarks)
+        self._files = (self._starts, self._recovery, self._watermarks)  # the order of writes: see `save`
         self.compacted = CompactedOffsets(file(COMPACTED_FILE), clock=clock, health=health)
 
     @property
@@ -95,7 +95,16 @@ class OffsetCheckpoints:
     def save(self, done: Done) -> None:
         """Write recovery points and watermarks in a thread; `done` when the recovery points are on the disk."""
         self._watermarks.write_in_background(_nothing_waits)
-        self._recovery.write_in_background(done)
+        if self._starts.behind:  # a new recovery point beside an old log start says that segments are missing
+            self._starts.write_in_background(partial(self._save_points, done))
+        else:
+            self._recovery.write_in_background(done)
+
+    def _save_points(self, done: Done, error: BaseException | None) -> None:
+        if error is None:
+            self._recovery.write_in_background(done)
+        else:
+            done(error)
 
     def lower(self, tp: TopicPartition, offset: int) -> None:
         """Let the recovery point be at most `offset`, to which the log is about to be cut. Durable when this returns."""

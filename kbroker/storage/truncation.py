@@ -42,7 +42,7 @@ class Truncation:
     def begin(self) -> None:
         """Lower the recovery point."""
         log = self._log
-        point = min(self._offset, log.start) if self._restart else self._offset
+        point = min(self._offset, log.saved_start) if self._restart else self._offset
         log.context.checkpoints.lower_in_background(log.tp, point, self._point_lowered)
 
     def cancel(self) -> None:

@@ -1,20 +1,34 @@
 """A replica that lacks closed segments is fetched anew. A log that is whole keeps its folder."""
 
+import errno
+
 import pytest
 
+from kbroker.cluster import features
+from kbroker.storage.offset_checkpoints import STARTS_FILE
 from tests.sim.broker import DATA_DIR
+from tests.sim.cluster import SimCluster
 
 # each fills a segment
 VALUES = [letter * 600_000 for letter in (b"a", b"b", b"c")]
+CHECKPOINT_SECONDS = 70
 
 
 def path(base, suffix="log"):
     return f"{DATA_DIR}/t-0/{base:020}.{suffix}"
 
 
-def fill(sim, replicas=(0, 1, 2)):
+def create(sim, replicas=(0, 1, 2)):
     sim.wait(sim.client.create_topic("t", replicas=[list(replicas)], config={"segment.bytes": str(1 << 20)}))
-    for value in VALUES:
+
+
+def fill(sim, replicas=(0, 1, 2)):
+    create(sim, replicas)
+    produce(sim, *VALUES)
+
+
+def produce(sim, *values):
+    for value in values:
         sim.wait(sim.client.produce("t", 0, value))
 
 
@@ -88,3 +102,85 @@ def test_segments_that_were_gone_before_the_log_had_followers_are_no_loss(sim):
 
     assert [] == [line for each in sim.brokers for line in each.lines("put aside")]
     assert VALUES[1:] == sim.wait(sim.client.values("t"))
+
+
+def test_a_removed_segment_that_held_the_recovery_point_comes_back(sim):
+    create(sim)
+    produce(sim, b"old")
+    sim.run(CHECKPOINT_SECONDS)
+    produce(sim, *VALUES)
+    sim[0].kill()
+    sim[0].disk.remove(path(0))
+
+    lead_again(sim)
+
+    assert [b"old", *VALUES] == sim.wait(sim.client.values("t"))
+
+
+@pytest.mark.parametrize("base", [0, 1, 2])
+def test_the_last_member_serves_what_is_left_when_all_lack_a_segment_and_start_together(sim, base):
+    fill(sim)
+    sim.stop()
+    for broker in sim.brokers:
+        broker.disk.remove(path(base))
+
+    lead_again(sim)
+
+    assert VALUES[:base] + VALUES[base + 1 :] == sim.wait(sim.client.values("t"))
+    assert 1 == sum(len(each.lines("damaged log is served")) for each in sim.brokers)
+
+
+def test_a_damaged_replica_is_fetched_anew_while_the_others_are_not_upgraded(monkeypatch):
+    monkeypatch.setattr(features, "LEVEL", features.MOVE_LEADERS)
+    with SimCluster(3) as sim:
+        sim.start()
+        fill(sim)
+        sim.stop(sim[0])
+        sim[0].disk.remove(path(0))
+        monkeypatch.undo()
+
+        lead_again(sim)
+
+        assert VALUES == sim.wait(sim.client.values("t"))
+        assert sim[0].state.level_in_use < features.DAMAGED_LOGS
+
+
+@pytest.mark.parametrize("fault", ["power cut", "failed write"])
+def test_a_follower_that_began_anew_and_could_not_save_its_log_start_is_whole(sim, fault):
+    def saves_start(operation, name):
+        return STARTS_FILE in name and sim[2].disk.exists(path(2))
+
+    create(sim)
+    produce(sim, b"old")
+    sim.stop(sim[2])
+    produce(sim, *VALUES)
+    sim.wait(sim.client.delete_records("t", 0, 2))
+    sim[2].start()
+    if fault == "power cut":
+        sim[2].power_cut_at(saves_start, "all")
+        sim.until(lambda: not sim[2].running)
+    else:
+        sim[2].fail_disk(errno.EMFILE, saves_start)
+        sim.until(lambda: sim[2].lines("log start not saved"))
+        sim[2].mend_disk()
+    lead_again(sim)
+    sim.run(CHECKPOINT_SECONDS)
+    sim[2].kill()
+
+    sim.start()
+
+    assert [] == sim[2].lines("put aside")
+
+
+def test_without_fsync_a_deletion_whose_log_start_a_power_cut_took_is_no_loss():
+    with SimCluster(3, options={"kbroker.fsync.before.ack": "false"}) as sim:
+        sim.start()
+        fill(sim)
+        sim.run(CHECKPOINT_SECONDS)
+        sim.wait(sim.client.delete_records("t", 0, 1))
+        sim[0].kill()
+        sim[0].disk.remove(f"{DATA_DIR}/{STARTS_FILE}")
+
+        lead_again(sim)
+
+        assert [] == sim[0].lines("put aside")
