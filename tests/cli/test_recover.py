@@ -91,7 +91,7 @@ def test_a_second_recovery_is_refused(survivor):
 
 @pytest.mark.parametrize("in_sync", [True, False])
 def test_replicated_partitions_go_on_from_the_recovered_replica(tmp_path, in_sync):
-    with Cluster(3, data_dir=tmp_path) as cluster:
+    with Cluster(3, data_dir=tmp_path, kbroker_replica_slow_ms=60_000) as cluster:
         cluster.create_topic("copied", 3, {"min.insync.replicas": 3 if in_sync else 2}, replication_factor=3)
         produce(cluster, b"old", "copied")
         if not in_sync:

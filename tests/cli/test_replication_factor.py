@@ -39,6 +39,8 @@ def test_topics_gain_and_lose_replicas_with_their_records(cli, monkeypatch):
 
         assert "the cluster has 3" in cli("topic", "alter", "a", "-r", 4, code=1).err
         assert 0 == cli("topic", "alter", "*", "-r", 3, "--output", "json").json["moving"]
+        # other brokers may learn of a change a moment later
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster[cluster.controller()].bootstrap_servers)
         cli("topic", "alter", "b", "--config", "min.insync.replicas=2")
         assert "min.insync.replicas=1" in cli("topic", "alter", "b", "-r", 1, code=1).err
         cli("topic", "alter", "a", "-r", 1)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -22,6 +23,7 @@ STORED_SOURCES = {1, 2, 3, 7, 8}
 LOOKED_UP_MS = 1_577_836_850_000
 LONG_VALUE = 200  # bytes; longer ones are known by their hash
 FETCH_BYTES = 1 << 20
+LOADING_SECONDS_MAX = 30
 # Brokers forget a producer a day after the time of its last record; those of a later time stay known.
 PRODUCERS_STAY_KNOWN_MS = 4_000_000_000_000
 
@@ -167,10 +169,22 @@ def _quotas(wire: Wire) -> dict[str, dict[str, float]]:
     }
 
 
+def _loaded_groups(wire: Wire) -> dict[str, Any]:
+    """Describe all groups. A broker may serve before it has loaded them."""
+    deadline = time.monotonic() + LOADING_SECONDS_MAX
+    while True:
+        listed = wire.ask(LIST_GROUPS, 4)
+        groups = wire.ask(DESCRIBE_GROUPS, 5, groups=[group.group_id for group in listed.groups]).groups
+        errors = {each.error_code for each in (listed, *groups)} - {0}
+        if not errors:
+            return {group.group_id: group for group in groups}
+        assert time.monotonic() < deadline, f"groups are answered with the errors {errors}"
+        time.sleep(0.05)
+
+
 def _groups(wire: Wire) -> dict[str, Any]:
-    names = [group.group_id for group in wire.ask(LIST_GROUPS, 4).groups]
-    found = {group.group_id: group for group in wire.ask(DESCRIBE_GROUPS, 5, groups=names).groups}
-    asked = [{"group_id": name, "topics": None} for name in names]
+    found = _loaded_groups(wire)
+    asked = [{"group_id": name, "topics": None} for name in found]
     committed = wire.ask(OFFSET_FETCH, 8, groups=asked).groups if asked else ()
     return {
         each.group_id: {
