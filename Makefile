@@ -48,7 +48,7 @@ PYTEST := $(BIN)/python -m pytest
 endif
 # What `make test` runs of the unit tests on the build too: the tenth of them that drives compiled modules hardest. Stock
 # clients and kills run on the build alone. `make everything` leaves nothing out.
-TENTH := tests/test_slow_logs.py tests/net tests/replication tests/server/test_large_requests.py
+TENTH := tests/test_slow_logs.py tests/test_cold_reads.py tests/net tests/replication tests/server/test_large_requests.py
 # The tenth of the compat scenarios that `make test` runs on three brokers too: those that meet several brokers.
 CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
 COMPAT_TESTS ?= tests/compat

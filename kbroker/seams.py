@@ -72,6 +72,9 @@ class File(Protocol):
         Only the kernel may read it (sendmsg): a process that reads a truncated page is killed.
         """
 
+    def is_cached(self, at: int, size: int) -> bool:
+        """Tell whether the page cache has these bytes of the memory map, so that sending them does not wait."""
+
     def truncate(self, size: int) -> None: ...
 
     def sync(self) -> None:

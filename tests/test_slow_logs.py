@@ -69,16 +69,16 @@ class Client:
     """A connection that writes to one partition and reads from it."""
 
     def __init__(self, streams, partition, chance):
-        self._reader, self.writer = streams
+        self.reader, self.writer = streams
         self._partition = partition
         self._chance = chance
         self.values = []  # all that were sent
 
-    def _send(self, request):
+    def send_request(self, request):
         self.writer.write(b"".join(encode_request(request, VERSION, 1, "test")))
 
     async def _response(self, kind):
-        frame = await self._reader.readexactly(int.from_bytes(await self._reader.readexactly(4)))
+        frame = await self.reader.readexactly(int.from_bytes(await self.reader.readexactly(4)))
         return decode_response(kind, VERSION, memoryview(frame))[1].responses[0]
 
     def send(self, size, acks=-1, timeout_ms=WAIT_S * 1000):
@@ -86,7 +86,7 @@ class Client:
         batch = build_batch([record(self.values[-1], timestamp=int(time.time() * 1000))])
         data = PartitionProduceData(index=self._partition, records=batch)
         topic = TopicProduceData(name="orders", partition_data=[data])
-        self._send(ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=[topic]))
+        self.send_request(ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=[topic]))
 
     async def acknowledged_offset(self, error=ErrorCode.NONE):
         [answer] = (await self._response(ProduceResponse)).partition_responses
@@ -96,7 +96,7 @@ class Client:
     async def check_record_at(self, offset):
         wanted = FetchPartition(partition=self._partition, fetch_offset=offset, partition_max_bytes=1)
         topic = FetchTopic(topic="orders", partitions=[wanted])
-        self._send(FetchRequest(max_wait_ms=WAIT_S * 1000, min_bytes=1, max_bytes=1, topics=[topic]))
+        self.send_request(FetchRequest(max_wait_ms=WAIT_S * 1000, min_bytes=1, max_bytes=1, topics=[topic]))
         [answer] = (await self._response(FetchResponse)).partitions
         assert self.values[offset] in bytes(answer.records)
 

@@ -22,11 +22,8 @@ def next_piece(region: Region, stream: Stream, buffers: Buffers) -> Buffer | Non
     scratch = buffers.send
     try:
         if size >= REGION_MAP_MIN and not stream.copies:
-            # both ends are in the page cache: so is, in all likelihood, what lies between
-            region.file.read_into(scratch[:1], region.at, wait=False)
-            region.file.read_into(scratch[:1], region.at + size - 1, wait=False)
             mapped = region.file.map(region.at + size)
-            if mapped is not None:
+            if mapped is not None and region.file.is_cached(region.at, size):
                 return mapped[region.at : region.at + size]
         count = region.file.read_into(scratch[:size], region.at, wait=False)
     except BlockingIOError:

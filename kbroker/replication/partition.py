@@ -440,12 +440,12 @@ class Partition:
     # -- read
 
     def read(
-        self, offset: int, max_bytes: int, *, at_least_one: bool, decided: bool = False
+        self, offset: int, max_bytes: int, *, at_least_one: bool, decided: bool = False, wait: bool = True
     ) -> Region | None:
         """Whole batches from the one that holds `offset`, below the high watermark; None when there are none.
 
         `decided`: only what lies below the last stable offset. OFFSET_OUT_OF_RANGE below the log's start or beyond
-        its end; between what may be read and the end a reader waits.
+        its end; between what may be read and the end a reader waits. `wait`: see `PartitionLog.read`.
         """
         log = self.log
         if offset < log.start or offset > log.end:
@@ -455,7 +455,7 @@ class Partition:
         up_to = self.last_stable_offset if decided else self.high_watermark
         if offset >= up_to:
             return None
-        return log.read(offset, up_to=up_to, max_bytes=max_bytes, min_one=at_least_one)
+        return log.read(offset, up_to=up_to, max_bytes=max_bytes, min_one=at_least_one, wait=wait)
 
     @property
     def last_stable_offset(self) -> int:

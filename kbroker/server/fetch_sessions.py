@@ -21,6 +21,7 @@ from kbroker.seams import Clock, Random
 from kbroker.security.acls import Resource
 from kbroker.server.call import Access
 from kbroker.storage.region import Region
+from kbroker.storage.scan import NotCached
 
 # Bytes that must be left in the response for a partition to be watched when it had nothing.
 ROOM_MIN = 1
@@ -105,8 +106,10 @@ class SessionPartition:
         """Tell whether the high watermark or the log start differs from the last response."""
         return data.high_watermark != self.sent_watermark or data.log_start_offset != self.sent_start
 
-    def read(self, partitions: Replicas, room: int, *, at_least_one: bool) -> PartitionData:
-        """Read the next records, at most `room` bytes."""
+    def read(
+        self, partitions: Replicas, room: int, *, at_least_one: bool, wait: bool = True
+    ) -> PartitionData:
+        """Read the next records, at most `room` bytes. Without `wait`, raises NotCached in place of reading the disk."""
         access = self.session.access
         if not (
             access is None or self.topic in access.topics or access.allows(Resource.TOPIC, self.topic, True)
@@ -129,7 +132,7 @@ class SessionPartition:
                 return elsewhere
             decided = self.session.decided_only
             region = partition.read(
-                self.offset, min(room, self.max_bytes), at_least_one=at_least_one, decided=decided
+                self.offset, min(room, self.max_bytes), at_least_one=at_least_one, decided=decided, wait=wait
             )
             aborted = None
             if decided:
@@ -195,12 +198,13 @@ def _error_of(index: int, error: ErrorCode) -> PartitionData:
 class ReadResult:
     """The records, errors and offsets that were read from a session's ready partitions."""
 
-    __slots__ = ("answers", "failed", "size")
+    __slots__ = ("answers", "failed", "not_cached", "size")
 
     def __init__(self) -> None:
         self.answers: list[tuple[SessionPartition, PartitionData]] = []
         self.size = 0  # bytes of records
         self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
+        self.not_cached: list[NotCached] = []  # if there are any, the result is not complete
 
 
 class FetchSession:
@@ -271,13 +275,18 @@ class FetchSession:
             self.ready.pop(entry, None)
             self.unsent_changes.pop(entry, None)
 
-    def read_ready(self, partitions: Replicas, max_bytes: int, *, incremental: bool) -> ReadResult:
+    def read_ready(
+        self, partitions: Replicas, max_bytes: int, *, incremental: bool, wait: bool = True
+    ) -> ReadResult:
         """Read the ready partitions, at most `max_bytes` beyond the first batch.
 
         An incremental response names only partitions with records, an error, or another watermark or start than before.
         """
         found = ReadResult()
-        self.read_some(list(self.ready), found, partitions, max_bytes, incremental=incremental)
+        entries = list(self.ready)
+        self.read_some(entries, found, partitions, max_bytes, incremental=incremental, wait=wait)
+        if found.not_cached:  # all are read again, and none has had its turn
+            self.ready = dict.fromkeys(entries)
         return found
 
     def read_some(
@@ -288,12 +297,17 @@ class FetchSession:
         max_bytes: int,
         *,
         incremental: bool,
+        wait: bool = True,
     ) -> None:
         """Read `entries`, some of the ready partitions, and add the results to `found`."""
         ready = self.ready
         for entry in entries:
             room = max_bytes - found.size
-            data = entry.read(partitions, max(room, 0), at_least_one=not found.size)
+            try:
+                data = entry.read(partitions, max(room, 0), at_least_one=not found.size, wait=wait)
+            except NotCached as headers:
+                found.not_cached.append(headers.with_traceback(None))
+                continue
             size = 0 if data.records is None else len(data.records)
             if size:
                 found.size += size

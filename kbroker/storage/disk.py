@@ -18,6 +18,7 @@ from functools import cache
 
 from kbroker.seams import Buffer, NotOpened
 from kbroker.storage.locks import RealLock
+from kbroker.storage.page_cache import is_resident
 
 # Descriptors kept open for data files. A common hard limit is 20,000 for the process and sockets need theirs; reopening
 # a file costs about 5 us, so a working set beyond this is slower, not wrong. Files in use are never closed.
@@ -158,6 +159,19 @@ class RealFile:
             self._unpin()
         self._disk._keep_map(self, mapped)
         return mapped
+
+    def is_cached(self, at: int, size: int) -> bool:
+        """Tell whether the page cache has these bytes. Where the system does not say, their two ends stand for all."""
+        mapped = self.map(at + size)
+        resident = None if mapped is None else is_resident(mapped[at : at + size])
+        if resident is not None:
+            return resident
+        try:
+            for position in (at, at + size - 1):
+                self.read_into(memoryview(bytearray(1)), position, wait=False)
+        except BlockingIOError:
+            return False
+        return True
 
     def truncate(self, size: int) -> None:
         """Cut (or zero-fill) the file to `size` bytes."""

@@ -74,8 +74,8 @@ class PartitionLog:
     Owns the offsets up to which records are appended and flushed. Batches that are not written yet have an owner of their
     own, and so has what lies in the folder: segments, leader epochs, producers, transactions, the log's start.
 
-    Reads of record bytes are left to whoever sends a Region. Finding one may read index files and batch headers, and
-    waits for the disk where the page cache has lost them: a consumer that begins far back costs some such reads.
+    Reads of record bytes are left to whoever sends a Region. Finding one may read batch headers, and the index files
+    of a segment that was not read lately.
     """
 
     __slots__ = (
@@ -995,11 +995,13 @@ class PartitionLog:
 
     # -- reading
 
-    def read(self, offset: int, *, up_to: int, max_bytes: int, min_one: bool = True) -> Region | None:
+    def read(
+        self, offset: int, *, up_to: int, max_bytes: int, min_one: bool = True, wait: bool = True
+    ) -> Region | None:
         """Find whole batches of one segment, from the one that holds `offset`, all below offset `up_to`.
 
         With `min_one` the first batch is included even if it is larger than `max_bytes`. None: there is nothing to
-        read.
+        read. Without `wait`, raises NotCached where batch headers would have to come from the disk.
         """
         written = self._unwritten.written
         if up_to > written:
@@ -1018,6 +1020,7 @@ class PartitionLog:
                 up_to,
                 max_bytes,
                 min_one,
+                wait,
             )
         except scan.Damaged as error:
             raise self.damaged(error) from error

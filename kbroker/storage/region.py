@@ -55,6 +55,7 @@ def find_region(
     up_to: int,
     max_bytes: int,
     min_one: bool,
+    wait: bool,
 ) -> Region | None:
     """Find whole batches of one segment, from the one that holds `offset`, all below offset `up_to`.
 
@@ -77,7 +78,9 @@ def find_region(
             indexes.keep(segment)
             damage = segment.damage
             end, limit = segments[at].base, segment.size if damage is None else damage.position
-        start, stop = segment.span(offset, end, limit, up_to=up_to, max_bytes=max_bytes, min_one=min_one)
+        start, stop = segment.span(
+            offset, end, limit, up_to=up_to, max_bytes=max_bytes, min_one=min_one, wait=wait
+        )
         if start < stop:
             return Region(log, segment.file, start, stop - start)
         if start < limit:

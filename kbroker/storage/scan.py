@@ -65,6 +65,19 @@ class Damaged(Exception):
         self.why = why
 
 
+class NotCached(Exception):
+    """Batch headers are not in the page cache, and the caller did not want to wait for the disk."""
+
+    def __init__(self, file: File, position: int) -> None:
+        super().__init__(file.path, position)
+        self._file = file
+        self._position = position
+
+    def load(self) -> None:
+        """Read the headers into the page cache. A thread calls this."""
+        self._file.read_into(memoryview(bytearray(_HEADERS_CHUNK)), self._position)
+
+
 def walk(file: File, at: int, end: int, *, chunk: int = _HEADERS_CHUNK) -> Iterator[BatchHeader]:
     """Yield the headers of the batches between file positions `at` and `end`. Raises Damaged at an invalid one."""
     unpack = _HEADER.unpack_from
@@ -122,7 +135,7 @@ def walk_produced_in_slices(file: File, at: int, end: int) -> Iterator[BatchHead
         at += 12 + length
 
 
-def seek(file: File, at: int, end: int, offset: int) -> tuple[int, int] | None:
+def seek(file: File, at: int, end: int, offset: int, *, wait: bool = True) -> tuple[int, int] | None:
     """Find the first batch whose last offset is at or beyond `offset`: the file positions of its begin and end.
 
     The search begins at file position `at`, where a batch must begin. None: there is no such batch.
@@ -134,7 +147,7 @@ def seek(file: File, at: int, end: int, offset: int) -> tuple[int, int] | None:
         start = at - from_
         if start + HEADER_SIZE > have:
             from_, start = at, 0
-            have = file.read_into(buffer[: end - at], at)
+            have = _read_headers(file, buffer[: end - at], at, wait=wait)
             if have < HEADER_SIZE:
                 break
         base, length, magic, last_offset_delta = unpack(buffer, start)
@@ -149,7 +162,7 @@ def seek(file: File, at: int, end: int, offset: int) -> tuple[int, int] | None:
     return None
 
 
-def boundary(file: File, at: int, end: int, target: int) -> int:
+def boundary(file: File, at: int, end: int, target: int, *, wait: bool = True) -> int:
     """Return the last file position up to `target` where a batch begins or ends, searching from such a position `at` on."""
     unpack = _BOUNDS.unpack_from
     buffer = memoryview(bytearray(min(_HEADERS_CHUNK, max(end - at, 0))))
@@ -158,7 +171,7 @@ def boundary(file: File, at: int, end: int, target: int) -> int:
         start = at - from_
         if start + HEADER_SIZE > have:
             from_, start = at, 0
-            have = file.read_into(buffer[: end - at], at)
+            have = _read_headers(file, buffer[: end - at], at, wait=wait)
             if have < HEADER_SIZE:
                 break
         _, length, magic, _ = unpack(buffer, start)
@@ -169,6 +182,15 @@ def boundary(file: File, at: int, end: int, target: int) -> int:
             break
         at = after
     return at
+
+
+def _read_headers(file: File, view: memoryview, at: int, *, wait: bool) -> int:
+    try:
+        return file.read_into(view, at, wait=wait)
+    except BlockingIOError:
+        if wait:
+            raise
+        raise NotCached(file, at) from None
 
 
 def check(file: File, at: int, end: int) -> Iterator[tuple[int, int, int, int, int, int, int]]:

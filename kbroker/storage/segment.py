@@ -208,7 +208,15 @@ class Segment:
             del lasts[:RECENT_BATCHES], self.recent_positions[:RECENT_BATCHES]
 
     def span(
-        self, offset: int, end: int, limit: int, *, up_to: int, max_bytes: int, min_one: bool
+        self,
+        offset: int,
+        end: int,
+        limit: int,
+        *,
+        up_to: int,
+        max_bytes: int,
+        min_one: bool,
+        wait: bool = True,
     ) -> tuple[int, int]:
         """Return the file positions between which whole batches lie, from the one that holds `offset`, all below `up_to`.
 
@@ -221,7 +229,7 @@ class Segment:
             return limit, limit
         start = positions[at]
         if not at and start:
-            return self._old_span(offset, end, limit, up_to, max_bytes, min_one)
+            return self._old_span(offset, end, limit, up_to, max_bytes, min_one, wait)
         if up_to >= end:
             stop = limit
         else:
@@ -237,16 +245,16 @@ class Segment:
         return start, stop
 
     def _old_span(
-        self, offset: int, end: int, limit: int, up_to: int, max_bytes: int, min_one: bool
+        self, offset: int, end: int, limit: int, up_to: int, max_bytes: int, min_one: bool, wait: bool
     ) -> tuple[int, int]:
         """Return the same positions as `span` for batches that are not among the newest: by the index, then by headers."""
         index, file = self.index, self.file
         assert index is not None
-        first = scan.seek(file, index.floor(offset - self.base), limit, offset)
+        first = scan.seek(file, index.floor(offset - self.base), limit, offset, wait=wait)
         if first is None:
             return limit, limit
         start, after = first
-        stop = self._position_of(up_to, end, limit)
+        stop = self._position_of(up_to, end, limit, wait)
         if after > stop:
             return start, start
         target = start + max_bytes
@@ -258,10 +266,10 @@ class Segment:
         if known < after:
             known = after
         if known - start < max_bytes // 2:  # a fuller answer is not worth reading headers for more
-            known = scan.boundary(file, known, limit, target)
+            known = scan.boundary(file, known, limit, target, wait=wait)
         return start, known
 
-    def _position_of(self, up_to: int, end: int, limit: int) -> int:
+    def _position_of(self, up_to: int, end: int, limit: int, wait: bool) -> int:
         """Return the file position where the batches that lie whole below offset `up_to` end."""
         if up_to >= end:
             return limit
@@ -272,7 +280,7 @@ class Segment:
         if at or not positions[0]:
             return positions[at]
         assert self.index is not None
-        found = scan.seek(self.file, self.index.floor(up_to - self.base), limit, up_to)
+        found = scan.seek(self.file, self.index.floor(up_to - self.base), limit, up_to, wait=wait)
         return found[0] if found is not None else limit
 
     def indexed_position(self, offset: int) -> int:

@@ -769,6 +769,9 @@ class FakeFile:
         view[: len(piece)] = piece
         return len(piece)
 
+    def is_cached(self, at: int, size: int) -> bool:
+        return not self.cold
+
     def map(self, size: int) -> memoryview | None:
         if not self.mapped or size > len(self.data):
             return None
@@ -809,9 +812,10 @@ def test_a_region_is_sent_together_with_the_bytes_around_it(size):
     assert 1 == wire.sock.sends
 
 
-def test_cold_pages_are_read_by_a_thread_while_later_responses_wait():
+@pytest.mark.parametrize("size", [5000, 40_000])
+def test_cold_pages_are_read_by_a_thread_while_later_responses_wait(size):
     file = FakeFile(DATA, cold=True)
-    answer = [b"header", region_of(file, 0, 5000)]
+    answer = [b"header", region_of(file, 0, size)]
     wire = Wire(lambda wire, body: answer if body == ONE else b"next")
 
     wire.arrive(frame(ONE) + frame(TWO))
@@ -819,7 +823,7 @@ def test_cold_pages_are_read_by_a_thread_while_later_responses_wait():
     while wire.threads.step():
         wire.run()
 
-    assert b"header" + DATA[:5000] + b"next" == wire.sent
+    assert b"header" + DATA[:size] + b"next" == wire.sent
 
 
 def test_cold_pages_are_read_once_however_many_responses_wait_behind_them():

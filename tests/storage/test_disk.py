@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 import threading
 from pathlib import Path
 from typing import Any
@@ -158,6 +159,26 @@ def test_a_file_is_unmapped_when_it_was_not_read_between_two_looks(tmp_path: Pat
 
     assert [busy] == [file for file in files if file.path in Path("/proc/self/maps").read_text()]
     assert b"abc" == bytes(idle.map(3))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux is asked for its page cache")
+def test_bytes_are_not_cached_while_pages_between_their_ends_are_missing(tmp_path: Path) -> None:
+    file = RealDisk().open(str(tmp_path / "a"), create=True)
+    file.append([b"a" * 10_000])
+    file.truncate(64 << 20)  # a hole has no pages
+    file.append([b"z" * 10_000])
+
+    assert file.is_cached(1, 9_999)
+    assert file.is_cached(file.size - 9_999, 9_999)
+    assert not file.is_cached(1, file.size - 1)
+
+
+def test_written_bytes_count_as_cached_where_the_system_does_not_say(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(disk_module, "is_resident", lambda mapped: None)
+    file = RealDisk().open(str(tmp_path / "a"), create=True)
+    file.append([b"abc"])
+
+    assert file.is_cached(0, 3)
 
 
 def test_a_map_grows_with_the_file_and_outlives_it(tmp_path: Path) -> None:

@@ -100,6 +100,9 @@ class MemoryFile:
         self._disk.alive()
         return None
 
+    def is_cached(self, at: int, size: int) -> bool:
+        return True
+
     def truncate(self, size: int) -> None:
         inode = self._open()
         self._disk.operation("truncate", self.path)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from kbroker.cooperative import Pace, Work, is_large, slices
 from kbroker.errors import KafkaError
 from kbroker.net.responses import Slot
@@ -30,6 +32,7 @@ from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.large_requests import DECODED_TIMES, Answer, Awaited, in_slices
 from kbroker.server.services import Services
 from kbroker.storage.region import Region
+from kbroker.storage.scan import NotCached
 
 logger = logs.get_logger("server")
 
@@ -42,6 +45,8 @@ WAITING_PARTITIONS_MAX = 100
 # connection; the default of clients is half a second.
 WAIT_MS_MAX = 60_000
 READ_COMMITTED = 1
+# Times that a thread loads batch headers for one request. Then the loop reads them: the page cache keeps nothing.
+LOADS_MAX = 8
 
 
 Topics = dict[TopicKey, FetchableTopicResponse]
@@ -76,7 +81,9 @@ def handle_fetch(services: Services, call: Call, request: FetchRequest) -> Answe
         for forgotten in request.forgotten_topics_data:
             fetch.forget(forgotten, forgotten.partitions)
         fetch.end_if_empty()
-        found = fetch.read_ready()
+        found = fetch.read_ready(wait=False)
+        if found.not_cached:
+            return fetch.wait_for_disk(found)
         return fetch.answer(found) if fetch.is_enough(found) else fetch.wait()
     except BaseException:
         fetch.abandon()
@@ -101,6 +108,11 @@ def _session_of(services: Services, call: Call, request: FetchRequest) -> FetchS
     return session
 
 
+def _load_headers(not_cached: list[NotCached]) -> None:
+    for headers in not_cached:
+        headers.load()
+
+
 class _Fetch:
     """One request while it is looked at and, perhaps, waits. Keeps nothing of the request but a few numbers: it may be
     large, and name a partition many times.
@@ -112,6 +124,7 @@ class _Fetch:
         "_by_id",
         "_call",
         "_incremental",
+        "_loads",
         "_max_bytes",
         "_min_bytes",
         "_pause",
@@ -142,6 +155,7 @@ class _Fetch:
         self._slot: Slot | None = None
         self._timer: Timer | None = None
         self._settle_requested = False
+        self._loads = 0  # number of the load of batch headers that is in progress; 0: none is
         self._pause: Pause | None = None  # its connection is not read from meanwhile
 
     # -- what is followed
@@ -169,10 +183,10 @@ class _Fetch:
 
     # -- what is found, and whether it is an answer
 
-    def read_ready(self) -> ReadResult:
+    def read_ready(self, *, wait: bool = True) -> ReadResult:
         """Look at what the ready partitions have now."""
         return self._session.read_ready(
-            self._services.partitions, self._max_bytes, incremental=self._incremental
+            self._services.partitions, self._max_bytes, incremental=self._incremental, wait=wait
         )
 
     def is_enough(self, found: ReadResult) -> bool:
@@ -242,15 +256,48 @@ class _Fetch:
 
     def wait(self) -> Slot:
         """Answer when the partitions have enough, one of them fails, or the time is over."""
+        slot = self._begin_waiting()
+        self._wait_for_records()
+        return slot
+
+    def wait_for_disk(self, found: ReadResult) -> Slot:
+        """Go on when a thread has read the batch headers that the page cache lacks. `max_wait_ms` counts from then."""
+        slot = self._begin_waiting()
+        self._load(found)
+        return slot
+
+    def _begin_waiting(self) -> Slot:
         self._slot = Slot(self.abandon)
         self._session.set_waiting(self)
+        if len(self._session.entries) > WAITING_PARTITIONS_MAX:
+            self._pause = Pause(self._call.connection, times=0)
+        return self._slot
+
+    def _wait_for_records(self) -> None:
         self._session.watch_ready()
         self._timer = self._services.clock.call_at(
             self._services.clock.monotonic() + self._wait_ms * 0.001, self.answer_now
         )
-        if len(self._session.entries) > WAITING_PARTITIONS_MAX:
-            self._pause = Pause(self._call.connection, times=0)
-        return self._slot
+
+    def _load(self, found: ReadResult) -> None:
+        self._loads += 1
+        self._services.directory.threads.run(partial(_load_headers, found.not_cached), self._loaded)
+
+    def _loaded(self, _: None, error: BaseException | None) -> None:
+        """Look again. After an error the loop reads by itself, so that the log reports it."""
+        if self._slot is None:
+            return
+        try:
+            found = self.read_ready(wait=error is not None or self._loads >= LOADS_MAX)
+            if found.not_cached:
+                self._load(found)
+            elif self.is_enough(found):
+                self._finish(found)
+            else:
+                self._loads = 0
+                self._wait_for_records()
+        except Exception as raised:  # noqa: BLE001 - a door: the end of a thread's work calls this
+            self.failed(raised)
 
     def ready(self) -> None:
         """A partition moved: look once all of them have settled in this turn."""
@@ -261,7 +308,7 @@ class _Fetch:
     def settle(self) -> None:
         """Look again, now that all partitions have settled."""
         self._settle_requested = False
-        if self._slot is None:
+        if self._slot is None or self._loads:
             return
         found = self.read_ready()
         if self.is_enough(found):

@@ -1,0 +1,141 @@
+"""A consumer whose records are not in the page cache holds up no other client. Real sockets and threads."""
+
+import errno
+import threading
+
+import pytest
+
+from kbroker.errors import ErrorCode
+from kbroker.protocol.frames import decode_response
+from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from kbroker.storage.segment import RECENT_BATCHES
+from tests.support.memory_disk import MemoryFile
+from tests.test_slow_logs import SLOW, SMALL, VERSION, WAIT_S, serve, until
+
+WARM = SLOW + 1
+
+
+class PageCache:
+    """Has of partition SLOW only what was read since `cached` was cleared. Other reads are the disk's operation "read"."""
+
+    def __init__(self, monkeypatch):
+        self.cached = []
+        self.keeps_what_threads_read = True
+        self.error = None
+        read_into, loop_thread = MemoryFile.read_into, threading.current_thread()
+
+        def read(file, view, at, *, wait=True):
+            if f"/orders-{SLOW}/" in file.path and not any(at in each for each in self.cached):
+                if not wait:
+                    raise BlockingIOError
+                if self.error:
+                    raise self.error
+                file._disk.operation("read", file.path)
+                if self.keeps_what_threads_read or threading.current_thread() is loop_thread:
+                    self.cached.append(range(at, at + len(view)))
+            return read_into(file, view, at)
+
+        monkeypatch.setattr(MemoryFile, "read_into", read)
+
+
+@pytest.fixture
+def cache(monkeypatch):
+    return PageCache(monkeypatch)
+
+
+async def fill(client, size=SMALL):
+    """Write so many batches that the first ones are found by their headers."""
+    for _ in range(2 * RECENT_BATCHES + 1):
+        client.send(size)
+        await client.acknowledged_offset()
+
+
+def fetch(client, *partitions, **options):
+    wanted = [
+        FetchPartition(partition=each, fetch_offset=0, partition_max_bytes=1 << 20) for each in partitions
+    ]
+    options = {"max_wait_ms": 0, "min_bytes": 1, "max_bytes": 1} | options
+    client.send_request(FetchRequest(topics=[FetchTopic(topic="orders", partitions=wanted)], **options))
+
+
+async def fetched(client):
+    """Return a response's session id, and its partitions by number."""
+    frame = await client.reader.readexactly(int.from_bytes(await client.reader.readexactly(4)))
+    response = decode_response(FetchResponse, VERSION, memoryview(frame))[1]
+    return response.session_id, {each.partition_index: each for each in response.responses[0].partitions}
+
+
+@pytest.mark.parametrize("size", [SMALL, 30_000])
+def test_a_hanging_read_of_old_records_delays_no_other_answer_and_gives_no_empty_one(cache, size):
+    async def story(node, disk, clients):
+        await fill(clients[SLOW], size)
+        disk.slow = "read"
+        fetch(clients[SLOW], SLOW, max_bytes=2 * size + 200)
+        await until(lambda: disk.hangs.is_set() or disk.slow_on_the_loop)
+
+        await clients[WARM].write_and_read(SMALL)
+        disk.released.set()
+
+        _, answers = await fetched(clients[SLOW])
+        assert clients[SLOW].values[0] in bytes(answers[SLOW].records)
+        assert 0 == disk.slow_on_the_loop
+
+    serve(story)
+
+
+@pytest.mark.parametrize("order", [(SLOW, WARM), (WARM, SLOW)])
+def test_cold_and_warm_partitions_of_a_session_take_turns_in_the_order_of_the_request(cache, order):
+    async def story(node, disk, clients):
+        for each in order:
+            await fill(clients[each])
+        session, served = 0, []
+        for epoch in range(4):
+            cache.cached.clear()
+            fetch(clients[SLOW], *order, session_id=session, session_epoch=epoch)
+            session, answers = await fetched(clients[SLOW])
+            served += [number for number, data in answers.items() if data.records]
+
+        assert [*order, *order] == served
+
+    serve(story)
+
+
+@pytest.mark.parametrize("more_arrives", [True, False])
+def test_a_cold_fetch_below_its_min_bytes_waits_for_records_or_for_its_time(cache, more_arrives):
+    async def story(node, disk, clients):
+        await fill(clients[SLOW])
+        wait_ms = 2000 * WAIT_S if more_arrives else 10
+        fetch(clients[WARM], SLOW, min_bytes=50_000, max_bytes=1 << 20, max_wait_ms=wait_ms)
+        await until(lambda: cache.cached)
+        if more_arrives:
+            clients[SLOW].send(50_000)
+
+        _, answers = await fetched(clients[WARM])
+        assert all(value in bytes(answers[SLOW].records) for value in clients[SLOW].values)
+
+    serve(story)
+
+
+def test_a_fetch_is_answered_although_loaded_headers_leave_the_page_cache_at_once(cache):
+    async def story(node, disk, clients):
+        await fill(clients[SLOW])
+        cache.keeps_what_threads_read = False
+
+        await clients[SLOW].check_record_at(0)
+
+    serve(story)
+
+
+def test_a_failed_read_of_cold_headers_is_an_error_of_that_partition_alone(cache):
+    async def story(node, disk, clients):
+        for each in SLOW, WARM:
+            await fill(clients[each])
+        cache.error = OSError(errno.EMFILE, "Too many open files")
+
+        fetch(clients[SLOW], SLOW, WARM)
+
+        _, answers = await fetched(clients[SLOW])
+        assert ErrorCode.KAFKA_STORAGE_ERROR == answers[SLOW].error_code
+        assert clients[WARM].values[0] in bytes(answers[WARM].records)
+
+    serve(story)
