@@ -391,9 +391,7 @@ class LogDirectory:
             # The checkpoint may be the only sign of the loss: it stays until the cluster has heard of that.
             found.lost, start = True, 0
         elif replaceable and not self._may_have_gaps(opened):
-            # without fsync, a power cut may keep the removal of segments and lose the start that allowed it
-            point = trusted if self.fsync or self._clean else 0
-            missing = yield from first_missing(self.disk, found.segments, start=start, point=point)
+            missing = yield from first_missing(self.disk, found.segments, start=start, point=trusted)
             if missing is not None:
                 found.lost = True
                 logger.error(

@@ -172,15 +172,14 @@ def test_a_follower_that_began_anew_and_could_not_save_its_log_start_is_whole(si
     assert [] == sim[2].lines("put aside")
 
 
-def test_without_fsync_a_deletion_whose_log_start_a_power_cut_took_is_no_loss():
+def test_without_fsync_a_segment_that_was_removed_after_a_crash_comes_back():
     with SimCluster(3, options={"kbroker.fsync.before.ack": "false"}) as sim:
         sim.start()
         fill(sim)
         sim.run(CHECKPOINT_SECONDS)
-        sim.wait(sim.client.delete_records("t", 0, 1))
         sim[0].kill()
-        sim[0].disk.remove(f"{DATA_DIR}/{STARTS_FILE}")
+        sim[0].disk.remove(path(0))
 
         lead_again(sim)
 
-        assert [] == sim[0].lines("put aside")
+        assert VALUES == sim.wait(sim.client.values("t"))
