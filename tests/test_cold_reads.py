@@ -139,3 +139,16 @@ def test_a_failed_read_of_cold_headers_is_an_error_of_that_partition_alone(cache
         assert clients[WARM].values[0] in bytes(answers[WARM].records)
 
     serve(story)
+
+
+def test_a_full_response_reads_no_headers_of_further_partitions(cache):
+    async def story(node, disk, clients):
+        for each in SLOW, WARM:
+            await fill(clients[each])
+
+        fetch(clients[WARM], WARM, SLOW)
+        await fetched(clients[WARM])
+
+        assert [] == cache.cached
+
+    serve(story)

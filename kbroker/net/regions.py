@@ -6,11 +6,13 @@ from collections.abc import Callable
 
 from kbroker.net.buffers import Buffers
 from kbroker.net.streams import Stream
-from kbroker.seams import Buffer
+from kbroker.seams import Buffer, Threads
 from kbroker.storage.region import Region
 
 # From this size on a piece of a region is sent from a memory map, without a copy of ours.
 REGION_MAP_MIN = 32 << 10
+# Threads that read for consumers. They are a pool of their own, so that slow reads hold up no checkpoint.
+READ_THREADS_MAX = 6
 
 
 def next_piece(region: Region, stream: Stream, buffers: Buffers) -> Buffer | None:
@@ -31,6 +33,11 @@ def next_piece(region: Region, stream: Stream, buffers: Buffers) -> Buffer | Non
     if not count:
         raise OSError(f"{region.file.path} ends before byte {region.at + size}")
     return scratch[:count]
+
+
+def read_threads(threads: Threads) -> Threads:
+    """Return the threads that read from the disk what consumers ask for."""
+    return threads.pool("read", READ_THREADS_MAX)
 
 
 def read_ahead(region: Region, stream: Stream) -> Callable[[], None]:

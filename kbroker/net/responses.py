@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from kbroker.net.buffers import Buffers
-from kbroker.net.regions import next_piece, read_ahead
+from kbroker.net.regions import next_piece, read_ahead, read_threads
 from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, SHARE_BYTES, Stream, closed
 from kbroker.observe.meters import RequestMeter
 from kbroker.protocol.frames import encode_response
@@ -352,7 +352,7 @@ class ResponseQueue:
         if self._loading:
             return
         self._loading = True
-        self._threads.run(read_ahead(region, self._stream), self._on_loaded)
+        read_threads(self._threads).run(read_ahead(region, self._stream), self._on_loaded)
 
     def _on_loaded(self, _: None, error: BaseException | None) -> None:
         self._loading = False

@@ -1010,6 +1010,8 @@ class PartitionLog:
             return None
         if offset < self._start.offset:
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"{self.tp} starts at {self.start}")
+        if max_bytes <= 0 and not min_one:
+            return None
         try:
             return find_region(
                 self,

@@ -6,6 +6,7 @@ from functools import partial
 
 from kbroker.cooperative import Pace, Work, is_large, slices
 from kbroker.errors import KafkaError
+from kbroker.net.regions import read_threads
 from kbroker.net.responses import Slot
 from kbroker.observe import logs
 from kbroker.protocol.messages.fetch import (
@@ -45,7 +46,7 @@ WAITING_PARTITIONS_MAX = 100
 # connection; the default of clients is half a second.
 WAIT_MS_MAX = 60_000
 READ_COMMITTED = 1
-# Times that a thread loads batch headers for one request. Then the loop reads them: the page cache keeps nothing.
+# Times that a thread loads batch headers for one request. If they are still not cached, the loop reads them.
 LOADS_MAX = 8
 
 
@@ -281,7 +282,8 @@ class _Fetch:
 
     def _load(self, found: ReadResult) -> None:
         self._loads += 1
-        self._services.directory.threads.run(partial(_load_headers, found.not_cached), self._loaded)
+        threads = read_threads(self._services.directory.threads)
+        threads.run(partial(_load_headers, found.not_cached), self._loaded)
 
     def _loaded(self, _: None, error: BaseException | None) -> None:
         """Look again. After an error the loop reads by itself, so that the log reports it."""
