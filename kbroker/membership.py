@@ -209,7 +209,7 @@ class Membership:
                 and self._settings.node_id in topic.partitions[tp.partition].isr
             ):
                 logger.error("damaged log is served: no other replica is in sync", partition=str(tp))
-                self._directory.release_log(tp)  # it is opened again as an only replica's
+                self._directory.release_log(tp)  # `open_partitions` opens it again
             else:
                 self._directory.put_aside(
                     tp, "it lacks records that were flushed, and is fetched from its leader"

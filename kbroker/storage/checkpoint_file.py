@@ -86,7 +86,7 @@ class CheckpointFile:
         self._health = health
         self._fsync = fsync
         self._writing = False  # in the background
-        self._failed = False  # the last write did
+        self._failed = False  # the last write has failed
         self._outdated = (
             False  # `write_now` was called since the content that is written in the background was made
         )

@@ -792,9 +792,9 @@ class PartitionLog:
         return count
 
     def save_found_start(self) -> None:
-        """Save a log start that only the first segment's name tells.
+        """Save the log start offset if the checkpoint has a lower one.
 
-        A replica whose first segment begins behind the saved log start counts as damaged when it is opened.
+        A replica whose first segment begins above the saved log start counts as damaged when it is opened.
         """
         if self.start > self.context.checkpoints.starts.get(self.tp, 0):
             self._save_start()
