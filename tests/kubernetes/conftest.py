@@ -17,7 +17,7 @@ from tools import image
 @pytest.fixture(scope="session", autouse=True)
 def helm():
     if not shutil.which("helm", path=programs.PATH):
-        clients.missing("Helm", "install it, or build it with: python -m tests.kubernetes.programs")
+        clients.missing("Helm", "python -m tests.kubernetes.programs")
 
 
 @pytest.fixture(scope="session")

@@ -3,7 +3,7 @@
 The nodes (node.sh) hang on a bridge in one more network namespace, "outside". kubectl, Helm and the clients run there: they
 reach nodes and load balancers, but no pod, cluster address or cluster name. The host's network has no part in it.
 
-python -m tests.kubernetes.local            builds what is missing, where this machine can run the cluster
+python -m tests.kubernetes.local            installs what is missing, where this machine can run the cluster
 python -m tests.kubernetes.local COMMAND    starts the cluster, runs COMMAND outside of it (try bash), and stops it
 """
 
@@ -247,7 +247,7 @@ def main(command: list[str]) -> int:
     if cure := unfit_machine():
         print(f"no local cluster on this machine: {cure}", file=sys.stderr)
         return 1 if command else 0  # the tests that need none still run
-    programs.build()
+    programs.install()
     if image_is_stale():
         image.build()
     if not command:

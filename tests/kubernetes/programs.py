@@ -1,6 +1,7 @@
-"""Builds Kubernetes, etcd, CoreDNS and Helm from the Go modules in go/go.mod: `python -m tests.kubernetes.programs`.
+"""Installs the programs of the local cluster: `python -m tests.kubernetes.programs`.
 
-The result is cached outside the clone, in a folder named after the sources.
+Kubernetes, etcd, CoreDNS and Helm come from conda-forge. Go builds `pause` and fetches the definitions of custom resources.
+All of it is cached outside the clone.
 """
 
 from __future__ import annotations
@@ -13,9 +14,17 @@ import shutil
 import subprocess
 from pathlib import Path
 
-SOURCES = Path(__file__).with_name("go")
-CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kbroker" / "kubernetes"
-LINKS = "etcd kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet kubectl"
+from tools import conda
+
+PAUSE = Path(__file__).with_name("pause.go")
+CACHE = conda.CACHE.with_name("kubernetes")
+PACKAGES = (
+    "kubernetes-server=1.34.3",
+    "kubernetes-client=1.34.3",
+    "etcd=3.4.16",
+    "coredns=1.8.4",
+    conda.HELM,
+)
 
 # The definitions of the custom resources in helm/, from their makers' modules: the API server checks ours against them.
 DEFINITIONS = {
@@ -30,28 +39,22 @@ DEFINITIONS = {
     ],
 }
 
-
-def fingerprint() -> str:
-    sources = b"".join(path.read_bytes() for path in sorted(SOURCES.rglob("*.*")))
-    return hashlib.sha256(sources + repr(DEFINITIONS).encode()).hexdigest()[:12]
+BUILT = CACHE / hashlib.sha256(PAUSE.read_bytes() + repr((PACKAGES, DEFINITIONS)).encode()).hexdigest()[:12]
+PATH = os.pathsep.join([str(conda.folder_of(*PACKAGES)), os.environ["PATH"], "/usr/sbin", "/sbin"])
 
 
-BUILT = CACHE / fingerprint()
-PATH = os.pathsep.join([str(BUILT), os.environ["PATH"], "/usr/sbin", "/sbin"])
-
-
-def build() -> None:
-    """Make BUILT unless it exists. A second call waits for the first."""
+def install() -> None:
+    """Install the packages and make BUILT, unless they exist. A second call waits for the first."""
+    conda.install(*PACKAGES)
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "build.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if BUILT.exists():
             return
-        print(f"building Kubernetes into {BUILT}: 8 to 15 minutes, only the first time", flush=True)
         folder = CACHE / "unfinished"
         shutil.rmtree(folder, ignore_errors=True)
         fetch_definitions(folder / "definitions")
-        compile_programs(folder)
+        go("build", "-o", "pause", str(PAUSE), cwd=folder)
         folder.rename(BUILT)
 
 
@@ -63,33 +66,18 @@ def fetch_definitions(folder: Path) -> None:
             shutil.copy(root / file, folder)
 
 
-def compile_programs(folder: Path) -> None:
-    version = go("list", "-m", "-f", "{{.Version}}", "k8s.io/kubernetes").strip()
-    minor = version.split(".")[1]
-    variables = {
-        "k8s.io/component-base/version.gitVersion": version,
-        "k8s.io/component-base/version.gitMajor": 1,
-        "k8s.io/component-base/version.gitMinor": minor,
-        # The version that `helm template` assumes.
-        "helm.sh/helm/v3/pkg/chartutil.k8sVersionMinor": minor,
-    }
-    linking = " ".join(f"-X {name}={value}" for name, value in variables.items())
-    flags = ["-buildvcs=false", "-gcflags=all=-dwarf=false", f"-ldflags=-s -w {linking}"]
-    go("build", *flags, "-o", f"{folder}/", "./...", "helm.sh/helm/v3/cmd/helm")
-    for name in LINKS.split():
-        (folder / name).symlink_to("kubernetes")
-
-
-def go(*arguments: str, cwd: Path = SOURCES) -> str:
+def go(*arguments: str, cwd: Path) -> str:
     if not shutil.which("go"):
-        raise SystemExit("building Kubernetes needs Go 1.24 or newer on the PATH")
+        raise SystemExit("the local cluster needs Go on the PATH")
     environment = {**os.environ, "CGO_ENABLED": "0"}
     command = ["go", *arguments]
-    done = subprocess.run(command, cwd=cwd, env=environment, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        command, cwd=cwd, env=environment, capture_output=True, text=True, timeout=conda.INSTALL_S_MAX
+    )
     if done.returncode:
         raise SystemExit(f"{' '.join(command)} failed:\n{done.stdout}{done.stderr[-4000:]}")
     return done.stdout
 
 
 if __name__ == "__main__":
-    build()
+    install()
