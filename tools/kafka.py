@@ -14,6 +14,7 @@ mvn (Debian: apt install maven default-jre-headless).
 from __future__ import annotations
 
 import argparse
+import atexit
 import contextlib
 import fcntl
 import json
@@ -28,6 +29,8 @@ import time
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+
+from kbroker.children.ports import reserve_port
 
 HERE = Path(__file__).resolve().parent
 HOME = HERE.parent / ".cache" / "kafka"
@@ -347,10 +350,10 @@ class Kafka:
 
 
 def free_port() -> int:
-    """A loopback port that nobody has at this moment."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    """Return a loopback port for a server. The system gives it to nobody else until this process ends."""
+    reservation = reserve_port()
+    atexit.register(reservation.close)
+    return int(reservation.getsockname()[1])
 
 
 def _refuse_taken(*ports: int) -> None:

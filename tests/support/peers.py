@@ -6,11 +6,8 @@ address of a RecordingProxy, so that a client that came in through the proxy sta
 
 from __future__ import annotations
 
-import os
-import random
 import selectors
 import signal
-import socket
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -22,7 +19,7 @@ from cryptography.hazmat.primitives import serialization
 
 from tests.support.clients import require
 from tests.support.recording_proxy import RecordingProxy
-from tools.kafka import Kafka
+from tools.kafka import Kafka, free_port
 
 START_LIMIT_S = 60.0  # a JVM on a busy two-core machine; kbroker needs well under one second
 STOP_LIMIT_S = 60.0
@@ -243,24 +240,9 @@ class KafkaPeer(Peer):
         return self._kafka.pid != 0 and Path(f"/proc/{self._kafka.pid}").exists()
 
 
-_ports = random.Random(os.getpid())
-
-
 def free_ports(count: int) -> list[int]:
-    """`count` ports nobody uses, below the range from which the system takes ports for outgoing connections: a client's
-    connection must not sit on a port that a restarting broker wants back. Each call goes on where the last one ended: a
-    broker that is down at the moment wants its ports back too."""
-    ports: list[int] = []
-    while len(ports) < count:
-        port = _ports.randrange(20_000, 32_000)
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        if port not in ports:
-            ports.append(port)
-    return ports
+    """Reserve ports. No other test and no outgoing connection gets one, not while its broker restarts either."""
+    return [free_port() for _ in range(count)]
 
 
 def _line_within(process: subprocess.Popen[bytes], limit_s: float) -> bytes:
