@@ -12,6 +12,7 @@ from bench import comparison
 from bench.builds import build_of
 from bench.comparison import BEFORE, spread_of
 from bench.metrics import BY_KEY
+from tests.support.clients import require
 
 
 def verdict(key: str, before: list[float], now: list[float]) -> str:
@@ -68,6 +69,7 @@ def test_a_revision_is_taken_from_the_repository_and_kept(tmp_path):
         identity = ["-c", "user.name=a", "-c", "user.email=a@localhost"]
         subprocess.run(["git", *identity, *words], cwd=tmp_path, check=True, capture_output=True, timeout=30)
 
+    require("git", "apt-get install git")
     git("init", "-q")
     (tmp_path / "one.py").write_text("1")
     git("add", "one.py")
@@ -82,6 +84,7 @@ def test_a_revision_is_taken_from_the_repository_and_kept(tmp_path):
 
 
 def test_an_unknown_revision_is_named(tmp_path):
+    require("git", "apt-get install git")
     subprocess.run(["git", "init", "-q", str(tmp_path)], check=True, timeout=30)
 
     with pytest.raises(ValueError, match="no revision 'nowhere'"):
