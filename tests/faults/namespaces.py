@@ -80,7 +80,7 @@ def own_network() -> Iterator[Network]:
     libc = ctypes.CDLL(None, use_errno=True)
     with open("/proc/thread-self/ns/net") as before:
         if libc.unshare(CLONE_NEWNET):
-            pytest.skip(f"no network namespace ({os.strerror(ctypes.get_errno())}): run as root")
+            clients.missing("A network namespace", f"run as root ({os.strerror(ctypes.get_errno())})")
         try:
             with ExitStack() as stack:
                 yield Network(stack)

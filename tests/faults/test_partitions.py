@@ -8,7 +8,7 @@ import pytest
 from tests.faults.clusters import eventually, in_role, partition_of
 from tests.faults.namespaces import SeparatedCluster, own_network
 
-pytestmark = [pytest.mark.faults, pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
 
 @pytest.fixture
@@ -26,10 +26,10 @@ def cluster(network, new_cluster):
     ("role", "lost"),
     [
         ("leader", "in out"),
-        ("follower", "in out"),
-        ("controller", "in out"),
-        ("leader", "in"),
-        ("controller", "out"),
+        pytest.param("follower", "in out", marks=pytest.mark.long),
+        pytest.param("controller", "in out", marks=pytest.mark.long),
+        pytest.param("leader", "in", marks=pytest.mark.long),
+        pytest.param("controller", "out", marks=pytest.mark.long),
     ],
 )
 def test_the_majority_goes_on_without_a_broker_that_is_cut_off(network, cluster, load_on, role, lost):
@@ -51,6 +51,7 @@ def test_the_majority_goes_on_without_a_broker_that_is_cut_off(network, cluster,
     assert load.check() > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("with_controller", [True, False])
 def test_writes_go_on_while_two_brokers_reach_only_the_third(network, cluster, load_on, with_controller):
     load = load_on(cluster)
@@ -70,6 +71,7 @@ def test_writes_go_on_while_two_brokers_reach_only_the_third(network, cluster, l
     assert load.check() > 0
 
 
+@pytest.mark.long
 def test_nothing_is_acknowledged_while_every_broker_is_alone(network, cluster, load_on):
     load = load_on(cluster)
 
