@@ -21,11 +21,12 @@ PYTEST_ARGS ?=
 PEER ?= kbroker
 # Random runs of `make sim`.
 SEEDS ?= 200
-# Seconds after which a stage of `make test` is given up.
+# Seconds after which a stage is given up.
 UNIT_LIMIT ?= 900
-SIM_LIMIT ?= 900
+SIM_LIMIT ?= 1800
 FAULTS_LIMIT ?= 900
 COMPAT_LIMIT ?= 2700
+CONTAINERS_LIMIT ?= 1800
 
 # ON=compiled runs the broker, unit, faults and compat on the build of `make compiled`, not on the sources.
 ON ?= source
@@ -46,49 +47,48 @@ else
 KBROKER := $(BIN)/kbroker
 PYTEST := $(BIN)/python -m pytest
 endif
-# What `make test` runs of the unit tests on the build too: the tenth of them that drives compiled modules hardest. Stock
-# clients and kills run on the build alone. `make everything` leaves nothing out.
-TENTH := tests/test_slow_logs.py tests/test_cold_reads.py tests/net tests/replication tests/server/test_large_requests.py
-# The tenth of the compat scenarios that `make test` runs on three brokers too: those that meet several brokers.
+# The unit tests that `make integration` runs on the build too: the tenth that drives compiled modules hardest,
+# and those of the pytest plug-in, of which one needs Kafka's jars.
+TENTH := tests/test_pytest_plugin.py tests/test_slow_logs.py tests/test_cold_reads.py tests/net tests/replication tests/server/test_large_requests.py
+# The tenth of the compat scenarios that `make integration` runs on three brokers too: those that meet several brokers.
 CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
 COMPAT_TESTS ?= tests/compat
+KUBERNETES_TESTS ?= tests/kubernetes
 UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
 SPREAD := -n auto --dist worksteal
+# Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
+SIDE_BY_SIDE := -n 4 --dist loadfile
+STAGES := $(BIN)/python -m tools.stages
+# The Python of Debian 13, which docker/Dockerfile builds on.
+IMAGE_PYTHON := 3.13
 # macOS has no timeout(1); there each test's own limit must do.
 LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
 
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help run test everything style format types unit sim fuzz compiled faults failover compat compat-cluster image containers kubernetes bench clean
+.PHONY: help run test integration everything style format types unit sim fuzz compiled faults failover compat \
+	image containers kubernetes dist bench clean
 
 help:  ## this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo '  ARGS="--port 9093" is passed to the broker, PYTEST_ARGS="-k fetch" to pytest, PYTHON=... picks the Python'
 
 # A port that is taken is told with what to type here in place of kbroker's own --port.
 run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127.0.0.1:9092 (ARGS="--data-dir DIR ...")
 	@exec env KBROKER_PORT_OPTION='make run ARGS="--port 9093"' $(KBROKER) start $(ARGS)
 
-test: style types unit sim  ## install everything and run the suite: all of it once, a tenth of the unit tests on the build too
-	@if [ -n "$(CAN_COMPILE)" ]; then \
-		$(MAKE) --no-print-directory ON=compiled UNIT_TESTS="$(TENTH)" unit && \
-		$(MAKE) --no-print-directory ON=compiled faults compat && \
-		$(MAKE) --no-print-directory ON=compiled compat-cluster; else \
-		echo 'NOT TESTED: the compiled build; it needs a C compiler and Python headers (apt-get install gcc python3-dev)'; \
-		$(MAKE) --no-print-directory faults compat compat-cluster; fi
+test: $(DEV_STAMP)  ## style, types, unit tests, the simulation and the Python clients: needs only Python and make
+	@$(STAGES) style+types unit aimed python-clients+few-seeds
 
-everything: style types unit  ## all tests on all set-ups, Apache Kafka too: before a release (more than an hour)
-	$(MAKE) --no-print-directory sim SEEDS=2000 SIM_LIMIT=7200
-	$(BIN)/python -m tests.sim.spec
-	$(MAKE) --no-print-directory fuzz
-	$(MAKE) --no-print-directory ON=compiled unit faults compat
-	$(MAKE) --no-print-directory faults failover
-	$(MAKE) --no-print-directory ON=compiled compat PEER=cluster
-	$(MAKE) --no-print-directory compat PEER=kafka
-	$(MAKE) --no-print-directory image containers
-	$(MAKE) --no-print-directory kubernetes
+integration: $(DEV_STAMP)  ## the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
+	@$(STAGES) --keep-going compiled+jars+image compiled-tenth compiled-compat compiled-cluster-tenth compiled-faults+seeds \
+		kubernetes-short+containers
+
+everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
+	@$(STAGES) --keep-going style+types jars unit unit-image-python aimed many-seeds spec fuzz faults failover compat \
+		compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka image containers kubernetes dist
 
 style: $(DEV_STAMP)  ## ruff (lint and layout) and the direction of imports
 	$(BIN)/ruff check .
@@ -106,11 +106,16 @@ types: $(DEV_STAMP)  ## mypy --strict, for Linux and for macOS
 unit: $(DEV_STAMP) $(BUILT)  ## the tests that need nothing but Python (ON=compiled: of that build)
 	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) $(UNIT_TESTS) $(SPREAD) $(PYTEST_ARGS)
 
+sim: aimed seeds  ## simulated clusters under aimed and random faults (SEEDS=200; tests/sim/README.md)
+
 # Always on the sources: tests plant defects by patching, which compiled modules do not allow.
-sim: export PYTHONHASHSEED = 0
-sim: $(DEV_STAMP)  ## simulated clusters under aimed and random faults (SEEDS=200; tests/sim/README.md)
+aimed seeds: export PYTHONHASHSEED = 0
+aimed: $(DEV_STAMP)
 	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) $(BIN)/python -m pytest tests/sim $(SPREAD) $(PYTEST_ARGS)
-	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) $(BIN)/python -m tests.sim --seeds $(SEEDS)
+
+# Their clock is virtual, so these runs can take the CPU time that other stages leave.
+seeds: $(DEV_STAMP)
+	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) nice -n 19 $(BIN)/python -m tests.sim --seeds $(SEEDS)
 
 fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication (ROUNDS=200000; SEED=N repeats a run)
 	KBROKER_FUZZ_SEED=$(or $(SEED),$(shell date +%s)) KBROKER_FUZZ_ROUNDS=$(or $(ROUNDS),200000) \
@@ -120,26 +125,27 @@ fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication (RO
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
 
 faults: $(DEV_STAMP) $(BUILT)  ## processes killed, stopped, without space on the disk (KBROKER_FAULT_KILLS=100)
-	$(if $(LIMIT),$(LIMIT) $(FAULTS_LIMIT)) $(PYTEST) tests/faults -m 'not long' -rs $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(FAULTS_LIMIT)) $(PYTEST) tests/faults -m 'not long' -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
 
 failover: $(DEV_STAMP) $(BUILT)  ## the long faults of a cluster: 50 kills, pauses, partitions, a full disk, an upgrade (some need root)
 	$(PYTEST) tests/faults -m long -rs $(PYTEST_ARGS)
 
 compat: $(DEV_STAMP) $(BUILT)  ## stock clients against the broker; one that is not installed is a visible skip (PEER=kafka)
-	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) $(COMPAT_TESTS) -rs $(PYTEST_ARGS)
-
-compat-cluster:
-	$(MAKE) --no-print-directory compat PEER=cluster COMPAT_TESTS="$(CLUSTER_TENTH)"
+	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) $(COMPAT_TESTS) -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
 
 image: $(RUN_STAMP)  ## the container image, as kbroker:test (needs Docker; ARGS=--source: not compiled)
-	$(BIN)/python -m tools.image build $(ARGS)
+	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(BIN)/python -m tools.image build $(ARGS)
 
 containers: $(DEV_STAMP)  ## what `make image` built, under docker run, compose and testcontainers (ports 9090 and 9092 must be free)
-	$(PYTEST) tests/image -rfEs $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(PYTEST) tests/image -rfEs $(PYTEST_ARGS)
 
 kubernetes: $(DEV_STAMP)  ## the Helm chart on a real Kubernetes (tests/kubernetes/README.md)
 	$(if $(KBROKER_KUBERNETES_CONTEXT),,$(BIN)/python -m tests.kubernetes.local)
-	$(PYTEST) tests/kubernetes -rfEs $(PYTEST_ARGS)
+	$(PYTEST) $(KUBERNETES_TESTS) -rfEs $(PYTEST_ARGS)
+
+dist: $(DEV_STAMP)  ## sdist, wheels and the chart's package in dist/, each tried outside the clone
+	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --group dist
+	$(BIN)/python -m tools.dist $(ARGS)
 
 bench: $(COMPILED_STAMP)  ## kbroker, compiled, and Apache Kafka in turn, as ratios (needs Java and Go; ARGS=--source: not compiled)
 	$(BIN)/python -m bench $(ARGS)
@@ -148,6 +154,44 @@ clean:  ## remove the environment, caches and build results
 	@chmod -R u+w .cache 2>/dev/null || true
 	rm -rf $(VENV) .cache .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis dist build
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
+
+# Further stages of test, integration and everything. Each runs alone too.
+compiled-%:
+	@$(MAKE) ON=compiled $*
+
+jars: $(RUN_STAMP)
+	$(BIN)/python -m tools.kafka install
+
+python-clients:
+	@$(MAKE) compat COMPAT_TESTS="tests/compat --python-clients"
+
+few-seeds:
+	@$(MAKE) seeds SEEDS=20
+
+many-seeds:
+	@$(MAKE) seeds SEEDS=2000 SIM_LIMIT=7200
+
+spec: $(DEV_STAMP)
+	$(BIN)/python -m tests.sim.spec
+
+tenth:
+	@$(MAKE) unit UNIT_TESTS="$(TENTH)"
+
+cluster:
+	@$(MAKE) compat PEER=cluster
+
+cluster-tenth:
+	@$(MAKE) compat PEER=cluster COMPAT_TESTS="$(CLUSTER_TENTH)"
+
+compat-kafka: jars
+	@$(MAKE) compat PEER=kafka SIDE_BY_SIDE=
+
+kubernetes-short:
+	@$(MAKE) kubernetes KUBERNETES_TESTS="tests/kubernetes --maxfail=2 -m 'not long'"
+
+unit-image-python: $(RUN_STAMP)
+	programs=$$($(BIN)/python -m tools.conda python=$(IMAGE_PYTHON)) && \
+		$(MAKE) unit VENV=.cache/venv-$(IMAGE_PYTHON) PYTHON="$$programs/python"
 
 $(VENV)/.made:
 	@echo 'installing into $(VENV): half a minute, this time alone'

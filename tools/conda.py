@@ -3,7 +3,7 @@
 python -m tools.conda PACKAGE...    prints the folder with their programs
 """
 
-# ruff: noqa: T201
+# ruff: noqa: T201 -- a command line
 
 from __future__ import annotations
 

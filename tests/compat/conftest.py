@@ -34,14 +34,25 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--peer", choices=PEERS, help="the broker under test (default: $KBROKER_COMPAT_PEER or kbroker)"
     )
+    parser.addoption(
+        "--python-clients", action="store_true", help="run only the scenarios of clients that pip installs"
+    )
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """A test's limit counts its own body: what it stands on, above all building a helper program for the first time,
     downloads included, has limits of its own."""
     for item in items:
         if HERE in item.path.parents and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(TEST_S_MAX, func_only=True))
+    if config.getoption("--python-clients", False):
+        config.hook.pytest_deselected(items=[item for item in items if not _needs_only_python(item)])
+        items[:] = filter(_needs_only_python, items)
+
+
+def _needs_only_python(item: pytest.Item) -> bool:
+    client = item.callspec.params.get("client") if hasattr(item, "callspec") else None
+    return client in registry.PYTHON_CLIENTS
 
 
 @pytest.fixture(scope="session")
@@ -129,8 +140,9 @@ def coordinator(peers: dict[str, _Peers], peer_kind: str) -> Endpoint:
 class _Clients:
     """The clients' processes, each started on first use."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, only_python: bool) -> None:
         self._folder = folder
+        self._only_python = only_python
         self._running: dict[str, Client] = {}
 
     def get(self, name: str) -> Client:
@@ -143,6 +155,8 @@ class _Clients:
         """The clients that can do this and are there."""
         found = []
         for name in registry.names(*abilities):
+            if self._only_python and name not in registry.PYTHON_CLIENTS:
+                continue
             try:
                 found.append(self.get(name))
             except pytest.skip.Exception:  # its own tests say that it is missing
@@ -156,9 +170,10 @@ class _Clients:
 
 
 @pytest.fixture(scope="session")
-def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_Clients]:
+def clients(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> Iterator[_Clients]:
     """Every client, by name."""
-    made = _Clients(tmp_path_factory.mktemp("clients"))
+    only_python = pytestconfig.getoption("--python-clients", False)
+    made = _Clients(tmp_path_factory.mktemp("clients"), only_python=only_python)
     yield made
     made.close()
 

@@ -315,6 +315,7 @@ CLIENTS = {
         _console, can=frozenset({"groups"}), codecs=(), group_versions=_group_versions(9, 9, 6, 9, 4, 5, 5)
     ),
 }
+PYTHON_CLIENTS = ("kafka-python", "confluent", "aiokafka")
 
 
 def names(*abilities: str) -> list[str]:

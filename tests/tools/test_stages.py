@@ -1,0 +1,56 @@
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.clients import require
+from tools import stages
+
+MAKEFILE = """
+good:
+\t@echo output of good
+bad:
+\t@echo output of bad >&2; exit 3
+writer:
+\t@echo through the pipe >pipe
+reader:
+\t@cat pipe
+pipe:
+\t@mkfifo pipe
+"""
+
+
+@pytest.fixture
+def run(tmp_path):
+    require("make", "apt-get install make")
+    (tmp_path / "Makefile").write_text(MAKEFILE)
+
+    def run(*words):
+        command = [sys.executable, stages.__file__, *words]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+        return done.returncode, re.findall(r"^(\w+) +(\w+) in +\d+ s", done.stdout, re.MULTILINE), done.stdout
+
+    return run
+
+
+def test_a_failed_stage_ends_the_run(run):
+    assert (1, [("bad", "FAILED")]) == run("bad", "good")[:2]
+
+
+def test_a_run_that_keeps_going_still_fails(run):
+    assert (1, [("bad", "FAILED"), ("good", "passed")]) == run("--keep-going", "bad", "good")[:2]
+
+
+def test_a_stage_that_fails_beside_another_fails_the_run_and_shows_its_output(run):
+    status, outcomes, output = run("good+bad")
+
+    assert (1, [("good", "passed"), ("bad", "FAILED")]) == (status, outcomes)
+    assert "output of bad" in output
+
+
+def test_stages_joined_by_a_plus_run_at_the_same_time(run):
+    status, _, output = run("pipe", "writer+reader")
+
+    assert 0 == status
+    assert "through the pipe" in output

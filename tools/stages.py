@@ -1,0 +1,74 @@
+"""Run targets of the Makefile as stages, and print the time that each took.
+
+Stages run in the order given. `a+b` runs two side by side, and prints the output of b when both have ended.
+"""
+
+# ruff: noqa: T201, TID251 -- a command line
+
+from __future__ import annotations
+
+import argparse
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    target: str
+    passed: bool
+    seconds: float
+    cpu_seconds: float  # without what ran in containers
+    output: str  # unless it was printed while the stage ran
+
+    def __str__(self) -> str:
+        outcome = "passed" if self.passed else "FAILED"
+        return f"{self.target:<20} {outcome} in {self.seconds:4.0f} s, {self.cpu_seconds:4.0f} s of CPU"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--keep-going", action="store_true", help="go on after a stage has failed")
+    parser.add_argument("stages", nargs="+")
+    arguments = parser.parse_args()
+    began = time.monotonic()
+    results: list[Result] = []
+    for stage in arguments.stages:
+        print(f"\n--- {stage}", flush=True)
+        for result in run_side_by_side(*stage.split("+")):
+            print(f"{result.output}--- {result}", flush=True)
+            results.append(result)
+        if not (arguments.keep_going or all(result.passed for result in results)):
+            break
+    print("", *results, f"{time.monotonic() - began:.0f} s in all", sep="\n")
+    return 0 if all(result.passed for result in results) else 1
+
+
+def run_side_by_side(first: str, *others: str) -> list[Result]:
+    with ThreadPoolExecutor() as threads:
+        running = [threads.submit(run, target, capture=True) for target in others]
+        return [run(first, capture=False), *(each.result() for each in running)]
+
+
+def run(target: str, *, capture: bool) -> Result:
+    """Run one target. Its time limit is in the Makefile."""
+    began = time.monotonic()
+    with tempfile.TemporaryFile("w+", errors="replace") as output:
+        command = ["make", "--no-print-directory", target]
+        process = subprocess.Popen(command, stdout=output if capture else None, stderr=subprocess.STDOUT)
+        _, status, usage = os.wait4(process.pid, 0)
+        process.returncode = os.waitstatus_to_exitcode(status)
+        output.seek(0)
+        cpu_seconds = usage.ru_utime + usage.ru_stime
+        return Result(target, process.returncode == 0, time.monotonic() - began, cpu_seconds, output.read())
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit(130)
