@@ -13,7 +13,6 @@ from uuid import UUID
 
 import pytest
 
-from kbroker import startup
 from kbroker.cluster.commands import (
     AdoptTopics,
     AllocateProducerIds,
@@ -32,7 +31,8 @@ from kbroker.model import TopicPartition
 from kbroker.net.buffers import OWN_LIMIT_MIN
 from kbroker.net.listening import listen
 from kbroker.net.loop import LoopClock
-from kbroker.node import Node
+from kbroker.node import startup
+from kbroker.node.node import Node
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.replication.partition import COMMITTED
 from kbroker.server.call import Call
@@ -590,7 +590,7 @@ async def ended_ever_later(lives, disk, holds):
 
 async def test_a_start_can_be_cancelled_at_any_pause_of_a_recovery(lives, disk, monkeypatch):
     await unclean(lives, disk, 3)
-    monkeypatch.setattr("kbroker.startup.SLICE_SECONDS", 0)
+    monkeypatch.setattr("kbroker.node.startup.SLICE_SECONDS", 0)
     monkeypatch.setattr("kbroker.storage.recovery.SLICE_BYTES", 1)
     monkeypatch.setattr("kbroker.storage.scan.SLICE_BYTES", 1)
 
@@ -605,7 +605,7 @@ async def test_a_start_can_be_cancelled_at_any_pause_of_a_recovery(lives, disk, 
 async def test_a_long_start_logs_its_progress(lives, disk, monkeypatch, caplog):
     await unclean(lives, disk, 2)
     caplog.set_level("INFO")
-    monkeypatch.setattr("kbroker.startup.LINE_SECONDS", 0)
+    monkeypatch.setattr("kbroker.node.startup.LINE_SECONDS", 0)
 
     await lives().start()
 
@@ -620,7 +620,7 @@ async def test_a_cancelled_start_after_a_clean_stop_leaves_the_directory_clean(l
     await create(node, "orders", partitions=2)
     await produce(node, "orders", b"1", 1)
     await first.stop()
-    monkeypatch.setattr("kbroker.startup.SLICE_SECONDS", 0)
+    monkeypatch.setattr("kbroker.node.startup.SLICE_SECONDS", 0)
     monkeypatch.setattr("kbroker.storage.directory.FOLDERS_PER_SLICE", 1)
 
     ended, node = await ended_ever_later(lives, disk, lambda *_: disk.exists(MARKER))
@@ -661,7 +661,7 @@ async def test_a_start_waits_for_groups_to_load_up_to_a_limit(lives, monkeypatch
     assert 3 == len(asked)
 
     endless = True
-    monkeypatch.setattr("kbroker.node.GROUPS_READ_SECONDS", 0.05)
+    monkeypatch.setattr("kbroker.node.node.GROUPS_READ_SECONDS", 0.05)
     await lives(log_dirs="/other").start()
 
 
@@ -728,7 +728,7 @@ async def test_acknowledged_records_are_served_after_a_power_failure(lives, disk
 
 
 async def test_a_disk_that_hangs_does_not_prevent_a_stop(lives, disk, monkeypatch):
-    monkeypatch.setattr("kbroker.node.STOP_FLUSH_SECONDS", 0.05)
+    monkeypatch.setattr("kbroker.node.node.STOP_FLUSH_SECONDS", 0.05)
     life = lives()
     node = await life.start()
     await create(node, "orders")

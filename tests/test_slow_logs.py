@@ -15,7 +15,7 @@ from kbroker.config import Settings
 from kbroker.errors import ErrorCode
 from kbroker.net.loop import LoopClock, new_loop
 from kbroker.net.threads import LoopThreads
-from kbroker.node import Node
+from kbroker.node.node import Node
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from kbroker.protocol.messages.produce import (

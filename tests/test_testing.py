@@ -112,7 +112,7 @@ def test_start_raises_the_error_of_a_disk_that_fails_during_it(monkeypatch, tmp_
     async def start(_):
         raise DiskFailed("the disk failed")
 
-    monkeypatch.setattr("kbroker.node.Node.start", start)
+    monkeypatch.setattr("kbroker.node.node.Node.start", start)
 
     with pytest.raises(DiskFailed, match="the disk failed"):
         inside.Broker(data_dir=tmp_path).start()

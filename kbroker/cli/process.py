@@ -20,7 +20,7 @@ from kbroker.model import Endpoint, host_port
 from kbroker.net.buffers import own_limit
 from kbroker.net.loop import LoopClock, new_loop
 from kbroker.net.threads import LoopThreads
-from kbroker.node import Node
+from kbroker.node.node import Node
 from kbroker.observe import logs
 from kbroker.seams import Disk
 from kbroker.server.connections import sockets_of

@@ -16,8 +16,8 @@ from kbroker.cluster.raft import recovery
 from kbroker.cluster.raft.forming import brokers
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition
+from kbroker.node.startup import CLUSTER_FOLDER
 from kbroker.seams import Disk
-from kbroker.startup import CLUSTER_FOLDER
 from kbroker.storage.checkpoints import read_properties
 from kbroker.storage.directory import LOCK_FILE
 from kbroker.storage.disk import RealDisk

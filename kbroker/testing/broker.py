@@ -27,7 +27,7 @@ from kbroker.testing.text import NOT_RUNNING, config_name, config_text
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from kbroker.node import Node
+    from kbroker.node.node import Node
     from kbroker.testing.broker_thread import BrokerThread
 
 T = TypeVar("T")

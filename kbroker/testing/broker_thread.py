@@ -19,7 +19,7 @@ from kbroker.errors import DiskFailed
 from kbroker.model import host_port
 from kbroker.net.loop import LoopClock, new_loop
 from kbroker.net.threads import LoopThreads
-from kbroker.node import Node
+from kbroker.node.node import Node
 from kbroker.observe import logs
 from kbroker.protocol.messages.topics import (
     CreatableTopic,

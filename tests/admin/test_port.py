@@ -9,12 +9,12 @@ from itertools import repeat
 
 import pytest
 
-from kbroker import startup
 from kbroker.admin import port as module
 from kbroker.admin import scrape
 from kbroker.admin.http import Request
 from kbroker.admin.pages import Pages
 from kbroker.errors import StartError
+from kbroker.node import startup
 from kbroker.observe.health import Health
 from tests.admin.conftest import LIMIT_S, exchange, get, port_of
 from tests.support.inside import Broker

@@ -12,7 +12,7 @@ from random import Random
 from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.errors import StartError
-from kbroker.node import Node
+from kbroker.node.node import Node
 from kbroker.turn import Turn
 from tests.sim.world.log import SimLog
 from tests.sim.world.network import Network, SimNet

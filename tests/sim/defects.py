@@ -14,14 +14,14 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from kbroker import startup
 from kbroker.cluster.commands import RegisterBroker
 from kbroker.cluster.leadership import Leadership
 from kbroker.cluster.raft import messages
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode
-from kbroker.node import Node
+from kbroker.node import startup
+from kbroker.node.node import Node
 from kbroker.replication.follower.fetcher import Fetcher
 from kbroker.replication.follower.role import Following
 from kbroker.replication.leader import session

@@ -55,7 +55,7 @@ def attributes(of):
 def collector(monkeypatch):
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "20")
-    monkeypatch.setattr("kbroker.monitoring.LAST_SPANS_SECONDS", 30.0)
+    monkeypatch.setattr("kbroker.node.monitoring.LAST_SPANS_SECONDS", 30.0)
     with Collector() as collector:
         threading.Thread(target=collector.serve_forever, args=(0.01,)).start()
         yield collector

@@ -14,7 +14,6 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from kbroker import startup
 from kbroker.cluster import features
 from kbroker.cluster.commands import Command
 from kbroker.cluster.log import ReplicatedLog
@@ -23,8 +22,10 @@ from kbroker.config import ResourceType, Settings
 from kbroker.errors import DiskFailed, Expelled, StartError
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
-from kbroker.monitoring import Monitoring
 from kbroker.net.buffers import OWN_LIMIT_MIN, Budget, Buffers
+from kbroker.node import startup
+from kbroker.node.monitoring import Monitoring
+from kbroker.node.startup import Storage
 from kbroker.observe.health import Health
 from kbroker.observe.logs import get_logger
 from kbroker.replication.cleaner import Cleaner
@@ -43,13 +44,12 @@ from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.quotas.limits import Quotas, Windows
 from kbroker.server.services import Services
 from kbroker.server.unsupported_clients import UnsupportedClients
-from kbroker.startup import Storage
 from kbroker.storage.directory import LogDirectory
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.admin.admin import Admin
-    from kbroker.membership import Membership
+    from kbroker.node.membership import Membership
     from kbroker.server.authentication.authenticator import Authenticator
     from kbroker.server.authorization.authorizer import Authorizer
 
@@ -248,7 +248,7 @@ class Node:
         return storage
 
     def _new_membership(self) -> Membership:
-        from kbroker.membership import Membership
+        from kbroker.node.membership import Membership
 
         return Membership(
             self.settings,
