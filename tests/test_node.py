@@ -32,6 +32,7 @@ from kbroker.net.buffers import OWN_LIMIT_MIN
 from kbroker.net.listening import listen
 from kbroker.net.loop import LoopClock
 from kbroker.node import startup
+from kbroker.node.changes import Changes
 from kbroker.node.node import Node
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.replication.partition import COMMITTED
@@ -513,7 +514,7 @@ async def test_a_port_in_use_ends_the_start_before_the_disk_is_touched(lives, di
     "owner, step",
     [
         (startup, "adopt"),
-        (Node, "_load_configs"),
+        (Changes, "load_configs"),
         (startup, "open_partitions"),
         (startup, "register"),
         (Node, "_wait_for_groups"),

@@ -1,1 +1,1 @@
-"""One broker as a whole: builds its parts, starts and stops them. Knows nothing of the process or the event loop's owner."""
+"""One broker as a whole: builds its parts, starts and stops them. Knows nothing of the process."""

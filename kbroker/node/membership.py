@@ -1,7 +1,7 @@
 """`Membership`: a broker's place in a cluster of several: its links, its Raft log, its registration, its heartbeats.
 
-`Node` calls the steps in order: `open_log`, `replicate`, `join`, `unfence`, `leave`, `close`.
-A single broker never imports this.
+`Node` calls the steps in order: `open_log`, `recover`, `unfence`, `watch_isolation`, `leave`, `close`.
+A single broker has a `Standalone` in its place, and never imports this.
 """
 
 from __future__ import annotations
@@ -23,11 +23,16 @@ from kbroker.cluster.state import Broker, Change
 from kbroker.config import Settings
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import NO_BROKER, Endpoint, TopicPartition
+from kbroker.node import startup, waiting
+from kbroker.node.changes import Changes
 from kbroker.observe import logs
+from kbroker.observe.health import Health
 from kbroker.peers.links import Links
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.replicator import Replicator
 from kbroker.seams import Clock, Disk, Net, Random, Threads
+from kbroker.server.listeners import Listeners
+from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
 from kbroker.storage.identity import UNKNOWN_EPOCH
 from kbroker.turn import Turn
@@ -40,6 +45,8 @@ OTHERS_SECONDS = 5.0
 LEASE_SECONDS = 1.0  # longest wait for the first lease, without which groups are not served
 # Longest wait of a stopping broker for its leaderships to move. Afterwards the controller sees that its process has ended.
 LEAVE_SECONDS = 3.0
+# Time that appended records get to be committed before their partitions move: a producer may send them twice otherwise.
+COMMIT_SECONDS = 2.0
 
 
 class Membership:
@@ -52,7 +59,8 @@ class Membership:
         self,
         settings: Settings,
         directory: LogDirectory,
-        endpoints: Sequence[Endpoint],
+        listeners: Listeners,
+        health: Health,
         *,
         net: Net,
         turn: Turn,
@@ -65,7 +73,9 @@ class Membership:
         assert settings.cluster is not None
         self._settings = settings
         self._directory = directory
-        self._endpoints = endpoints
+        self._listeners = listeners
+        self._health = health
+        self._endpoints = startup.advertised(settings, listeners.bound)
         self._turn = turn
         self._clock = clock
         self._threads = threads
@@ -77,6 +87,7 @@ class Membership:
         self._replicator: Replicator | None = None
         self._isolation: Isolation | None = None
         self._ready = False
+        self._closed = False
         # It was in all its in-sync sets once. Until then a rolling restart must not take the next broker away.
         self._caught_up = False
         self._refusal: BaseException | None = None  # ends the start
@@ -87,7 +98,7 @@ class Membership:
             seeds=settings.cluster.seeds,
             incarnation=self._incarnation,
             cluster_id=None,  # the log names it
-            endpoints=endpoints,
+            endpoints=self._endpoints,
             registered=self._endpoints_of,
             net=net,
             turn=turn,
@@ -164,13 +175,32 @@ class Membership:
         self.log.on_change(self._changed)
         return self.log
 
-    def replicate(self, partitions: Replicas) -> None:
-        """Have the partitions replicated from `unfence` on. None of them is open yet."""
+    async def recover(self, services: Services, opened: Opened, changes: Changes) -> None:
+        """Serve peers, catch up and register; only then decide about folders, recover the logs and take roles."""
+        self._health.depend_on(self.why_not_ready)
+        self._listeners.serve_peers(self.links)
+        self.links.start()
         self._replicator = Replicator(
-            partitions, self.log, self.links, settings=self._settings, turn=self._turn, clock=self._clock
+            services.partitions,
+            self.log,
+            self.links,
+            settings=self._settings,
+            turn=self._turn,
+            clock=self._clock,
         )
+        await self._join(opened)
+        # Rule 10: earlier changes are history. An old deletion would take the folders of a newer topic of its name.
+        changes.hold()
+        changes.follow()
+        changes.load_configs()
+        if damaged := await startup.damaged_replicas(services, opened.partitions):
+            await waiting.flushed(self._directory)
+            await self.give_up(damaged)
+        await startup.open_partitions(services, opened.partitions)
+        await waiting.flushed(self._directory)
+        changes.release()
 
-    async def join(self, opened: Opened) -> None:
+    async def _join(self, opened: Opened) -> None:
         """Catch up with the cluster's log and register, fenced. Waits for a majority for as long as it takes."""
         await self._insist(self.log.barrier)
         if self.log.state.level_in_use > features.LEVEL:
@@ -215,9 +245,9 @@ class Membership:
                     tp, "it lacks records that were flushed, and is fetched from its leader"
                 )
 
-    async def unfence(self, floors: Sequence[c.EpochFloor]) -> None:
+    async def unfence(self, services: Services) -> None:
         """Begin to lead, in epochs above those of the recovered logs."""
-        if floors:
+        if floors := startup.epoch_floors(services):
             await self._propose(c.RaiseEpochs(floors))
         epoch = self._epoch()
         if self._replicator is not None:
@@ -385,13 +415,15 @@ class Membership:
 
     # -- stop
 
-    async def leave(self) -> None:
-        """Hand the partitions and the lead of the log to other brokers, as far as a majority is there to agree."""
+    async def leave(self, services: Services) -> None:
+        """Hand the partitions and the lead of the log to other brokers, as far as a majority agrees. Then close."""
+        await waiting.until(self._clock, partial(_all_committed, services.partitions), COMMIT_SECONDS)
         broker = self.registration
         if broker is not None:
             fence = c.FenceBroker(broker.id, broker.epoch, stopping=True)
             await self._while_majority(partial(self.log.propose, fence))
         await self._while_majority(self.log.hand_over)
+        self.close()
 
     async def _while_majority(self, ask: Callable[[Callable[..., None]], None]) -> None:
         answers: list[object] = []
@@ -409,7 +441,10 @@ class Membership:
         return 2 * there > len(links.voters)
 
     def close(self) -> None:
-        """Stop replication, and close the log and the links."""
+        """Stop replication, and close the log and the links. Idempotent."""
+        if self._closed:
+            return
+        self._closed = True
         if self._replicator is not None:
             self._replicator.stop()
         if self._isolation is not None:
@@ -417,3 +452,7 @@ class Membership:
         self._heartbeats.stop()
         self.log.close()
         self.links.close()
+
+
+def _all_committed(partitions: Replicas) -> bool:
+    return all(each.high_watermark >= each.log.end for each in partitions if each.is_leader)

@@ -1,4 +1,4 @@
-"""`Node`: one broker. Builds its parts, starts and stops them, and tells them of changes of the cluster's state.
+"""`Node`: one broker. Builds its parts, starts and stops them.
 
 The only module that knows all folders. The event loop and the process belong to `cli/process.py` or the embedded broker.
 A node whose disk has failed calls `on_failure`; they stop it, and raise its `failure`.
@@ -10,29 +10,26 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack
 from dataclasses import dataclass
-from functools import partial
-from math import inf
 from typing import TYPE_CHECKING, Any
 
 from kbroker.cluster import features
 from kbroker.cluster.commands import Command
 from kbroker.cluster.log import ReplicatedLog
-from kbroker.cluster.state import Change
-from kbroker.config import ResourceType, Settings
+from kbroker.config import Settings
 from kbroker.errors import DiskFailed, Expelled, StartError
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
 from kbroker.net.buffers import OWN_LIMIT_MIN, Budget, Buffers
-from kbroker.node import startup
+from kbroker.node import startup, waiting
+from kbroker.node.changes import Changes
 from kbroker.node.monitoring import Monitoring
+from kbroker.node.standalone import Standalone
 from kbroker.node.startup import Storage
 from kbroker.observe.health import Health
-from kbroker.observe.logs import get_logger
 from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import LogMaintenance
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Disk, Net, Random, Threads
-from kbroker.security.acls import Acl
 from kbroker.server.apis import APIS
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.connections import ConnectionLimits, Connections
@@ -57,11 +54,8 @@ if TYPE_CHECKING:
 GOODBYE_SECONDS = 0.2
 # Time that appended records get to be flushed and answered at a stop; a disk that hangs must not prevent it.
 STOP_FLUSH_SECONDS = 10.0
-# Time that they get to be committed before their partitions move: a producer may send them twice otherwise.
-COMMIT_SECONDS = 2.0
 # Longest time that the start waits for groups to be loaded; the rest is loaded while clients are served.
 GROUPS_READ_SECONDS = 1.0
-POLL_SECONDS = 0.002  # between two polls of what a start or a stop waits for
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +64,7 @@ class _Parts:
 
     storage: Storage
     services: Services
+    changes: Changes
     dispatcher: Dispatcher
     log_maintenance: LogMaintenance
     cleaner: Cleaner
@@ -77,6 +72,8 @@ class _Parts:
 
 class Node:
     """A broker with its parts: `start` it, and it serves until `stop`."""
+
+    membership: Membership | Standalone  # from the start on
 
     def __init__(
         self,
@@ -140,8 +137,9 @@ class Node:
         )
         self._compact_in_process = compact_in_process
         self._opened: _Parts | None = None
-        self.membership: Membership | None = None  # of a broker in a cluster, once it starts
-        self._held_changes: list[Change] | None = None  # those that come while logs are recovered
+        # Each part's stop is registered where the part starts. A stop, a failed start and `abandon` all run both.
+        self._before_flush = ExitStack()  # parts that bring new work
+        self._after_flush = ExitStack()  # parts that the last responses need
 
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
@@ -183,6 +181,8 @@ class Node:
         if self.failure is not None:
             return
         self.failure = failure
+        if isinstance(failure, Expelled):  # the roles of this node id are another process's
+            self._parts.changes.stop()
         if self._on_failure is not None:
             self._on_failure()
 
@@ -195,65 +195,66 @@ class Node:
         before the logs are recovered.
         """
         self._listeners.bind()
+        self._before_flush.callback(self._listeners.close)
         try:
-            with ExitStack() as opened:
-                opened.callback(self._listeners.close)
-                opened.callback(self.monitoring.close)
+            with ExitStack() as on_error:
+                on_error.callback(self.monitoring.close)
+                files = on_error.enter_context(ExitStack())
+                on_error.callback(self._stop_parts)
                 self.monitoring.open()  # /livez answers while logs are recovered
-                storage = await self._open_storage(opened)
-                parts = self._opened = self._build(storage)
-                opened.callback(parts.services.groups.stop)
-                if self.membership is None:
-                    await self._recover_alone(parts)
-                else:
-                    await self._join(parts, self.membership)
-                if (authenticator := parts.services.authenticator) is not None:
-                    opened.callback(authenticator.stop)
-                    await authenticator.start()  # may fail or take seconds: no partition is led here yet
-                    self.connections.authenticate_with(authenticator)
-                if self.membership is not None:
-                    await self.membership.unfence(startup.epoch_floors(parts.services))
-                parts.services.groups.start()
-                await self._wait_for_groups()
-                if self.failure is not None:
-                    raise StartError(str(self.failure))
-                opened.pop_all()  # open to stay
+                self.membership = self._new_membership()
+                storage = await startup.open_storage(
+                    self.directory, self.membership.open_log, settings=self.settings, disk=self._disk
+                )
+                files.callback(storage.release)
+                self._after_flush.callback(self.membership.close)
+                self._opened = self._build(storage)
+                await self._prepare(self._opened)
+                on_error.pop_all()
         except BaseException as error:
             if startup.is_of_disk(error):
                 why = self.failure or startup.disk_refusal(error, self.settings.log_dir)
                 raise StartError(str(why)) from error
             raise
-        parts.log_maintenance.start()
-        parts.cleaner.start()
+        self._serve(self._parts)
+
+    async def _prepare(self, parts: _Parts) -> None:
+        """Recover the logs, take the leaderships and load the groups. Each step may fail."""
+        services = parts.services
+        self._after_flush.callback(services.groups.stop)
+        await self.membership.recover(services, parts.storage.opened, parts.changes)
+        if (authenticator := services.authenticator) is not None:
+            self._after_flush.callback(authenticator.stop)
+            await authenticator.start()  # may fail or take seconds: no partition is led here yet
+            self.connections.authenticate_with(authenticator)
+        await self.membership.unfence(services)
+        services.groups.start()
+        await self._wait_for_groups()
+        if self.failure is not None:
+            raise StartError(str(self.failure))
+
+    def _serve(self, parts: _Parts) -> None:
+        """Start the background work, and accept clients."""
+        for background in (parts.log_maintenance, parts.cleaner):
+            background.start()
+            self._before_flush.callback(background.stop)
         self.monitoring.watch(parts.services, self.connections, self._listeners, parts.cleaner)
+        self._after_flush.callback(self.monitoring.unwatch)
         self._listeners.serve(self.connections, parts.dispatcher)
         self.health.serve()
-        if self.membership is not None:
-            self.membership.watch_isolation(self._cut_off)
+        self._before_flush.callback(self.health.stop)
+        self.membership.watch_isolation(self._cut_off)
 
-    async def _open_storage(self, opened: ExitStack) -> Storage:
-        """Open the log directory with the cluster's log. `opened` closes them if the start fails."""
-        settings = self.settings
-        membership = None if settings.cluster is None else self._new_membership()
-        storage = await startup.open_storage(
-            self.directory,
-            membership.open_log if membership else partial(startup.open_local_log, self.directory, settings),
-            settings=settings,
-            disk=self._disk,
-        )
-        opened.callback(storage.release)
-        if membership is not None:
-            self.membership = membership
-            opened.callback(membership.close)
-        return storage
-
-    def _new_membership(self) -> Membership:
+    def _new_membership(self) -> Membership | Standalone:
+        if self.settings.cluster is None:
+            return Standalone(self.settings, self.directory, self._listeners)
         from kbroker.node.membership import Membership
 
         return Membership(
             self.settings,
             self.directory,
-            startup.advertised(self.settings, self.endpoints),
+            self._listeners,
+            self.health,
             net=self._net,
             turn=self._turn,
             clock=self._clock,
@@ -287,7 +288,7 @@ class Node:
                 clock=clock,
                 threads=self._threads,
                 random=self._random,
-                leased=(lambda: True) if self.membership is None else self.membership.leased,
+                leased=self.membership.leased,
             ),
             directory=self.directory,
             clock=clock,
@@ -310,6 +311,7 @@ class Node:
         return _Parts(
             storage=storage,
             services=services,
+            changes=Changes(services, self.connections),
             dispatcher=Dispatcher(
                 services,
                 APIS,
@@ -348,80 +350,11 @@ class Node:
             random=self._random,
         )
 
-    async def _recover_alone(self, parts: _Parts) -> None:
-        """Recover the logs of a single broker, and register."""
-        folders, services = parts.storage.opened.partitions, parts.services
-        self.cluster.on_change(self._changed)
-        adopted = await startup.adopt(services, folders)
-        self._load_configs()
-        await startup.open_partitions(services, folders)
-        if adopted:
-            await startup.skip_producer_ids(services)
-        # Recovered records are on the disk before anybody reads them, so that no high watermark goes back.
-        await self._flushed(inf)
-        await startup.register(services, self.endpoints)
-        await startup.end_transactions(services, partial(self._flushed, inf))
-
-    async def _join(self, parts: _Parts, membership: Membership) -> None:
-        """Serve peers, catch up and register; only then decide about folders, recover the logs and take roles."""
-        opened, services = parts.storage.opened, parts.services
-        self.health.depend_on(membership.why_not_ready)
-        self._listeners.serve_peers(membership.links)
-        membership.links.start()
-        membership.replicate(services.partitions)
-        await membership.join(opened)
-        # Rule 10: earlier changes are history. An old deletion would take the folders of a newer topic of its name.
-        self._held_changes = []
-        self.cluster.on_change(self._changed)
-        self._load_configs()
-        if damaged := await startup.damaged_replicas(services, opened.partitions):
-            await self._flushed(inf)
-            await membership.give_up(damaged)
-        await startup.open_partitions(services, opened.partitions)
-        await self._flushed(inf)
-        held, self._held_changes = self._held_changes, None
-        for change in held:
-            self._changed(change)
-
-    def _load_configs(self) -> None:
-        """Apply the dynamic configs, quotas and ACLs that the cluster's state holds."""
-        for (kind, name), values in self.cluster.state.configs.items():
-            if kind == ResourceType.BROKER:
-                self.settings.apply_dynamic(name, values)
-        self._follow_quotas()
-        self._follow_acls(list(self.cluster.state.acls), [])
-
     async def _wait_for_groups(self) -> None:
         """Wait until small groups are loaded: not every client asks a coordinator again that is still loading."""
-        await self._until(lambda: not self.groups.loading, GROUPS_READ_SECONDS)
+        await waiting.until(self._clock, lambda: not self.groups.loading, GROUPS_READ_SECONDS)
 
     # -- while it serves
-
-    def _changed(self, change: Change) -> None:
-        """Tell the parts of a change of the cluster's state: settings first, since the others read them."""
-        if self._held_changes is not None:
-            self._held_changes.append(change)
-            return
-        if isinstance(self.failure, Expelled):  # the roles of this node id are another process's
-            return
-        for kind, name in change.configs_changed:
-            if kind == ResourceType.BROKER:
-                self.settings.apply_dynamic(name, self.cluster.state.config(kind, name))
-        if change.quotas_changed:
-            self._follow_quotas()
-        if change.acls_added or change.acls_removed:
-            self._follow_acls(change.acls_added, change.acls_removed)
-        self.groups.resign_moved(change)
-        self.partitions.apply(change)
-        self.groups.apply(change)
-
-    def _follow_acls(self, added: list[Acl], removed: list[Acl]) -> None:
-        if added and not self.settings.authorizer_class_name:
-            get_logger("security").warning("this broker ignores the ACLs", cure="set authorizer.class.name")
-        if self.services.authorizer is not None:
-            self.services.authorizer.follow(added, removed)
-            self.connections.leave_fast_paths()
-            self.services.sessions.recheck()
 
     def _cut_off(self, cut_off: bool) -> None:
         if cut_off:
@@ -429,10 +362,6 @@ class Node:
             self.connections.disconnect_all()
         else:
             self._listeners.serve(self.connections, self._parts.dispatcher)
-
-    def _follow_quotas(self) -> None:
-        self.quotas.load(self.cluster.state.quotas)
-        self.connections.leave_fast_paths()
 
     async def propose(self, command: Command) -> Any:
         """Give the cluster's log a command; return its result once it is durable and applied. KafkaError where refused."""
@@ -462,20 +391,14 @@ class Node:
 
         After a failure of the disk nothing more is written or marked.
         """
-        self.health.stop()
-        self._listeners.close()
-        self._parts.log_maintenance.stop()
-        self._parts.cleaner.stop()
+        self._before_flush.close()
         if len(self.connections) and any(True for _ in self._tasks):
             await asyncio.wait(set(self._tasks), timeout=GOODBYE_SECONDS)
         await self._answer_what_is_written()
-        self.monitoring.unwatch()
-        self.groups.stop()
+        self._after_flush.close()
         self._turn.run()
-        self.connections.close_all()
+        self._drop_clients()
         self.partitions.stop()
-        for task in list(self._tasks):
-            task.cancel()
         await self._saved()
         self._parts.storage.close()
         await self.monitoring.send_last_spans()
@@ -488,24 +411,11 @@ class Node:
         would take them for lost. Requests that still wait after that get no response.
         """
         self.connections.pause_all()
-        await self._until(lambda: not self._tasks, GOODBYE_SECONDS)  # a large Produce may be half appended
-        if self.membership is not None:  # before the last flush: a follower's logs grow until it has left
-            await self._until(self._all_committed, COMMIT_SECONDS)
-            await self.membership.leave()
-            self.membership.close()
-        await self._flushed(STOP_FLUSH_SECONDS if self.failure is None else GOODBYE_SECONDS)
-
-    def _all_committed(self) -> bool:
-        return all(each.high_watermark >= each.log.end for each in self.partitions if each.is_leader)
-
-    async def _flushed(self, seconds_max: float) -> None:
-        """Wait until all that was appended is on the disk, the disk has failed, or the time is over."""
-
-        def flushed() -> bool:
-            self._turn.run()  # hands appended records to the flusher, and answers for flushed ones
-            return self.directory.all_flushed
-
-        await self._until(flushed, seconds_max)
+        # A large Produce may be half appended.
+        await waiting.until(self._clock, lambda: not self._tasks, GOODBYE_SECONDS)
+        # Before the last flush: a follower's logs grow until it has left.
+        await self.membership.leave(self.services)
+        await waiting.flushed(self.directory, STOP_FLUSH_SECONDS if self.failure is None else GOODBYE_SECONDS)
 
     async def _saved(self) -> None:
         """Save the logs' states and checkpoints, as a clean stop leaves them."""
@@ -513,33 +423,24 @@ class Node:
         if self.failure is not None:
             return
         # a checkpoint may be being written; a flush that is not over by now will not be
-        await self._until(lambda: directory.idle or not directory.all_flushed, inf)
+        await waiting.until(self._clock, lambda: directory.idle or not directory.all_flushed)
         saved = asyncio.Event()
         directory.save(saved.set)
         await saved.wait()
 
-    async def _until(self, there: Callable[[], bool], seconds_max: float) -> None:
-        """Wait until `there()`, or until the time is over.
-
-        Polls, which only a start and a stop do: a callback that is forgotten in one of many ends would block for ever.
-        """
-        deadline = self._clock.monotonic() + seconds_max
-        while not there() and self._clock.monotonic() < deadline:
-            paused = asyncio.Event()
-            self._clock.call_at(self._clock.monotonic() + POLL_SECONDS, paused.set)
-            await paused.wait()
-
     def abandon(self) -> None:
         """Close all as if the process were killed: nothing is flushed or marked. For tests of what survives a crash."""
-        self.health.stop()
-        self._listeners.close()
-        self._parts.log_maintenance.stop()
-        self._parts.cleaner.stop()
-        self.connections.close_all()
-        self.groups.stop()
-        for task in list(self._tasks):
-            task.cancel()
-        if self.membership is not None:
-            self.membership.close()
+        self._stop_parts()
         self._parts.storage.abandon()
         self.monitoring.close()
+
+    def _stop_parts(self) -> None:
+        """Stop the parts that have started, without a flush and without responses."""
+        with self._after_flush:
+            self._before_flush.close()
+            self._drop_clients()
+
+    def _drop_clients(self) -> None:
+        self.connections.close_all()
+        for task in list(self._tasks):
+            task.cancel()

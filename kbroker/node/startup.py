@@ -1,6 +1,6 @@
 """The steps of a broker's start: open the log directory, adopt what Apache Kafka left, recover the logs, register.
 
-`Node.start` puts them in order. `Services` are complete from the second step on.
+`Standalone` and `Membership` put them in order. `Services` are complete from the second step on.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from uuid import UUID
 from kbroker.cluster import features
 from kbroker.cluster.adoption import adopted_topics
 from kbroker.cluster.commands import AdoptTopics, AllocateProducerIds, EpochFloor, RegisterBroker
-from kbroker.cluster.local import LocalLog
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.cooperative import breathe
@@ -120,24 +119,6 @@ def _make_parents(path: str, disk: Disk) -> None:
     for folder in reversed(missing):
         disk.mkdir(folder)
         disk.sync_dir(folder.rpartition("/")[0] or "/")
-
-
-def open_local_log(directory: LogDirectory, settings: Settings, folder: str, opened: Opened) -> LocalLog:
-    """Open the cluster's log of a broker that runs alone."""
-    if "," in settings.static.get("controller.quorum.voters", "").strip(", "):
-        logger.warning(
-            "controller.quorum.voters has no effect: this broker runs alone",
-            cure="for a cluster set kbroker.cluster.voters=ID@HOST:PORT,... with each broker's inter-broker listener",
-        )
-    return LocalLog(
-        folder,
-        node_id=settings.node_id,
-        disk=directory.disk,
-        threads=directory.threads,
-        new_cluster_id=lambda: opened.identity.cluster_id,
-        on_failure=directory.health.fail,
-        fsync=settings.kbroker_fsync_before_ack,
-    )
 
 
 def is_of_disk(error: BaseException) -> bool:

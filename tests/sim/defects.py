@@ -152,11 +152,11 @@ def _register_unfenced(apply, state, command):
     return apply(state, replace(command, fenced=False) if isinstance(command, RegisterBroker) else command)
 
 
-@_wraps("10", Node, "_join")
-async def _serve_by_the_state_on_disk(join, node, parts, membership):
+@_wraps("10", Node, "_prepare")
+async def _serve_by_the_state_on_disk(prepare, node, parts):
     await startup.open_partitions(parts.services, parts.storage.opened.partitions)
     node._listeners.serve(node.connections, parts.dispatcher)
-    await join(node, parts, membership)
+    await prepare(node, parts)
 
 
 @_wraps("11", session.FollowerSession, "_leading_of")

@@ -1,0 +1,79 @@
+"""`Changes`: tells the parts of a broker of each change of the cluster's state, in the order that they need."""
+
+from __future__ import annotations
+
+from kbroker.cluster.state import Change
+from kbroker.config import ResourceType
+from kbroker.observe.logs import get_logger
+from kbroker.security.acls import Acl
+from kbroker.server.connections import Connections
+from kbroker.server.services import Services
+
+
+class Changes:
+    """Passes changes on from `follow` until `stop`."""
+
+    def __init__(self, services: Services, connections: Connections) -> None:
+        self._services = services
+        self._connections = connections
+        self._held: list[Change] | None = None
+        self._stopped = False
+
+    def follow(self) -> None:
+        """Pass on every later change."""
+        self._services.cluster.on_change(self._changed)
+
+    def hold(self) -> None:
+        """Keep changes back until `release`, while logs are recovered."""
+        self._held = []
+
+    def release(self) -> None:
+        """Pass on the changes that were kept back."""
+        held, self._held = self._held or [], None
+        for change in held:
+            self._changed(change)
+
+    def stop(self) -> None:
+        """Pass on no more changes."""
+        self._stopped = True
+
+    def load_configs(self) -> None:
+        """Apply the dynamic configs, quotas and ACLs that the cluster's state holds."""
+        state = self._services.cluster.state
+        for (kind, name), values in state.configs.items():
+            if kind == ResourceType.BROKER:
+                self._services.settings.apply_dynamic(name, values)
+        self._follow_quotas()
+        self._follow_acls(list(state.acls), [])
+
+    def _changed(self, change: Change) -> None:
+        """Tell the parts of a change: settings first, since the others read them."""
+        if self._held is not None:
+            self._held.append(change)
+            return
+        if self._stopped:
+            return
+        services = self._services
+        for kind, name in change.configs_changed:
+            if kind == ResourceType.BROKER:
+                services.settings.apply_dynamic(name, services.cluster.state.config(kind, name))
+        if change.quotas_changed:
+            self._follow_quotas()
+        if change.acls_added or change.acls_removed:
+            self._follow_acls(change.acls_added, change.acls_removed)
+        services.groups.resign_moved(change)
+        services.partitions.apply(change)
+        services.groups.apply(change)
+
+    def _follow_acls(self, added: list[Acl], removed: list[Acl]) -> None:
+        services = self._services
+        if added and not services.settings.authorizer_class_name:
+            get_logger("security").warning("this broker ignores the ACLs", cure="set authorizer.class.name")
+        if services.authorizer is not None:
+            services.authorizer.follow(added, removed)
+            self._connections.leave_fast_paths()
+            services.sessions.recheck()
+
+    def _follow_quotas(self) -> None:
+        self._services.quotas.load(self._services.cluster.state.quotas)
+        self._connections.leave_fast_paths()

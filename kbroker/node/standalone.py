@@ -1,0 +1,73 @@
+"""`Standalone`: a broker that runs alone, with the interface of `Membership`. Imports neither Raft nor links."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from kbroker.cluster.local import LocalLog
+from kbroker.config import Settings
+from kbroker.node import startup, waiting
+from kbroker.node.changes import Changes
+from kbroker.observe import logs
+from kbroker.server.listeners import Listeners
+from kbroker.server.services import Services
+from kbroker.storage.directory import LogDirectory, Opened
+
+logger = logs.get_logger("node")
+
+
+class Standalone:
+    """The only member of its cluster."""
+
+    def __init__(self, settings: Settings, directory: LogDirectory, listeners: Listeners) -> None:
+        self._settings = settings
+        self._directory = directory
+        self._listeners = listeners
+
+    def leased(self) -> bool:
+        """Return True: no other broker can take this one's place."""
+        return True
+
+    def open_log(self, folder: str, opened: Opened) -> LocalLog:
+        """Open the cluster's log."""
+        settings, directory = self._settings, self._directory
+        if "," in settings.static.get("controller.quorum.voters", "").strip(", "):
+            logger.warning(
+                "controller.quorum.voters has no effect: this broker runs alone",
+                cure="for a cluster set kbroker.cluster.voters=ID@HOST:PORT,... with each broker's inter-broker listener",
+            )
+        return LocalLog(
+            folder,
+            node_id=settings.node_id,
+            disk=directory.disk,
+            threads=directory.threads,
+            new_cluster_id=lambda: opened.identity.cluster_id,
+            on_failure=directory.health.fail,
+            fsync=settings.kbroker_fsync_before_ack,
+        )
+
+    async def recover(self, services: Services, opened: Opened, changes: Changes) -> None:
+        """Recover the logs, and register."""
+        changes.follow()
+        adopted = await startup.adopt(services, opened.partitions)
+        changes.load_configs()
+        await startup.open_partitions(services, opened.partitions)
+        if adopted:
+            await startup.skip_producer_ids(services)
+        # Recovered records are on the disk before anybody reads them, so that no high watermark goes back.
+        await waiting.flushed(self._directory)
+        await startup.register(services, self._listeners.bound)
+        await startup.end_transactions(services, partial(waiting.flushed, self._directory))
+
+    async def unfence(self, services: Services) -> None:
+        """Do nothing: a single broker leads from its registration on."""
+
+    def watch_isolation(self, on_change: Callable[[bool], None]) -> None:
+        """Do nothing: a single broker is never cut off."""
+
+    async def leave(self, services: Services) -> None:
+        """Do nothing: no other broker takes the partitions."""
+
+    def close(self) -> None:
+        """Do nothing: the cluster's log is closed with the log directory."""

@@ -1,0 +1,31 @@
+"""The waits of a start and a stop. They poll: a callback that is forgotten in one of many ends would block for ever."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+
+from kbroker.seams import Clock
+from kbroker.storage.directory import LogDirectory
+
+POLL_SECONDS = 0.002
+
+
+async def until(clock: Clock, there: Callable[[], bool], seconds_max: float = inf) -> None:
+    """Wait until `there()`, or until the time is over."""
+    deadline = clock.monotonic() + seconds_max
+    while not there() and clock.monotonic() < deadline:
+        paused = asyncio.Event()
+        clock.call_at(clock.monotonic() + POLL_SECONDS, paused.set)
+        await paused.wait()
+
+
+async def flushed(directory: LogDirectory, seconds_max: float = inf) -> None:
+    """Wait until all that was appended is on the disk, the disk has failed, or the time is over."""
+
+    def all_flushed() -> bool:
+        directory.turn.run()  # hands appended records to the flusher, and answers for flushed ones
+        return directory.all_flushed
+
+    await until(directory.clock, all_flushed, seconds_max)
