@@ -34,7 +34,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.replication.roles import FollowerRole, LeaderRole
-    from kbroker.storage.aborted import AbortedTxn
+    from kbroker.storage.derived.aborted import AbortedTxn
 
 # What an answer to Produce waits for: the leader's file, or the disks of the in-sync set.
 WRITTEN = 1
@@ -461,7 +461,7 @@ class Partition:
     def last_stable_offset(self) -> int:
         """The offset below which all transactions are decided; the high watermark if none is open."""
         watermark = self.high_watermark
-        transactions = self.log.transactions
+        transactions = self.log.derived.transactions
         if transactions is None or transactions.first_undecided >= watermark:
             return watermark
         return max(transactions.first_undecided, self.log.start)
@@ -469,9 +469,10 @@ class Partition:
     def aborted_in(self, offset: int, region: Region) -> list[AbortedTxn]:
         """Return the aborted transactions that a reader of `region` from `offset` on needs, ordered by their ends."""
         log = self.log
-        if log.transactions is None or log.transactions.aborted.last_marker < offset:
+        transactions = log.derived.transactions
+        if transactions is None or transactions.aborted.last_marker < offset:
             return []
-        return log.transactions.aborted.within(offset, log.end_of(region, offset))
+        return transactions.aborted.within(offset, log.end_of(region, offset))
 
     def watch(self, watcher: Watcher) -> None:
         """Tell `watcher` once, when the watermark, the log's start or the role moves next, or the end is taken back."""
@@ -545,8 +546,9 @@ class Partition:
         moved = committed > self.high_watermark
         if moved:
             self.high_watermark = committed
-            if log.transactions is not None:
-                log.transactions.note_watermark(committed)
+            transactions = log.derived.transactions
+            if transactions is not None:
+                transactions.note_watermark(committed)
         waiters = self._written_waiters
         if waiters:
             written = log.written

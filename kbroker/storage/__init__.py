@@ -1,8 +1,8 @@
 """One broker's disk. No asyncio, no network, no cluster.
 
 - `directory`: a log directory, its lock and its partitions' folders; `health`: whether it may be written
-- `log`: a `PartitionLog`. Its state is owned by `segments` (of `segment` and `index`), `epochs`, `producers` and their
-  `snapshots`, `transactions` and their `transaction_files`, and `log_start`. All logs of a directory share a `context`
+- `log`: a `PartitionLog`. Its state is owned by `segments` (of `segment` and `index`), `derived` (epochs, producers,
+  transactions) and `log_start`. All logs of a directory share a `context`
 - `recovery` opens a folder after a stop; `retention` decides which segments go; `compaction` keeps each key's last record
 - `unwritten` has the batches that are not in the file yet; `write_threads` write the large ones; `write_back` follows
 - `unsynced` knows which files the next fsync must cover; `flusher` has threads do it

@@ -107,10 +107,10 @@ class Checkpointer:
             if each.deleted:
                 continue
             if each.truncations != truncations:
-                each.not_saved()  # cut meanwhile: what was synced says nothing of what is there now
+                each.derived.not_saved()  # cut meanwhile: what was synced says nothing of what is there now
                 continue
             try:
-                if each.saved():
+                if each.derived.saved():
                     self._folders.add(each.folder)
             except BaseException as failed:
                 self._give_up([later for later, _, _ in points[number:]])
@@ -127,7 +127,7 @@ class Checkpointer:
         self._running = False
         self._saved = []
         for each in logs:
-            each.not_saved()
+            each.derived.not_saved()
 
     def _sync_folders(self) -> None:
         if self._folders and self._fsync:

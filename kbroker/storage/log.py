@@ -12,21 +12,18 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
-from kbroker.cooperative import Work, run_now
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
-from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.seams import NotOpened
 from kbroker.storage import lookup, retention, scan
-from kbroker.storage.epochs import EpochCache, load_epochs, recover_epochs
+from kbroker.storage.derived.state import DerivedState
 from kbroker.storage.folder import LogFolder
 from kbroker.storage.log_start import LogStart
-from kbroker.storage.producers import ProducerStates
 from kbroker.storage.region import Region, base_offset_at, find_region, offset_after
-from kbroker.storage.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, OFFSET_MAX, Segment
+from kbroker.storage.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment
 from kbroker.storage.segments import Segments, has_room
-from kbroker.storage.snapshots import Snapshots, took_batch
 from kbroker.storage.unsynced import Unsynced
 from kbroker.storage.unwritten import UnwrittenBatches
 
@@ -37,9 +34,10 @@ if TYPE_CHECKING:
     from kbroker.storage.compaction.cleaner import Cleaned
     from kbroker.storage.compaction.install import Installation
     from kbroker.storage.context import LogContext
+    from kbroker.storage.derived.epochs import EpochCache
+    from kbroker.storage.derived.producers import ProducerStates
+    from kbroker.storage.derived.transactions import Transactions
     from kbroker.storage.recovery import RecoveredLog
-    from kbroker.storage.transaction_files import TransactionFiles
-    from kbroker.storage.transactions import Transactions
     from kbroker.storage.write_threads import Write
 
 logger = logs.get_logger("storage")
@@ -72,7 +70,7 @@ class PartitionLog:
     """The log of one partition. One owner calls it; threads flush and do large writes, with files only.
 
     Owns the offsets up to which records are appended and flushed. Batches that are not written yet have an owner of their
-    own, and so has what lies in the folder: segments, leader epochs, producers, transactions, the log's start.
+    own, and so has what lies in the folder: the segments, the state that is `derived` from them, the log's start.
 
     Reads of record bytes are left to whoever sends a Region. Finding one may read batch headers, and the index files
     of a segment that was not read lately.
@@ -80,18 +78,15 @@ class PartitionLog:
 
     __slots__ = (
         "_active",
-        "_epochs",
         "_flushing",
         "_folder",
-        "_last_epoch",
-        "_producers",
         "_segments",
-        "_snapshots",
         "_start",
         "_unwritten",
         "broken",
         "config",
         "context",
+        "derived",
         "end",
         "flushed",
         "health",
@@ -101,7 +96,6 @@ class PartitionLog:
         "queued",
         "saved_to",
         "tp",
-        "transactions",
         "truncations",
         "unsynced",
     )
@@ -128,11 +122,7 @@ class PartitionLog:
         self.unsynced = Unsynced(context)
         self._segments = Segments(context, self.unsynced)
         self._start = LogStart(self._folder, self.unsynced)
-        self._epochs: EpochCache | None = None
-        self._last_epoch = -1  # of the newest batch, when `_epochs` is loaded
-        self._producers: ProducerStates | None = None
-        self._snapshots: Snapshots | None = None
-        self.transactions: Transactions | None = None  # None: there never were any
+        self.derived = DerivedState(self._folder, self._segments)
 
     @property
     def topic_id(self) -> UUID:
@@ -182,33 +172,22 @@ class PartitionLog:
         """Follow the topic's config, as it is now."""
         self.config = config
 
-    # -- state that is loaded when asked for
+    # -- derived state, for readers
 
     @property
     def epochs(self) -> EpochCache:
         """The leader epochs and their start offsets, loaded on first use."""
-        epochs = self._epochs
-        if epochs is None:
-            loading = load_epochs(self.context.disk, self.folder, self.segments, OFFSET_MAX)
-            epochs = self._epochs = run_now(loading)
-            self._last_epoch = epochs.last
-        return epochs
+        return self.derived.epochs()
 
     @property
     def producers(self) -> ProducerStates:
         """The state of the partition's producers, loaded on first use."""
-        producers = self._producers
-        if producers is None:
-            producers = self._producers = run_now(self.snapshots.load(self.segments, self.end))
-        return producers
+        return self.derived.producers(self.end)
 
     @property
-    def snapshots(self) -> Snapshots:
-        """The producer snapshots in the folder."""
-        snapshots = self._snapshots
-        if snapshots is None:
-            snapshots = self._snapshots = Snapshots(self.context.disk, self.folder, fsync=self.context.fsync)
-        return snapshots
+    def transactions(self) -> Transactions | None:
+        """The open and the aborted transactions. None: there never were any."""
+        return self.derived.transactions
 
     # -- opening
 
@@ -222,19 +201,13 @@ class PartitionLog:
         self.lost = found.lost
         trusted = self.saved_to = min(trusted, self.end)
         if found.checked:
-            self._epochs = yield from recover_epochs(
-                context.disk, self.folder, segments, trusted, found.epochs
-            )
-            self._last_epoch = self._epochs.last
-            # now, and not when a client waits for it: it may have to read much
-            self._producers = yield from self.snapshots.load(segments, self.end)
-            if segments:
-                base = segments[-1].base
-                lost = self.snapshots.replace_lost(self._producers, base, self.end, flushed=trusted)
-                self.unsynced.add_files(lost)
+            written = yield from self.derived.recover(found, trusted)
+            self.unsynced.add_files(written)
             # a segment may be new: behind a damaged one
             self.unsynced.add_names()
-        self.transactions = yield from self._load_transactions(found, trusted)
+        yield from self.derived.load_transactions(
+            found, start=self.start, trusted=trusted, compacted=self.config.compacted
+        )
         if self.start > self.end:
             if self.size:
                 self._serve_despite_start()
@@ -250,25 +223,6 @@ class PartitionLog:
             context.flusher.add(self)
         elif found.checked and context.roster is not None:
             self.flush_cut()  # in a cluster, the process may have ended between a truncation and its flush
-
-    def _load_transactions(self, found: RecoveredLog, trusted: int) -> Work[Transactions | None]:
-        """Load the transactions. Most logs have none: then no more is read than the newest producer snapshot."""
-        noted = None
-        if not found.checked and found.snapshot == self.end:
-            noted = self.snapshots.transactions_at(found.snapshot)
-        if noted is None:
-            if self._producers is None and self.segments and self.end > self.segments[0].base:
-                self._producers = yield from self.snapshots.load(self.segments, self.end)
-            states = self._producers or ProducerStates()
-            noted = states.begun(), states.have_ended
-        begun, have_ended = noted
-        if not (begun or have_ended or found.aborted or found.markers):
-            return None
-        compacted = self.config.compacted or self.tp in self.context.compacted.offsets
-        loading = self._transaction_files().load(
-            found.aborted, begun, start=self.start, trusted=trusted, compacted=compacted
-        )
-        return (yield from loading) or None
 
     def _serve_despite_start(self) -> None:
         """Serve all there is of a log that ends before its start: its end is lost, or the start is another log's."""
@@ -327,7 +281,8 @@ class PartitionLog:
         Raises KafkaError when its sequence number is out of order or its producer epoch is old.
         """
         count = batch.last_offset_delta + 1
-        return self.producers.check(batch.producer_id, batch.producer_epoch, batch.base_sequence, count)
+        producers = self.derived.producers(self.end)
+        return producers.check(batch.producer_id, batch.producer_epoch, batch.base_sequence, count)
 
     def _add(self, batch: RecordBatch, base: int, epoch: int) -> None:
         size = batch.size
@@ -343,16 +298,13 @@ class PartitionLog:
             or segment.full
         ):
             segment = self._segment_for(size, last, timestamp, base)
-        if epoch != self._last_epoch:
-            self._begin_epoch(epoch, base)
+        if epoch != self.derived.last_epoch:
+            self.derived.begin_epoch(epoch, base)
         try:
             segment.append(last, size, timestamp)
             self.end = last + 1
             if batch.producer_id >= 0:
-                assert self._producers is not None
-                took_batch(self._producers, batch, base)
-                if batch.attributes & TRANSACTIONAL:
-                    self._took_transactional(batch, base)
+                self.derived.note_batch(batch, base)
             if not self._unwritten.add(batch, self):
                 self._write(segment)
         except OSError as error:
@@ -363,21 +315,6 @@ class PartitionLog:
         except BaseException as error:
             self.failed(error)
             raise
-
-    def _took_transactional(self, batch: RecordBatch, base: int) -> None:
-        transactions = self.transactions
-        if transactions is None:
-            from kbroker.storage.transactions import Transactions
-
-            transactions = self.transactions = Transactions(saved_to=base)  # no file speaks of any
-        transactions.note_batch(batch, base)
-
-    def _begin_epoch(self, epoch: int, base: int) -> None:
-        epochs = self.epochs
-        if epoch != epochs.last:
-            assert epoch > epochs.last, f"{self.tp}: epoch {epoch} after epoch {epochs.last}"
-            epochs.assign(epoch, base)
-        self._last_epoch = epoch
 
     # -- rolling
 
@@ -448,7 +385,7 @@ class PartitionLog:
         """Save the indexes, transactions and producers when a segment is closed: recovery need not read it for them."""
         self.unsynced.add_files(old.save(closing=True))
         self._save_transactions()
-        self.unsynced.add_files([self.snapshots.take(self.producers, end, flushed=self.flushed)])
+        self.unsynced.add_files(self.derived.save_producers(end, flushed=self.flushed))
         self.unsynced.files_went()  # older snapshots
 
     # -- writing
@@ -481,7 +418,7 @@ class PartitionLog:
                 self._write(segment)
             elif unwritten.in_flight is None:
                 unwritten.begin_write(segment.file, self.end, self)
-                self.producers.write_begins()
+                self.derived.write_begins()
         except OSError as error:
             self._take_back(error)
 
@@ -496,8 +433,7 @@ class PartitionLog:
                 raise _as_os_error(write.error)
         if unwritten.queued:
             self.unsynced.add_written(segment, unwritten.write(segment.file, self.end))
-            if self._producers is not None:
-                self._producers.mark_written()
+            self.derived.mark_written()
 
     def thread_wrote(self, write: Write, result: None, error: BaseException | None) -> None:
         """Take note that a thread is done with `write`, unless the loop has ended it before."""
@@ -510,7 +446,7 @@ class PartitionLog:
         self._unwritten.end_write(write)
         if write.succeeded:
             self.unsynced.add_written(self.segments[-1], write.size)
-            self.producers.write_ended()
+            self.derived.write_ended()
             self._unwritten.ask_for_write(self)
 
     def _drop_unwritten(self) -> int:
@@ -566,13 +502,7 @@ class PartitionLog:
                 logger.error("log not cut back", partition=str(self.tp), end=written, error=repr(second))
                 error = second
         self.end = written
-        if self._epochs is not None:
-            self._epochs.truncate_to(written)
-            self._last_epoch = self._epochs.last
-        if self._producers is not None:
-            self._producers.take_back()
-        if self.transactions is not None:
-            self.transactions.cut(written)
+        self.derived.drop_unwritten(written)
         answer = self.write_failed(error)
         self.observer.log_cut(written, answer)
         return answer
@@ -630,18 +560,13 @@ class PartitionLog:
         if self.flushed < self.end:
             self._drop_unwritten()
             self.unsynced.forget_all_segments()
-            self._producers = None
             self._active = None
             try:
                 self._segments.hide_from(self.flushed)
             except (OSError, scan.Damaged) as second:
                 self.broken = second
             self._end_at(self.flushed)
-            if self.transactions is not None:
-                self.transactions.cut(self.end)
-            if self._epochs is not None:
-                self._epochs.truncate_to(self.end)
-                self._last_epoch = self._epochs.last
+            self.derived.drop_unflushed(self.end)
             self.observer.log_cut(self.end, error)
 
     def _end_at(self, end: int) -> None:
@@ -702,19 +627,11 @@ class PartitionLog:
     ) -> None:
         """Truncate the log to offset `end`, which is at file position `position` of segment `last`."""
         self._lower_checkpoints(end)
-        self.snapshots.truncate_to(end)
+        self.derived.prepare_truncation(end)
         self._segments.truncate(self.folder, last, end, position, sync=sync)
         self._active = last
         self._end_at(end)
-        self.epochs.truncate_to(end)
-        self._last_epoch = self.epochs.last
-        if producers is not None:  # rule 19a
-            self._producers = producers
-        elif self._producers is not None and self._producers.producers:
-            self._producers = run_now(self.snapshots.load(self.segments, end))
-        if self.transactions is not None:
-            self.transactions.cut(end)
-            self.transactions.reopen(self.producers.begun())
+        self.derived.truncate_to(end, producers)
 
     def _lower_checkpoints(self, offset: int) -> None:
         """Make recovery look at the log from `offset` on, before anything is taken out there. KafkaError."""
@@ -738,16 +655,11 @@ class PartitionLog:
         try:
             self.end_installation()
             self._drop_unwritten()
-            self.snapshots.truncate_to(-1)
+            self.derived.prepare_truncation(-1)
             self._segments.remove_from(self.folder, 0)
         except OSError as error:
             raise self.stop(error) from error
-        self._producers, self._epochs, self.transactions = (
-            ProducerStates(),
-            EpochCache([], unsaved=True),
-            None,
-        )
-        self._last_epoch = -1
+        self.derived.reset()
         self._active = None
         try:
             self._roll_at(offset)
@@ -772,8 +684,7 @@ class PartitionLog:
 
     def retain(self, now_ms: int, high_watermark: int) -> int:
         """Delete the oldest segments as the topic's retention settings say. Returns how many are to be deleted."""
-        if self._producers is not None:
-            self._producers.expire(now_ms - self.context.producer_expiration_ms())
+        self.derived.expire_producers(now_ms)
         if self.broken is not None or self.health.failed is not None:
             return 0
         limit = min(high_watermark, self.flushed)
@@ -826,9 +737,7 @@ class PartitionLog:
             logger.warning("segments not deleted", partition=str(self.tp), error=str(error))
             return
         logger.info("segments deleted", partition=str(self.tp), segments=count, start=start)
-        if self.transactions is not None:
-            self.transactions.aborted.delete_before(self.segments[0].base)
-        self.epochs.delete_before(start)
+        self.derived.delete_before(start)
 
     # -- compaction
 
@@ -850,11 +759,6 @@ class PartitionLog:
         """Take note that the installation of a compacted segment is over, well or not."""
         self.installation = None
 
-    def keep_aborted(self, start: int, end: int, markers: list[int]) -> None:
-        """Forget the aborted transactions from `start` to below `end` whose marker compaction has dropped."""
-        if self.transactions is not None:
-            self.transactions.aborted.keep(start, end, frozenset(markers))
-
     def end_installation(self) -> None:
         """End an installation in progress, on the disk, before the log is cut or closed. OSError."""
         if self.installation is not None:
@@ -865,12 +769,7 @@ class PartitionLog:
     @property
     def unsaved(self) -> bool:
         """Whether `save` has work: the recovery point can rise, a file is out of date, or the active segment is loaded."""
-        return (
-            (self._epochs is not None and self._epochs.unsaved)
-            or self._active is not None
-            or self.flushed > self._point()
-            or (self.transactions is not None and self.transactions.unsaved)
-        )
+        return self._active is not None or self.derived.unsaved or self.flushed > self._point()
 
     def _point(self) -> int:
         return self.context.checkpoints.recovery.get(self.tp, 0)
@@ -878,7 +777,7 @@ class PartitionLog:
     def save(self) -> tuple[int, list[File]]:
         """Write indexes and epochs. Returns the recovery point that holds once the returned files are synced.
 
-        `saved` or `not_saved` follows then. A log that did not move since the last time gives its memory back.
+        `saved` or `not_saved` of `derived` follows then. A log that did not move since the last time frees its memory.
         """
         files: list[File] = []
         point = self.flushed
@@ -897,21 +796,7 @@ class PartitionLog:
             if point == self.end == self._point():
                 segment.unload()
                 self._active = None
-        if self._epochs is not None and self._epochs.unsaved and self.segments:
-            files.append(self._epochs.write(self.context.disk, self.folder))
-        return point, files
-
-    def saved(self) -> bool:
-        """Take note that what `save` wrote is synced. True when the folder must be."""
-        names_new = self.transactions is not None and self.transactions.names_saved()
-        if self._epochs is not None:
-            names_new |= self._epochs.saved(self.context.disk, self.folder)
-        return names_new
-
-    def not_saved(self) -> None:
-        """Forget what `save` wrote: it may be wrong, or not on the disk."""
-        if self._epochs is not None:
-            self._epochs.not_saved()
+        return point, files + self.derived.save_epochs()
 
     def point_saved(self, point: int) -> None:
         """Take note that the recovery point `point` is on the disk."""
@@ -919,13 +804,9 @@ class PartitionLog:
 
     def _save_transactions(self) -> None:
         """Write the files of aborted transactions; they wait to be synced with what else does."""
-        if self.transactions is not None and self.transactions.unsaved:
-            self.unsynced.add_files(self._transaction_files().save(self.transactions))
-
-    def _transaction_files(self) -> TransactionFiles:
-        from kbroker.storage.transaction_files import TransactionFiles
-
-        return TransactionFiles(self._folder, self._segments, self.snapshots, self.end)
+        files = self.derived.save_transactions(self.end)
+        if files:
+            self.unsynced.add_files(files)
 
     # -- a clean stop
 
@@ -950,15 +831,12 @@ class PartitionLog:
         files = unsynced.take()
         if self._active is not None:
             files += self._active.save()
-        if self._producers is not None and self.snapshots.offsets[-1:] != [self.end]:
-            files.append(self.snapshots.take(self._producers, self.end, flushed=self.flushed))
+        files += self.derived.save_producers(self.end, flushed=self.flushed, closing=True)
         # older snapshots may be gone again
         files = [file for file in files if context.disk.exists(file.path)]
-        steps: list[Callable[[], object]] = []
-        epochs = self._epochs
-        if epochs is not None and epochs.unsaved:
-            files.append(epochs.write(context.disk, self.folder))
-            steps.append(partial(epochs.saved, context.disk, self.folder))
+        epochs = self.derived.save_epochs()
+        files += epochs
+        steps: list[Callable[[], object]] = [self.derived.saved] if epochs else []
         if not context.fsync:
             for step in steps:
                 step()

@@ -13,8 +13,8 @@ from kbroker.cooperative import RoundRobin, Work
 from kbroker.errors import KafkaError
 from kbroker.seams import NotOpened
 from kbroker.storage import scan
+from kbroker.storage.derived.producers import ProducerStates
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.producers import ProducerStates
 
 
 class Truncation:
@@ -59,7 +59,7 @@ class Truncation:
         if self._restart:
             return self._steps.add_last(self._cut())
         try:
-            log.snapshots.remove_beyond(self._offset)
+            log.derived.snapshots().remove_beyond(self._offset)
         except OSError as failed:
             return self._done(failed)
         if log.context.fsync:
@@ -74,7 +74,7 @@ class Truncation:
             return
         if error is not None:
             return self._done(error)
-        self._log.snapshots.removals_synced()
+        self._log.derived.snapshots().removals_synced()
         self._steps.add_last(self._cut())
 
     def _cut(self) -> Iterator[None]:
@@ -101,7 +101,7 @@ class Truncation:
         if log.written < self._offset:
             return None
         segments = list(log.segments)
-        loading = log.snapshots.load(log.segments, self._offset)
+        loading = log.derived.snapshots().load(log.segments, self._offset)
         try:
             while not self._cancelled and segments == log.segments:
                 next(loading)

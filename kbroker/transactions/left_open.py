@@ -19,7 +19,7 @@ from kbroker.protocol.records import RecordBatch, build_batch, decode_records, r
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock
-from kbroker.storage.producers import Producer
+from kbroker.storage.derived.producers import Producer
 from kbroker.transactions.records import Status, read_state, write_state
 
 logger = logs.get_logger("transactions")

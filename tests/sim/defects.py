@@ -29,8 +29,8 @@ from kbroker.replication.leader.in_sync import InSyncSet
 from kbroker.replication.leader.reviews import Reviews
 from kbroker.replication.leader.role import Leading
 from kbroker.replication.partition import Partition
-from kbroker.storage import log as storage_log
 from kbroker.storage.compaction import cleaner
+from kbroker.storage.derived import state as derived_state
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.region import Region
 from kbroker.storage.unsynced import Unsynced
@@ -185,14 +185,14 @@ def _keep_the_end_of_the_running_flush(truncate_to, log, *arguments, **named):
         return truncate_to(log, *arguments, **named)
 
 
-@_wraps("16", storage_log, "recover_epochs")
+@_wraps("16", derived_state, "recover_epochs")
 def _trust_the_file_of_epochs(recover_epochs, disk, folder, segments, below, checked):
     return recover_epochs(disk, folder, segments, below, [])
 
 
 @_wraps("19a", PartitionLog, "truncate_to")
 def _keep_the_producers(truncate_to, log, *arguments, **named):
-    with patch.object(log, "_producers", log.producers):
+    with patch.object(log.derived, "_producers", log.producers):
         return truncate_to(log, *arguments, **named)
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.storage import snapshots
+from kbroker.storage.derived import snapshots
 from kbroker.storage.log import PartitionLog
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config

@@ -9,7 +9,7 @@ import pytest
 
 from kbroker.errors import KafkaError
 from kbroker.protocol.records import split_batches
-from kbroker.storage import transaction_files
+from kbroker.storage.derived import transaction_files
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segment import OFFSET_MAX
 from tests.support.memory_disk import MemoryDisk

@@ -26,7 +26,6 @@ from kbroker.protocol.records import (
 )
 from kbroker.seams import Disk, File
 from kbroker.storage import scan
-from kbroker.storage.aborted import AbortedIndex, AbortedTxn
 from kbroker.storage.checkpoints import write_beside
 from kbroker.storage.compaction.records import (
     Malformed,
@@ -37,6 +36,7 @@ from kbroker.storage.compaction.records import (
     pick_records,
     rebuild_batch,
 )
+from kbroker.storage.derived.aborted import AbortedIndex, AbortedTxn
 from kbroker.storage.segment import ABORTED, CLEANED, INT32_MAX, OFFSET_MAX, Segment, segment_name
 
 # Memory that one key takes in the first pass: a dictionary's entry, its hash table's share, the key's object (up to 32

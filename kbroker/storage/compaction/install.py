@@ -23,6 +23,7 @@ from kbroker.storage.segment import ABORTED, CLEANED, Segment, segment_name
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
     from kbroker.storage.compaction.cleaner import Cleaned
+    from kbroker.storage.derived.state import DerivedState
     from kbroker.storage.folder import LogFolder
     from kbroker.storage.segments import Segments
 
@@ -41,8 +42,9 @@ class CompactedLog(Protocol):
     config: TopicConfig
     truncations: int
 
-    def keep_aborted(self, start: int, end: int, markers: list[int]) -> None:
-        """Forget the aborted transactions from `start` to below `end` whose marker compaction has dropped."""
+    @property
+    def derived(self) -> DerivedState:
+        """The epochs, producers and transactions."""
 
     def installation_ended(self) -> None:
         """Take note that the installation is over, well or not."""
@@ -185,7 +187,7 @@ class Installation:
         for suffix in (".index", ".timeindex", *([ABORTED] if cleaned.aborted else [])):
             disk.rename(f"{stem}{suffix}{CLEANED}", stem + suffix)
         self._segments.replace(old, fresh)
-        self._log.keep_aborted(cleaned.base, self._segments.base_after(fresh), cleaned.aborted)
+        self._log.derived.keep_aborted(cleaned.base, self._segments.base_after(fresh), cleaned.aborted)
         self._sync(self._name)
 
     def _name(self) -> None:

@@ -114,7 +114,7 @@ async def test_unreadable_producer_state_is_a_storage_error(house):
     partition = house.partitions.get("topic", WHOLE)
 
     house.produce("topic", b"a", partition=WHOLE)
-    partition.log._producers = None  # to be read again
+    partition.log.derived._producers = None  # to be read again
     [path] = [segment.file.path for segment in partition.log.segments]
     partition.log.release()
     house.broker.disk.remove(path)

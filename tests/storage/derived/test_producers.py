@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.storage.producers import ProducerStates
+from kbroker.storage.derived.producers import ProducerStates
 
 LAST = 2**31 - 1
 

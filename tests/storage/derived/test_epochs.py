@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kbroker.storage.epochs import EpochCache
+from kbroker.storage.derived.epochs import EpochCache
 
 
 @pytest.mark.parametrize(

@@ -13,17 +13,17 @@ from kbroker.observe import logs
 from kbroker.protocol.markers import ABORT, marker_in
 from kbroker.protocol.records import CONTROL, TRANSACTIONAL
 from kbroker.storage import scan
-from kbroker.storage.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
 from kbroker.storage.checkpoints import replace_file
+from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
+from kbroker.storage.derived.transactions import Transactions
 from kbroker.storage.scan import SLICE_BYTES
 from kbroker.storage.segment import ABORTED, Segment, segment_name
-from kbroker.storage.transactions import Transactions
 
 if TYPE_CHECKING:
     from kbroker.seams import File
+    from kbroker.storage.derived.snapshots import Snapshots
     from kbroker.storage.folder import LogFolder
     from kbroker.storage.segments import Segments
-    from kbroker.storage.snapshots import Snapshots
 
 logger = logs.get_logger("storage")
 

@@ -14,7 +14,7 @@ from kbroker.cooperative import Work
 from kbroker.observe import logs
 from kbroker.protocol.markers import marker_in
 from kbroker.storage import scan
-from kbroker.storage.producers import SEQUENCES, ProducerBatch, ProducerStates, transactions_in
+from kbroker.storage.derived.producers import SEQUENCES, ProducerBatch, ProducerStates, transactions_in
 from kbroker.storage.scan import SLICE_BYTES
 from kbroker.storage.segment import SNAPSHOT, segment_name
 

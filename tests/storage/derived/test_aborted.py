@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from kbroker.storage.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
+from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
 
 ENTRIES = [AbortedTxn(1, 0, 3, 1), AbortedTxn(2, 1, 5, 4), AbortedTxn(1, 4, 8, 9), AbortedTxn(3, 10, 12, 13)]
 

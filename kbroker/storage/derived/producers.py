@@ -53,7 +53,7 @@ class ProducerStates:
         # batch comes that is neither known nor next (it may be a retry from before the stop), until it does not raise.
         self.recall: Callable[[ProducerStates], None] | None = None
         # what producers touched since the last `mark_written` were before (None: unknown): a failed write goes back to it
-        self._before: dict[int, Producer | None] = {}
+        self._before: dict[int, Producer | None] | None = None  # an empty dict would cost 64 bytes
         # likewise, for the batches that a thread is writing
         self._before_write: dict[int, Producer | None] | None = None
 
@@ -118,7 +118,9 @@ class ProducerStates:
         """Take note of a producer's data batch that was appended at offset `base`."""
         producers = self.producers
         known = producers.get(producer_id)
-        if producer_id not in self._before:
+        if self._before is None:
+            self._before = {producer_id: known}
+        elif producer_id not in self._before:
             self._before[producer_id] = known
         sent = ProducerBatch(first, (first + delta) % SEQUENCES, base + delta, delta, timestamp)
         if known is None:
@@ -133,7 +135,9 @@ class ProducerStates:
     def took_marker(self, producer_id: int, epoch: int, timestamp: int, coordinator_epoch: int) -> None:
         """Take note of an end marker that was appended: the producer's transaction is over."""
         known = self.producers.get(producer_id)
-        if producer_id not in self._before:
+        if self._before is None:
+            self._before = {producer_id: known}
+        elif producer_id not in self._before:
             self._before[producer_id] = known
         kept = known.sent if known is not None and known.epoch == epoch else ()
         self.producers[producer_id] = Producer(epoch, kept, timestamp, coordinator_epoch, -1)
@@ -153,7 +157,7 @@ class ProducerStates:
 
     def write_begins(self) -> None:
         """Take note that a thread writes all batches so far."""
-        self._before_write, self._before = self._before, {}
+        self._before_write, self._before = self._before, None
 
     def write_ended(self) -> None:
         """Take note that the batches before `write_begins` are written: `take_back` does not remove them any more."""
@@ -161,18 +165,16 @@ class ProducerStates:
 
     def mark_written(self) -> None:
         """Take note that all batches so far are written: `take_back` does not remove them any more."""
-        if self._before:
-            self._before.clear()
+        self._before = None
 
     def take_back(self) -> None:
         """Remove the batches that were not written."""
-        for producer_id, before in (self._before | (self._before_write or {})).items():
+        for producer_id, before in ((self._before or {}) | (self._before_write or {})).items():
             if before is None:
                 self.producers.pop(producer_id, None)
             else:
                 self.producers[producer_id] = before
-        self._before.clear()
-        self._before_write = None
+        self._before = self._before_write = None
 
     def before(self, end: int) -> ProducerStates | None:
         """Return the state without the batches from `end` on, for a log without transactions.
@@ -198,7 +200,8 @@ class ProducerStates:
         ]
         for producer_id in old:
             del self.producers[producer_id]
-            self._before.pop(producer_id, None)
+            if self._before is not None:
+                self._before.pop(producer_id, None)
             if self._before_write is not None:
                 self._before_write.pop(producer_id, None)
 

@@ -1,0 +1,242 @@
+"""`DerivedState`: the leader epochs, producers and transactions of one log.
+
+After every change of the log they equal what its batches say. The log reports each change; it syncs the files.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kbroker.cooperative import Work, run_now
+from kbroker.protocol.records import TRANSACTIONAL
+from kbroker.storage.derived.epochs import EpochCache, load_epochs, recover_epochs
+from kbroker.storage.derived.producers import ProducerStates
+from kbroker.storage.derived.snapshots import Snapshots, took_batch
+from kbroker.storage.segment import OFFSET_MAX
+
+if TYPE_CHECKING:
+    from kbroker.protocol.records import RecordBatch
+    from kbroker.seams import File
+    from kbroker.storage.derived.transaction_files import TransactionFiles
+    from kbroker.storage.derived.transactions import Transactions
+    from kbroker.storage.folder import LogFolder
+    from kbroker.storage.recovery import RecoveredLog
+    from kbroker.storage.segments import Segments
+
+
+class DerivedState:
+    """Loads, updates, rolls back and saves the state. `end` is the log's end offset in all methods."""
+
+    __slots__ = ("_epochs", "_folder", "_producers", "_segments", "_snapshots", "last_epoch", "transactions")
+
+    def __init__(self, folder: LogFolder, segments: Segments) -> None:
+        self._folder = folder
+        self._segments = segments
+        self._epochs: EpochCache | None = None
+        self.last_epoch = -1  # of the newest batch, when the epochs are loaded
+        self._producers: ProducerStates | None = None
+        self._snapshots: Snapshots | None = None
+        self.transactions: Transactions | None = None  # None: there never were any
+
+    # -- loading
+
+    def epochs(self) -> EpochCache:
+        """Return the leader epochs and their start offsets, loaded on first use."""
+        epochs = self._epochs
+        if epochs is None:
+            loading = load_epochs(
+                self._folder.context.disk, self._folder.path, self._segments.all, OFFSET_MAX
+            )
+            epochs = self._epochs = run_now(loading)
+            self.last_epoch = epochs.last
+        return epochs
+
+    def producers(self, end: int) -> ProducerStates:
+        """Return the state of the producers, loaded on first use."""
+        producers = self._producers
+        if producers is None:
+            producers = self._producers = run_now(self.snapshots().load(self._segments.all, end))
+        return producers
+
+    def snapshots(self) -> Snapshots:
+        """Return the producer snapshots in the folder."""
+        snapshots = self._snapshots
+        if snapshots is None:
+            context = self._folder.context
+            snapshots = self._snapshots = Snapshots(context.disk, self._folder.path, fsync=context.fsync)
+        return snapshots
+
+    def recover(self, found: RecoveredLog, trusted: int) -> Work[list[File]]:
+        """Load epochs and producers after recovery has checked the batches from `trusted` on. Returns files to sync."""
+        folder, segments = self._folder, self._segments.all
+        self._epochs = yield from recover_epochs(
+            folder.context.disk, folder.path, segments, trusted, found.epochs
+        )
+        self.last_epoch = self._epochs.last
+        # now, and not when a client waits for it: it may have to read much
+        self._producers = yield from self.snapshots().load(segments, found.end)
+        if not segments:
+            return []
+        return self.snapshots().replace_lost(self._producers, segments[-1].base, found.end, flushed=trusted)
+
+    def load_transactions(
+        self, found: RecoveredLog, *, start: int, trusted: int, compacted: bool
+    ) -> Work[None]:
+        """Load the transactions. Most logs have none: then no more is read than the newest producer snapshot."""
+        segments, end = self._segments.all, found.end
+        noted = None
+        if not found.checked and found.snapshot == end:
+            noted = self.snapshots().transactions_at(end)
+        if noted is None:
+            if self._producers is None and segments and end > segments[0].base:
+                self._producers = yield from self.snapshots().load(segments, end)
+            states = self._producers or ProducerStates()
+            noted = states.begun(), states.have_ended
+        begun, have_ended = noted
+        if begun or have_ended or found.aborted or found.markers:
+            compacted = compacted or self._folder.tp in self._folder.context.compacted.offsets
+            loading = self._transaction_files(end).load(
+                found.aborted, begun, start=start, trusted=trusted, compacted=compacted
+            )
+            self.transactions = (yield from loading) or None
+
+    def _transaction_files(self, end: int) -> TransactionFiles:
+        from kbroker.storage.derived.transaction_files import TransactionFiles
+
+        return TransactionFiles(self._folder, self._segments, self.snapshots(), end)
+
+    # -- the log grows
+
+    def begin_epoch(self, epoch: int, base: int) -> None:
+        """Take note that the batch at offset `base` has another leader epoch than `last_epoch`."""
+        epochs = self.epochs()
+        if epoch != epochs.last:
+            assert epoch > epochs.last, f"{self._folder.tp}: epoch {epoch} after epoch {epochs.last}"
+            epochs.assign(epoch, base)
+        self.last_epoch = epoch
+
+    def note_batch(self, batch: RecordBatch, base: int) -> None:
+        """Take note of a batch with a producer id that was appended at offset `base`. The producers are loaded."""
+        assert self._producers is not None
+        took_batch(self._producers, batch, base)
+        if batch.attributes & TRANSACTIONAL:
+            transactions = self.transactions
+            if transactions is None:
+                from kbroker.storage.derived.transactions import Transactions
+
+                transactions = self.transactions = Transactions(saved_to=base)  # no file speaks of any
+            transactions.note_batch(batch, base)
+
+    def write_begins(self) -> None:
+        """Take note that a thread writes all batches so far."""
+        if self._producers is not None:
+            self._producers.write_begins()
+
+    def write_ended(self) -> None:
+        """Take note that the batches before `write_begins` are written."""
+        if self._producers is not None:
+            self._producers.write_ended()
+
+    def mark_written(self) -> None:
+        """Take note that all batches so far are written."""
+        if self._producers is not None:
+            self._producers.mark_written()
+
+    # -- the log's end goes back
+
+    def drop_unwritten(self, end: int) -> None:
+        """Roll back the batches that were not written. Reads no file."""
+        self._roll_back(end)
+        if self._producers is not None:
+            self._producers.take_back()
+
+    def drop_unflushed(self, end: int) -> None:
+        """Roll back the batches that a failed fsync may have lost. Reads no file."""
+        self._roll_back(end)
+        self._producers = None
+
+    def prepare_truncation(self, end: int) -> None:
+        """Remove the snapshots beyond `end`, durably, before the log is truncated there. -1 removes all."""
+        self.snapshots().truncate_to(end)
+
+    def truncate_to(self, end: int, producers: ProducerStates | None) -> None:
+        """Roll back to the end of a truncated log. `producers`: their state there, if the caller has it."""
+        self.epochs()  # their file may name epochs that are gone
+        self._roll_back(end)
+        if producers is not None:  # rule 19a
+            self._producers = producers
+        elif self._producers is not None and self._producers.producers:
+            self._producers = run_now(self.snapshots().load(self._segments.all, end))
+        if self.transactions is not None:
+            self.transactions.reopen(self.producers(end).begun())
+
+    def _roll_back(self, end: int) -> None:
+        if self._epochs is not None:
+            self._epochs.truncate_to(end)
+            self.last_epoch = self._epochs.last
+        if self.transactions is not None:
+            self.transactions.cut(end)
+
+    def reset(self) -> None:
+        """Forget everything: all segments were removed."""
+        self._epochs = EpochCache([], unsaved=True)
+        self.last_epoch = -1
+        self._producers = ProducerStates()
+        self.transactions = None
+
+    # -- old records go
+
+    def delete_before(self, start: int) -> None:
+        """Take note that the segments below the log start offset `start` were removed."""
+        if self.transactions is not None:
+            self.transactions.aborted.delete_before(self._segments.all[0].base)
+        self.epochs().delete_before(start)
+
+    def keep_aborted(self, first: int, after: int, markers: list[int]) -> None:
+        """Forget the aborted transactions from offset `first` to below `after` whose marker compaction has dropped."""
+        if self.transactions is not None:
+            self.transactions.aborted.keep(first, after, frozenset(markers))
+
+    def expire_producers(self, now_ms: int) -> None:
+        """Forget the producers that have been idle for `producer.id.expiration.ms`."""
+        if self._producers is not None:
+            self._producers.expire(now_ms - self._folder.context.producer_expiration_ms())
+
+    # -- saving: each `save_` method returns the files that it wrote, which are not synced
+
+    @property
+    def unsaved(self) -> bool:
+        """Whether the file of the epochs or one of the aborted transactions is out of date."""
+        return (self._epochs is not None and self._epochs.unsaved) or (
+            self.transactions is not None and self.transactions.unsaved
+        )
+
+    def save_transactions(self, end: int) -> list[File]:
+        """Bring the files of aborted transactions up to date."""
+        if self.transactions is None or not self.transactions.unsaved:
+            return []
+        return self._transaction_files(end).save(self.transactions)
+
+    def save_producers(self, end: int, *, flushed: int, closing: bool = False) -> list[File]:
+        """Take a snapshot of the producers, if they are loaded. A log that is `closing` needs none that it has."""
+        if self._producers is None or (closing and self.snapshots().offsets[-1:] == [end]):
+            return []
+        return [self.snapshots().take(self._producers, end, flushed=flushed)]
+
+    def save_epochs(self) -> list[File]:
+        """Write the epochs beside their file. `saved` or `not_saved` follows."""
+        if self._epochs is None or not self._epochs.unsaved or not self._segments.all:
+            return []
+        return [self._epochs.write(self._folder.context.disk, self._folder.path)]
+
+    def saved(self) -> bool:
+        """Take note that the saved files are synced. True when the folder must be synced too."""
+        names_new = self.transactions is not None and self.transactions.names_saved()
+        if self._epochs is not None:
+            names_new |= self._epochs.saved(self._folder.context.disk, self._folder.path)
+        return names_new
+
+    def not_saved(self) -> None:
+        """Forget what `save_epochs` wrote: it may be wrong, or not on the disk."""
+        if self._epochs is not None:
+            self._epochs.not_saved()
