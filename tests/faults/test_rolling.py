@@ -18,7 +18,9 @@ from tests.support.broker_certificates import BrokerCertificates
 # The first version that forms a cluster. Its topics have one replica.
 FIRST_CLUSTER = "7894063"
 FIRST_REPLICATED = "062f96f"
+LAST_RELEASE = "c7b9579"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
+    LAST_RELEASE,
     FIRST_CLUSTER,
     pytest.param(FIRST_REPLICATED, marks=pytest.mark.long),
 ]

@@ -1,7 +1,7 @@
 """Run these tests on a released version, which must pass all of them; or let it make the tables of what it offers.
 
-python -m tests.released.against 12eea7e
-python -m tests.released.against 12eea7e --tables
+python -m tests.released.against c7b9579
+python -m tests.released.against c7b9579 --tables
 """
 
 from __future__ import annotations

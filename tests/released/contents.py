@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from tests.released.wire import DefaultRecordBatch, MemoryRecords, Wire
@@ -46,18 +46,18 @@ def contents(wire: Wire) -> dict[str, Any]:
             topic.name: {"id": str(topic.topic_id), "partitions": len(topic.partitions)}
             for topic in metadata.topics
         },
-        "configs": _configs(wire, topics),
-        "quotas": _quotas(wire),
-        "groups": _groups(wire),
-        "epochs": {_name(place): end_of_epoch(wire, place, 0) for place in places},
-        "offsets": {_name(place): list(offsets[place]) for place in places},
-        "records": {_name(place): _records(stored[place], offsets[place][0]) for place in places},
-        "times": {_name(place): _found_by_time(wire, place) for place in places},
-        "producers": _producers(stored),
+        "configs": configs(wire, topics),
+        "quotas": quotas(wire),
+        "groups": groups(wire),
+        "epochs": {name_of(place): end_of_epoch(wire, place, 0) for place in places},
+        "offsets": {name_of(place): list(offsets[place]) for place in places},
+        "records": {name_of(place): records_of(stored[place], offsets[place][0]) for place in places},
+        "times": {name_of(place): found_by_time(wire, place) for place in places},
+        "producers": producers_of(stored),
     }
 
 
-def _name(place: Place) -> str:
+def name_of(place: Place) -> str:
     return f"{place[0]}:{place[1]}"
 
 
@@ -70,7 +70,7 @@ def offset_at(wire: Wire, place: Place, timestamp: int) -> tuple[int, int]:
     return answer.offset, answer.timestamp
 
 
-def _found_by_time(wire: Wire, place: Place) -> list[int] | None:
+def found_by_time(wire: Wire, place: Place) -> list[int] | None:
     offset, timestamp = offset_at(wire, place, LOOKED_UP_MS)
     return None if offset < 0 else [offset, timestamp]
 
@@ -95,6 +95,7 @@ def batches(wire: Wire, place: Place, start: int, end: int) -> Iterator[DefaultR
             11,
             max_bytes=FETCH_BYTES,
             session_epoch=-1,
+            rack_id="any",  # followers serve only clients with a rack
             topics=[{"topic": topic, "partitions": [asked]}],
         )
         found = answer.responses[0].partitions[0]
@@ -104,13 +105,20 @@ def batches(wire: Wire, place: Place, start: int, end: int) -> Iterator[DefaultR
             assert batch.validate_crc(), (place, batch.base_offset)
             yield batch
             start = batch.next_offset
-        assert start > before, f"{_name(place)}: nothing at {start}, though the log ends at {end}"
+        assert start > before, f"{name_of(place)}: nothing at {start}, though the log ends at {end}"
 
 
-def _records(found: list[DefaultRecordBatch], start: int) -> list[list[Any]]:
+def records_of(found: list[DefaultRecordBatch], start: int) -> list[list[Any]]:
     """Each record as [offset, timestamp, type of the timestamp, key, value, headers]; bytes as Latin-1."""
     return [
-        [each.offset, each.timestamp, each.timestamp_type, _text(each.key), _text(each.value), _headers(each)]
+        [
+            each.offset,
+            each.timestamp,
+            each.timestamp_type,
+            text_of(each.key),
+            text_of(each.value),
+            _headers(each),
+        ]
         for batch in found
         for each in batch
         if each.offset >= start
@@ -118,10 +126,10 @@ def _records(found: list[DefaultRecordBatch], start: int) -> list[list[Any]]:
 
 
 def _headers(record: Any) -> list[list[str | None]]:
-    return [[name, _text(value)] for name, value in record.headers]
+    return [[name, text_of(value)] for name, value in record.headers]
 
 
-def _producers(found: dict[Place, list[DefaultRecordBatch]]) -> list[dict[str, Any]]:
+def producers_of(found: dict[Place, list[DefaultRecordBatch]]) -> list[dict[str, Any]]:
     """The last batch of the producers that a broker still knows: what it must recognise when it comes again."""
     return [
         {
@@ -138,7 +146,7 @@ def _producers(found: dict[Place, list[DefaultRecordBatch]]) -> list[dict[str, A
     ]
 
 
-def _text(value: bytes | None) -> str | None:
+def text_of(value: bytes | None) -> str | None:
     if value is None:
         return None
     value = bytes(value)
@@ -147,9 +155,9 @@ def _text(value: bytes | None) -> str | None:
     return value.decode("latin-1")
 
 
-def _configs(wire: Wire, topics: dict[str, int]) -> dict[str, dict[str, str]]:
+def configs(wire: Wire, topics: Iterable[str], broker: int = 0) -> dict[str, dict[str, str]]:
     listed = wire.ask(LIST_CONFIG_RESOURCES, 1, resource_types=[CLIENT_METRICS, GROUP]).config_resources
-    resources = [(TOPIC, name) for name in topics] + [(BROKER, ""), (BROKER, "0")]
+    resources = [(TOPIC, name) for name in topics] + [(BROKER, ""), (BROKER, str(broker))]
     resources += [(each.resource_type, each.resource_name) for each in listed]
     asked = [{"resource_type": kind, "resource_name": name} for kind, name in resources]
     return {
@@ -160,7 +168,7 @@ def _configs(wire: Wire, topics: dict[str, int]) -> dict[str, dict[str, str]]:
     }
 
 
-def _quotas(wire: Wire) -> dict[str, dict[str, float]]:
+def quotas(wire: Wire) -> dict[str, dict[str, float]]:
     return {
         ",".join(sorted(f"{part.entity_type}={part.entity_name}" for part in entry.entity)): {
             value.key: value.value for value in entry.values
@@ -174,15 +182,15 @@ def _loaded_groups(wire: Wire) -> dict[str, Any]:
     deadline = time.monotonic() + LOADING_SECONDS_MAX
     while True:
         listed = wire.ask(LIST_GROUPS, 4)
-        groups = wire.ask(DESCRIBE_GROUPS, 5, groups=[group.group_id for group in listed.groups]).groups
-        errors = {each.error_code for each in (listed, *groups)} - {0}
+        found = wire.ask(DESCRIBE_GROUPS, 5, groups=[group.group_id for group in listed.groups]).groups
+        errors = {each.error_code for each in (listed, *found)} - {0}
         if not errors:
-            return {group.group_id: group for group in groups}
+            return {group.group_id: group for group in found}
         assert time.monotonic() < deadline, f"groups are answered with the errors {errors}"
         time.sleep(0.05)
 
 
-def _groups(wire: Wire) -> dict[str, Any]:
+def groups(wire: Wire) -> dict[str, Any]:
     found = _loaded_groups(wire)
     asked = [{"group_id": name, "topics": None} for name in found]
     committed = wire.ask(OFFSET_FETCH, 8, groups=asked).groups if asked else ()

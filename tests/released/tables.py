@@ -2,7 +2,7 @@
 
 The released version makes them:
 
-    python -m tests.released.against 12eea7e --tables
+    python -m tests.released.against c7b9579 --tables
 """
 
 from __future__ import annotations

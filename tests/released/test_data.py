@@ -59,7 +59,12 @@ def _short(value: Any) -> str:
 
 def assert_holds(expected: dict[str, Any], wire: Wire) -> None:
     """See that all of it is there, and nothing else of its kind."""
-    found = json.loads(json.dumps(contents(wire)))
+    assert_same(expected, contents(wire))
+
+
+def assert_same(expected: dict[str, Any], found: dict[str, Any]) -> None:
+    """Compare each kind of content that is expected."""
+    found = json.loads(json.dumps(found))
     lines = differences(expected, {kind: found[kind] for kind in expected})
     more = [f"... and {len(lines) - NAMED_AT_MOST} more"] if len(lines) > NAMED_AT_MOST else []
     assert not lines, "\n".join(["differences:", *lines[:NAMED_AT_MOST], *more])

@@ -19,6 +19,9 @@ from tests.released.wire import LIMIT_S
 # What stands in a server.properties for configs that have no default, where nothing is no value.
 VALUES = {
     "inter.broker.listener.name": "PLAINTEXT",
+    "kbroker.admin.port": "0",
+    "kbroker.cluster.voter.count": "1",
+    "kbroker.cluster.voters": "7@localhost:9092",
     "log.flush.interval.ms": "1000",
     "log.retention.minutes": "10080",
     "log.retention.ms": "604800000",

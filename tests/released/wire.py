@@ -20,10 +20,11 @@ from kio.serial._introspect import EntityField, EntityTupleField, classify_field
 with warnings.catch_warnings():
     # kafka-python loads its schemas by a call that Python has deprecated
     warnings.simplefilter("ignore", DeprecationWarning)
+    from kafka.net.sasl.scram import ScramClient
     from kafka.record.default_records import DefaultRecordBatch, DefaultRecordBatchBuilder
     from kafka.record.memory_records import MemoryRecords
 
-__all__ = ["DefaultRecordBatch", "MemoryRecords", "Wire", "batch_of"]
+__all__ = ["DefaultRecordBatch", "MemoryRecords", "ScramClient", "Wire", "batch_of"]
 
 LIMIT_S = 60
 EPOCH = datetime.fromtimestamp(0, UTC)

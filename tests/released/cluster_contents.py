@@ -1,0 +1,123 @@
+"""Everything that a cluster stores, read from each of its brokers: what `expected.json` holds in `data/N/three`."""
+
+from __future__ import annotations
+
+import time
+from collections import ChainMap
+from collections.abc import Sequence
+from typing import Any
+
+from tests.released import contents as read
+from tests.released.contents import EARLIEST, LATEST, METADATA, Place
+from tests.released.wire import LIMIT_S, Wire
+
+DESCRIBE_ACLS, DESCRIBE_USERS = 29, 50
+ANY = 1  # in a filter of ACLs
+
+
+def cluster_contents(wires: Sequence[Wire]) -> dict[str, Any]:
+    """Read all of it, with one connection to each broker. An error code of a cluster that has just started is retried."""
+    deadline = time.monotonic() + LIMIT_S
+    while True:
+        try:
+            return _contents(wires)
+        except AssertionError:
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(0.1)
+
+
+def partitions(wire: Wire) -> dict[Place, Any]:
+    """Return the metadata of each partition."""
+    topics = wire.ask(METADATA, 12, topics=None).topics
+    return {(topic.name, each.partition_index): each for topic in topics for each in topic.partitions}
+
+
+def _contents(wires: Sequence[Wire]) -> dict[str, Any]:
+    views = partitions(wires[0])
+    assert all(views == partitions(wire) for wire in wires[1:]), "the brokers' metadata differ"
+    for place, view in views.items():
+        assert set(view.replica_nodes) == set(view.isr_nodes), (
+            f"not all replicas are in sync: {place}: {view}"
+        )
+        assert view.leader_id >= 0, f"no leader: {place}"
+    found: dict[str, Any] = {
+        "groups": dict(ChainMap(*map(read.groups, wires))),
+        "brokers": {id: _of_broker(wire, id) for id, wire in enumerate(wires)},
+        "producers": [],
+    }
+    for place, view in sorted(views.items()):
+        if not place[0].startswith("__"):
+            kinds = _of_partition(wires, place, view)
+            found["producers"] += kinds.pop("producers")
+            for kind, value in kinds.items():
+                found.setdefault(kind, {})[read.name_of(place)] = value
+    assert views == partitions(wires[0]), "a leader has changed meanwhile"
+    return found
+
+
+def _of_broker(wire: Wire, id: int) -> dict[str, Any]:
+    metadata = wire.ask(METADATA, 12, topics=None)
+    topics = {
+        topic.name: {
+            "id": str(topic.topic_id),
+            "replicas": {each.partition_index: each.replica_nodes for each in topic.partitions},
+        }
+        for topic in metadata.topics
+    }
+    return {
+        "cluster": metadata.cluster_id,
+        "topics": topics,
+        "configs": read.configs(wire, topics, id),
+        "quotas": read.quotas(wire),
+        "acls": _acls(wire),
+        "users": {
+            user.user: sorted((each.mechanism, each.iterations) for each in user.credential_infos)
+            for user in wire.ask(DESCRIBE_USERS, 0, users=None).results
+        },
+    }
+
+
+def _acls(wire: Wire) -> list[tuple[Any, ...]]:
+    """Return each ACL as the fields of CreateAcls."""
+    every = dict.fromkeys(
+        ("resource_type_filter", "pattern_type_filter", "operation", "permission_type"), ANY
+    )
+    return sorted(
+        (
+            on.resource_type,
+            on.resource_name,
+            on.pattern_type,
+            acl.principal,
+            acl.host,
+            acl.operation,
+            acl.permission_type,
+        )
+        for on in wire.ask(DESCRIBE_ACLS, 3, **every).resources
+        for acl in on.acls
+    )
+
+
+def _of_partition(wires: Sequence[Wire], place: Place, view: Any) -> dict[str, Any]:
+    leader = wires[view.leader_id]
+    start, end = (read.offset_at(leader, place, which)[0] for which in (EARLIEST, LATEST))
+    stored = list(read.batches(leader, place, start, end))
+    return {
+        "offsets": [start, end],
+        "records": read.records_of(stored, start),
+        "times": read.found_by_time(leader, place),
+        "producers": read.producers_of({place: stored}),
+        "epochs": {
+            epoch: read.end_of_epoch(leader, place, epoch)
+            for epoch in {each.leader_epoch for each in stored if each.records_count}
+        },
+        "replicas": {
+            id: [
+                [record.offset, batch.leader_epoch, read.text_of(record.value)]
+                for batch in read.batches(wires[id], place, start, end)
+                for record in batch
+                if record.offset >= start
+            ]
+            for id in view.replica_nodes
+        },
+    }
