@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import copy
 import errno
 from collections.abc import Callable
+from fnmatch import fnmatchcase
 from functools import partial
 from random import Random
 
@@ -14,11 +14,12 @@ from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.node.node import Node
 from kbroker.turn import Turn
+from tests.sim.world.disk import SimDisk
 from tests.sim.world.log import SimLog
 from tests.sim.world.network import Network, SimNet
 from tests.sim.world.scheduler import Process, SimClock
 from tests.sim.world.threads import SimThreads
-from tests.support.memory_disk import Crashed, MemoryDisk
+from tests.support.memory_disk import Crashed
 
 PORT = 9092
 DATA_DIR = "/data"
@@ -29,6 +30,10 @@ DISK_SECONDS = 0.001
 
 def ip_of(machine: int) -> str:
     return f"127.0.1.{100 + machine}"
+
+
+def host_of(machine: int) -> str:
+    return f"broker-{machine}.test"
 
 
 class SimBroker:
@@ -44,6 +49,7 @@ class SimBroker:
         self.id = id
         self.name = f"broker {id}"
         self.ip = ip_of(id)
+        self.port = PORT
         own = {"node.id": str(id), "log.dirs": DATA_DIR, "listeners": f"PLAINTEXT://{self.ip}:{PORT}"}
         self.options = own | options  # read at each start
         self.running = False  # the process exists; it may be starting, paused or stopping
@@ -53,7 +59,7 @@ class SimBroker:
         self.wall_skew_ms = 0
         self.clock_rate = 1.0  # of the monotonic clock; read at each start
         self.observers: list[Callable[[SimBroker], None]] = []  # called after each event of the process
-        self.lost_disks: list[MemoryDisk] = []  # as they were before each `wipe`, `restore` and `remove`
+        self.lost_disks: list[SimDisk] = []  # as they were before each loss or damage
         self._network = network
         self._scheduler = network.scheduler
         self._random = network.scheduler.random
@@ -146,6 +152,15 @@ class SimBroker:
         self.disk.fail = None
         self.disk_seconds = DISK_SECONDS
 
+    def fill_disk(self, *, stays: bool = False) -> None:
+        """Leave 0 bytes free until `free_disk`. If it `stays` full, another program takes each byte that is freed."""
+        self._note("disk has 0 bytes free" + ", and stays so" * stays)
+        self.disk.capacity = 0 if stays else self.disk.used()
+
+    def free_disk(self) -> None:
+        self._note("disk has room again")
+        self.disk.capacity = None
+
     def wipe(self) -> None:
         """Replace the disk by an empty one."""
         assert not self.running
@@ -153,17 +168,46 @@ class SimBroker:
         self.lost_disks.append(self.disk)
         self.disk = self._empty_disk()
 
-    def copy_disk(self) -> MemoryDisk:
+    def copy_disk(self) -> SimDisk:
         """Return a copy of all files as they are at this moment."""
         backup = self._copy_of(self.disk)
         backup.crash("all")
         return backup
 
-    def restore(self, backup: MemoryDisk) -> None:
+    def restore(self, backup: SimDisk) -> None:
         assert not self.running
         self._note("disk restored from a copy")
         self.lost_disks.append(self.disk)
         self.disk = self._copy_of(backup)
+
+    # -- files, by their names in the data directory. Damage is durable, and the broker may be running.
+
+    def files(self, pattern: str = "*") -> list[str]:
+        """Return the sorted names of the files that match, such as "t-0/*.log"."""
+        return [name for name in self.disk.walk(DATA_DIR) if fnmatchcase(name, pattern)]
+
+    def read(self, name: str) -> bytes:
+        return self.disk.read(f"{DATA_DIR}/{name}")
+
+    def flip_bit(self, name: str, at: int, bit: int = 0) -> None:
+        """Flip a bit of the byte `at`, which counts from the end if it is negative."""
+        data = bytearray(self.read(name))
+        data[at] ^= 1 << bit
+        self._damage(name, data, f"bit {bit} of byte {at} flipped")
+
+    def zero(self, name: str, at: int, size: int) -> None:
+        """Overwrite up to `size` bytes with zeros. The file keeps its length."""
+        data = self.read(name)
+        at %= len(data)
+        zeros = bytes(min(size, len(data) - at))
+        self._damage(name, data[:at] + zeros + data[at + size :], f"{len(zeros)} bytes zeroed from {at}")
+
+    def shorten(self, name: str, size: int) -> None:
+        self._damage(name, self.read(name)[:size], f"shortened to {size}")
+
+    def rewrite(self, name: str, data: bytes) -> None:
+        """Give a file another content, such as an older one."""
+        self._damage(name, data, f"rewritten with {len(data)} bytes")
 
     def remove(self, name: str) -> None:
         """Remove a file or a whole folder of the data directory, durably."""
@@ -173,16 +217,19 @@ class SimBroker:
         del self.disk.find(folder).names[last]
         self.disk.find(folder).stable.pop(last, None)
 
-    def _empty_disk(self) -> MemoryDisk:
-        disk = MemoryDisk(seed=self._random.getrandbits(32))
+    def _damage(self, name: str, data: bytes | bytearray, how: str) -> None:
+        self._note(f"{name} ({len(self.read(name))} bytes): {how}")
+        self.lost_disks.append(self._copy_of(self.disk))
+        self.disk.overwrite(f"{DATA_DIR}/{name}", bytes(data))
+
+    def _empty_disk(self) -> SimDisk:
+        disk = SimDisk(seed=self._random.getrandbits(32))
         disk.mkdir(DATA_DIR)
         disk.sync_dir("/")
         return disk
 
-    def _copy_of(self, disk: MemoryDisk) -> MemoryDisk:
-        other = MemoryDisk(seed=self._random.getrandbits(32), capacity=disk.capacity)
-        other.root = copy.deepcopy(disk.root)
-        return other
+    def _copy_of(self, disk: SimDisk) -> SimDisk:
+        return disk.copy(seed=self._random.getrandbits(32))
 
     # -- what `kbroker start` does around a Node
 

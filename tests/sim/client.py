@@ -27,7 +27,7 @@ from kbroker.protocol.messages import (
 from kbroker.protocol.records import Record, build_batch, decode_records, record, split_batches
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
-from tests.sim.broker import PORT, SimBroker
+from tests.sim.broker import SimBroker
 from tests.sim.connection import ClientConnection
 from tests.sim.world.network import SimNet
 from tests.sim.world.scheduler import WALL_MS_AT_START
@@ -92,7 +92,9 @@ class SimClient:
         """Send one request and return its response, whatever error codes it has."""
         connection = self._connections.get(broker)
         if connection is None or connection.closed:
-            connection = self._connections[broker] = ClientConnection(self._net, (broker.ip, PORT), self.name)
+            connection = self._connections[broker] = ClientConnection(
+                self._net, (broker.ip, broker.port), self.name
+            )
         if version is None:
             version = VERSIONS.get(type(request)) or APIS[request.API_KEY].served[1]
         return await connection.send(request, version, self.timeout_seconds)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, TypeVar
 
 from kbroker.cluster.commands import Command
 from kbroker.observe import logs
-from tests.sim.broker import PORT, SimBroker, ip_of
+from tests.sim.broker import PORT, SimBroker, host_of, ip_of
 from tests.sim.client import SimClient
 from tests.sim.world.log import SimLog
 from tests.sim.world.network import Network, SimNet
@@ -25,7 +26,7 @@ class SimCluster:
     """Brokers 0 to `size` - 1, none of them started. Use it in a `with` block, which prints the log on a failure.
 
     The first `voters` brokers vote (default: all); with 0 each runs alone. Time passes only in `run`, `until`, `wait`,
-    `start`, `stop`, `controller` and `propose`.
+    `start`, `stop`, `controller` and `propose`. With `named`, voters and advertised listeners are DNS names.
     """
 
     def __init__(
@@ -35,14 +36,17 @@ class SimCluster:
         seed: int = 0,
         voters: int | None = None,
         options: dict[str, str] | None = None,
+        named: bool = False,
     ) -> None:
         self.scheduler = Scheduler(seed)
         self.random = self.scheduler.random
         self.network = Network(self.scheduler)
         self.log = SimLog(self.scheduler)
         self.voters = size if voters is None else voters
-        named = ",".join(f"{id}@{ip_of(id)}:{PORT}" for id in range(self.voters))
-        self._options = OPTIONS | ({"kbroker.cluster.voters": named} if named else {}) | (options or {})
+        self._named = named
+        self._unused_ips = (f"127.1.{number // 250}.{1 + number % 250}" for number in itertools.count())
+        listed = ",".join(f"{id}@{host_of(id) if named else ip_of(id)}:{PORT}" for id in range(self.voters))
+        self._options = OPTIONS | ({"kbroker.cluster.voters": listed} if listed else {}) | (options or {})
         self.brokers: list[SimBroker] = []
         for _ in range(size):
             self.add_broker()
@@ -69,6 +73,9 @@ class SimCluster:
     def add_broker(self, options: dict[str, str] | None = None) -> SimBroker:
         """Add a machine with the next id, not started."""
         broker = SimBroker(len(self.brokers), self._options | (options or {}), self.network, self.log)
+        if self._named:
+            self.network.names[host_of(broker.id)] = [broker.ip]
+            broker.options["advertised.listeners"] = f"PLAINTEXT://{host_of(broker.id)}:{PORT}"
         self.brokers.append(broker)
         return broker
 
@@ -162,7 +169,44 @@ class SimCluster:
         self.log.note("network", f"cut {source.id} -> {target.id}")
         self.network.cut(source.ip, target.ip)
 
+    def refuse(self, source: SimBroker, target: SimBroker) -> None:
+        """Refuse the connections that `source` opens to `target`, and reset those that it has opened."""
+        self.log.note("network", f"connections refused {source.id} -> {target.id}")
+        self.network.refuse(source.ip, target.ip)
+        for sock in list(source.net.sockets) if source.running else ():
+            if sock.outgoing and sock.route == (source.ip, target.ip):
+                sock.reset()
+
+    def stall(self, source: SimBroker, target: SimBroker) -> None:
+        """Let the connections hang that `source` opens or has opened to `target`. Those that `target` opens work."""
+        self.log.note("network", f"connections stalled {source.id} -> {target.id}")
+        self.network.stall(source.ip, target.ip)
+
+    def slow(self, source: SimBroker, target: SimBroker, bytes_per_second: int) -> None:
+        """Limit what each connection carries from `source` to `target`."""
+        self.log.note("network", f"{bytes_per_second} bytes a second {source.id} -> {target.id}")
+        self.network.rates[source.ip, target.ip] = bytes_per_second
+
+    def move(self, broker: SimBroker, *, port: int | None = None, dns_seconds: float = 30.0) -> None:
+        """Give a stopped broker another `port`, or else a new IP address. The list of voters stays as it is.
+
+        The old IP address is silent, and DNS names it for `dns_seconds` more.
+        """
+        assert not broker.running
+        host = host_of(broker.id)
+        if port is None:
+            self.network.power_off(broker.ip)
+            broker.ip = next(self._unused_ips)
+            self.scheduler.after(dns_seconds, lambda: self.network.names.update({host: [broker.ip]}))
+        else:
+            broker.port = port
+        broker.options["listeners"] = f"PLAINTEXT://{broker.ip}:{broker.port}"
+        if self._named:
+            broker.options["advertised.listeners"] = f"PLAINTEXT://{host}:{broker.port}"
+        self.log.note(broker.name, f"moved to {broker.ip}:{broker.port}")
+
     def mend(self, source: SimBroker, target: SimBroker) -> None:
+        """Undo `cut`, `refuse`, `stall` and `slow`."""
         self.log.note("network", f"mended {source.id} -> {target.id}")
         self.network.mend(source.ip, target.ip)
 

@@ -151,3 +151,68 @@ def test_a_bug_that_a_broker_logs_fails_the_run_and_names_the_broker(alone):
 
     with pytest.raises(Violation, match="broker 0: request failed"):
         alone.run(1)
+
+
+@pytest.mark.parametrize(
+    "damage, arguments, expected",
+    [
+        ("flip_bit", (-1, 1), b"abcf"),
+        ("zero", (1, 2), b"a\0\0d"),
+        ("zero", (-1, 512), b"abc\0"),
+        ("shorten", (1,), b"a"),
+        ("rewrite", (b"older",), b"older"),
+    ],
+)
+def test_damage_to_a_file_outlasts_a_power_cut(alone, damage, arguments, expected):
+    (name,) = alone[0].files("t-0/*.log")
+    alone[0].rewrite(name, b"abcd")
+
+    getattr(alone[0], damage)(name, *arguments)
+    alone[0].power_cut("none")
+
+    assert expected == alone[0].read(name)
+
+
+@pytest.mark.parametrize("stays", [False, True])
+def test_a_full_disk_gets_the_room_of_a_removed_file_unless_it_stays_full(alone, stays):
+    (name,) = alone[0].files("t-0/*.log")
+    size = len(alone[0].read(name))
+    alone[0].fill_disk(stays=stays)
+    alone[0].kill()
+
+    alone[0].remove(name)
+
+    assert (0 if stays else size) == alone[0].disk.free_bytes("/data")
+
+
+@pytest.mark.parametrize("fault, error", [("refuse", "Connection refused"), ("stall", "no response")])
+def test_connections_fail_only_in_the_direction_in_which_they_are_opened(alone, fault, error):
+    alone.client.disconnect()
+    getattr(alone.network, fault)(alone[0].ip, CLIENTS_IP)
+    assert 1 == alone.wait(begin_produce(alone))
+
+    alone.client.disconnect()
+    getattr(alone.network, fault)(CLIENTS_IP, alone[0].ip)
+    with pytest.raises(KafkaError, match=error):
+        alone.wait(begin_produce(alone))
+
+
+def test_a_slow_connection_carries_its_rate(alone):
+    alone.network.rates[CLIENTS_IP, alone[0].ip] = 1000
+    began = alone.now
+
+    alone.wait(alone.client.produce("t", 0, bytes(5000)))
+
+    assert 5 == int(alone.now - began)
+
+
+def test_dns_names_the_old_address_of_a_moved_broker_for_a_while():
+    with SimCluster(1, voters=0, named=True) as sim:
+        old = sim[0].ip
+        sim.move(sim[0], dns_seconds=5)
+        sim.start()
+        (advertised,) = sim.wait(sim.client.metadata()).brokers
+        assert [old] == sim.clients_net.resolve(advertised.host)
+
+        sim.run(5)
+        assert [old] != [sim[0].ip] == sim.clients_net.resolve(advertised.host)

@@ -20,6 +20,7 @@ from kbroker.seams import SYSTEMS_CHOICE, Buffer, OnConnected, SocketBuffers
 from tests.sim.world.scheduler import Event, Process, Scheduler
 
 Address = tuple[str, int]
+Route = tuple[str, str]  # the IP addresses of a source and a target
 OnReady = Callable[[], None] | None
 
 # Segments without bytes.
@@ -27,6 +28,7 @@ FIN, RESET = "FIN", "RESET"
 RETRANSMIT_SECONDS_MAX = 0.2
 CONNECT_SECONDS_MAX = 127.0  # as on Linux
 SPLIT_SHARE = 0.03  # of the sends arrive in two pieces
+PIECE_SECONDS_MAX = 0.1  # a slow connection delivers some bytes this often
 
 
 class Network:
@@ -40,9 +42,12 @@ class Network:
         self.taps: list[Callable[[Socket, bytes], None]] = []  # see all that is sent
         self.digest = hashlib.sha256()  # of all that was sent
         self.listening: dict[Address, Listening] = {}
-        self.held_up: Counter[tuple[str, str]] = Counter()  # how often each cut has stopped something
+        self.held_up: Counter[Route] = Counter()  # how often a fault has stopped or slowed something
+        self.rates: dict[Route, int] = {}  # bytes a second of each connection on a slow route
         self.ports = itertools.count(32768)
-        self._cuts: set[tuple[str, str]] = set()
+        self._cuts: set[Route] = set()
+        self._refused: set[Route] = set()
+        self._stalled: set[Route] = set()
         self._without_power: set[str] = set()
         self._holds: list[Callable[[Socket], bool]] = []
         self._retries: dict[Callable[[], None], None] = {}
@@ -51,8 +56,18 @@ class Network:
         """Let nothing pass from `source` to `target`."""
         self._cuts.add((source, target))
 
+    def refuse(self, source: str, target: str) -> None:
+        """Refuse the connections that `source` opens to `target` from now on."""
+        self._refused.add((source, target))
+
+    def stall(self, source: str, target: str) -> None:
+        """Let nothing pass, in either direction, on connections that `source` opens or has opened to `target`."""
+        self._stalled.add((source, target))
+
     def mend(self, source: str, target: str) -> None:
-        self._cuts.discard((source, target))
+        for routes in self._cuts, self._refused, self._stalled:
+            routes.discard((source, target))
+        self.rates.pop((source, target), None)
         self._retransmit()
 
     def hold(self, sender: Callable[[Socket], bool]) -> Callable[[], None]:
@@ -66,9 +81,9 @@ class Network:
         return release
 
     def heal(self) -> None:
-        """End all cuts and holds."""
-        self._cuts.clear()
-        self._holds.clear()
+        """End all faults of the network."""
+        for faults in self._cuts, self._refused, self._stalled, self.rates, self._holds:
+            faults.clear()
         self._retransmit()
 
     def power_off(self, ip: str) -> None:
@@ -79,21 +94,33 @@ class Network:
         self._retransmit()
 
     def reaches(self, source: str, target: str) -> bool:
-        if (source, target) in self._cuts:
-            self.held_up[source, target] += 1
+        if self._cuts and self._meets((source, target), self._cuts):
             return False
         return target not in self._without_power
+
+    def refuses(self, route: Route) -> bool:
+        return self._meets(route, self._refused)
+
+    def stalls(self, route: Route) -> bool:
+        return self._meets(route, self._stalled)
 
     def carries(self, sender: Socket) -> bool:
         if self._holds and any(chosen(sender) for chosen in self._holds):
             return False
-        return self.reaches(sender.address[0], sender.peer.address[0])
+        if self._stalled and self.stalls(sender.route if sender.outgoing else sender.peer.route):
+            return False
+        return self.reaches(*sender.route)
 
     def delay(self) -> float:
         return self.scheduler.random.uniform(*self.latency)
 
     def retry_when_changed(self, call: Callable[[], None]) -> None:
         self._retries[call] = None
+
+    def _meets(self, route: Route, faulty: set[Route]) -> bool:
+        if route in faulty:
+            self.held_up[route] += 1
+        return route in faulty
 
     def _retransmit(self) -> None:
         retries, self._retries = self._retries, {}
@@ -106,9 +133,11 @@ class Socket:
 
     peer: Socket
 
-    def __init__(self, net: SimNet, address: Address) -> None:
+    def __init__(self, net: SimNet, address: Address, peer_ip: str, *, outgoing: bool) -> None:
         self.net = net
         self.address = address
+        self.route = (address[0], peer_ip)
+        self.outgoing = outgoing  # this end has opened the connection
         self.first_sent = b""  # tells tests what the connection is for
         self.closed = False
         self._network = net.network
@@ -119,6 +148,7 @@ class Socket:
         self._last_arrival = 0.0
         self._held: deque[bytes | str] = deque()
         self._vanished = False
+        self._trickling = False  # a piece is on a slow route
         self._callbacks: tuple[OnReady, OnReady, OnReady] = (None, None, None)
         self._poll_due = False
         net.sockets[self] = None
@@ -226,8 +256,26 @@ class Socket:
         if not self._network.carries(self):
             self._network.retry_when_changed(self._retry)
             return
-        while self._held:
-            self.peer._receive(self._held.popleft())
+        rate = self._network.rates.get(self.route)
+        while self._held and not self._trickling:
+            segment = self._held.popleft()
+            if rate is None or isinstance(segment, str):
+                self.peer._receive(segment)
+            else:
+                self._trickle(segment, rate)
+
+    def _trickle(self, segment: bytes, rate: int) -> None:
+        piece = segment[: max(1, int(rate * PIECE_SECONDS_MAX))]
+        if rest := segment[len(piece) :]:
+            self._held.appendleft(rest)
+        self._trickling = True
+        self._network.held_up[self.route] += 1
+        self._network.scheduler.after(len(piece) / rate, partial(self._trickled, piece))
+
+    def _trickled(self, piece: bytes) -> None:
+        self._trickling = False
+        self.peer._receive(piece)
+        self._retry()
 
     def _retry(self) -> None:
         if self._vanished and self._held:
@@ -299,7 +347,7 @@ class Listening:
         self.net.process.call_soon(self._accept)
 
     def connected_to(self, client: Socket) -> None:
-        server = Socket(self.net, self._address)
+        server = Socket(self.net, self._address, client.address[0], outgoing=False)
         server.peer, client.peer = client, server
         self._backlog.append(server)
         self.net.process.call_soon(self._accept)
@@ -333,12 +381,12 @@ class Connecting:
         net, network, ip = self._net, self._net.network, self._target[0]
         if self._over or not net.process.alive:
             return
-        if not (network.reaches(net.ip, ip) and network.reaches(ip, net.ip)):
+        if network.stalls((net.ip, ip)) or not (network.reaches(net.ip, ip) and network.reaches(ip, net.ip)):
             network.retry_when_changed(self._shake_hands)
             return
         error = None
-        if listening := network.listening.get(self._target):
-            self._sock = Socket(net, (net.ip, next(network.ports)))
+        if (listening := network.listening.get(self._target)) and not network.refuses((net.ip, ip)):
+            self._sock = Socket(net, (net.ip, next(network.ports)), ip, outgoing=True)
             listening.connected_to(self._sock)
         else:
             error = ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")

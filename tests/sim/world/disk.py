@@ -1,0 +1,43 @@
+"""`SimDisk`: a `MemoryDisk` that can be copied and damaged behind its broker's back."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tests.support.memory_disk import MemoryDisk, _Folder, _Inode
+
+
+class SimDisk(MemoryDisk):
+    def total_bytes(self, folder: str) -> int:
+        return super().total_bytes(folder) or self.used()  # a disk that stays full has the capacity 0
+
+    def walk(self, folder: str) -> Iterator[str]:
+        """Yield the paths of all files below a folder, relative to it and sorted."""
+        for name, node in sorted(self.find(folder).names.items()):
+            if isinstance(node, _Folder):
+                yield from (f"{name}/{below}" for below in self.walk(f"{folder}/{name}"))
+            else:
+                yield name
+
+    def overwrite(self, path: str, data: bytes) -> None:
+        """Replace a file's bytes in place, on the disk and in the page cache."""
+        inode = self.find(path)
+        inode.data, inode.stable = bytearray(data), data
+
+    def copy(self, *, seed: int) -> SimDisk:
+        """Return a disk with the same files, of which the same parts are synced."""
+        other = SimDisk(seed=seed, capacity=self.capacity)
+        other.root = _copy(self.root, {})
+        return other
+
+
+def _copy(node: _Folder | _Inode, copies: dict[object, _Folder | _Inode]) -> _Folder | _Inode:
+    """Do what `copy.deepcopy` does, in a fraction of its time."""
+    if node not in copies:
+        other = copies[node] = type(node)()
+        if isinstance(node, _Inode):
+            other.data, other.stable = bytearray(node.data), node.stable
+        else:
+            other.names = {name: _copy(each, copies) for name, each in node.names.items()}
+            other.stable = {name: _copy(each, copies) for name, each in node.stable.items()}
+    return copies[node]
