@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple, Protocol
 from uuid import UUID
 
 import msgspec
@@ -99,6 +99,34 @@ class Broker(msgspec.Struct, frozen=True, array_like=True):
             if endpoint.listener == listener:
                 return endpoint
         return None
+
+
+class StateView(Protocol):
+    """`ClusterState`, as the rules for leaders and replicas see it. They apply no commands and know no snapshots."""
+
+    @property
+    def brokers(self) -> Mapping[int, Broker]: ...
+
+    @property
+    def unfenced(self) -> Mapping[int, Broker]: ...
+
+    @property
+    def topics_by_id(self) -> Mapping[UUID, Topic]: ...
+
+    @property
+    def feature_level(self) -> int: ...
+
+    def partitions(self) -> Iterator[tuple[Topic, int, PartitionState]]: ...
+
+    def shown_isr(self, partition: PartitionState) -> tuple[int, ...]: ...
+
+    def eligible(self, partition: PartitionState) -> tuple[int, ...]: ...
+
+    def in_sync_floor(self, topic: str, partition: PartitionState) -> int: ...
+
+    def configured_min_insync(self, topic: str) -> int | None: ...
+
+    def shared(self, members: tuple[int, ...]) -> tuple[int, ...]: ...
 
 
 class Change:

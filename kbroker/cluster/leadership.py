@@ -7,23 +7,19 @@ rules of replication (docs/guarantees.md).
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator
-from typing import TYPE_CHECKING
 from uuid import UUID
 
 from kbroker.cluster import commands as c
-from kbroker.cluster.entities import Change, PartitionState, Reassignment, Topic
+from kbroker.cluster.entities import Change, PartitionState, Reassignment, StateView, Topic
 from kbroker.cluster.placement import check_assignment
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, LeaderEpoch
-
-if TYPE_CHECKING:
-    from kbroker.cluster.state import ClusterState
 
 
 class Leadership:
     """Changes the partitions of a state, and names them in the `Change` of the command."""
 
-    def __init__(self, state: ClusterState, change: Change) -> None:
+    def __init__(self, state: StateView, change: Change) -> None:
         self._state = state
         self._change = change
 

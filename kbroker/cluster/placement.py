@@ -4,18 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from kbroker.cluster import features
-from kbroker.cluster.entities import Broker
+from kbroker.cluster.entities import Broker, StateView
 from kbroker.errors import ErrorCode, KafkaError
-
-if TYPE_CHECKING:
-    from kbroker.cluster.state import ClusterState
 
 
 def place_in(
-    state: ClusterState, *, partitions: int, replication_factor: int, start: int, first: int = 0
+    state: StateView, *, partitions: int, replication_factor: int, start: int, first: int = 0
 ) -> list[tuple[int, ...]]:
     """Place partitions as `place` does, on the unfenced brokers. Fenced ones fill up where those are too few."""
     brokers = list(state.unfenced.values())
@@ -28,12 +24,12 @@ def place_in(
     return placed
 
 
-def replicas_max(state: ClusterState, brokers: int) -> int:
+def replicas_max(state: StateView, brokers: int) -> int:
     """Return the most replicas that a partition can have on this many brokers, at the cluster's feature level."""
     return brokers if state.feature_level >= features.REPLICATION else 1
 
 
-def check_replication_factor(state: ClusterState, factor: int) -> None:
+def check_replication_factor(state: StateView, factor: int) -> None:
     """Raise INVALID_REPLICATION_FACTOR unless the cluster's feature level allows this many replicas."""
     if factor > replicas_max(state, factor):
         raise KafkaError(
