@@ -104,7 +104,7 @@ class Heartbeats:
                 now=self._clock.monotonic(),
             )
             self._upkeep = Upkeep(
-                self._log.state, self._settings, voters=len(self._peers.voters), now=self._clock.monotonic()
+                self._log.state, self._settings, voters=self._peers.voters, now=self._clock.monotonic()
             )
         self._beat()
         self._decide()
@@ -164,7 +164,7 @@ class Heartbeats:
         """Return the time since a majority last answered this controller. A successor may count silence since then."""
         others = (voter.heard_ms_ago for voter in self._log.status.voters if voter.id != self._peers.node_id)
         ages = sorted(inf if age_ms < 0 else age_ms / 1000 for age_ms in others)
-        return ages[len(self._peers.voters) // 2 - 1]
+        return ages[self._peers.voters.majority - 2]  # the controller is one of the majority
 
     def _connected(self, peer: BrokerId) -> None:
         broker = self._log.state.brokers.get(peer)

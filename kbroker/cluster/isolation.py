@@ -60,5 +60,5 @@ class Isolation:
         if self._leased():
             return False
         peers = self._peers
-        others = [voter for voter in peers.voters if voter != peers.node_id and not self._has_ended(voter)]
-        return 2 * len(others) > len(peers.voters) and any(voter not in peers.connected for voter in others)
+        others = [voter for voter in peers.voters.without(peers.node_id) if not self._has_ended(voter)]
+        return peers.voters.is_majority(others) and any(voter not in peers.connected for voter in others)

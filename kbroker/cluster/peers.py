@@ -10,6 +10,7 @@ from enum import IntEnum
 from typing import Protocol
 from uuid import UUID
 
+from kbroker.cluster.voters import Voters
 from kbroker.model import BrokerId
 from kbroker.net.connection import Connection
 
@@ -46,8 +47,8 @@ class Peers(Protocol):
         """This broker."""
 
     @property
-    def voters(self) -> tuple[BrokerId, ...]:
-        """The ids of the voters, sorted. Every connected peer has the same ones."""
+    def voters(self) -> Voters:
+        """The voter set. Every connected peer has the same voters."""
 
     @property
     def connected(self) -> Collection[BrokerId]:

@@ -13,6 +13,7 @@ from kbroker.cluster.controller import Decision
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS
 from kbroker.cluster.placement import extended
 from kbroker.cluster.state import ClusterState
+from kbroker.cluster.voters import Voters
 from kbroker.config import Settings
 from kbroker.model import NO_BROKER
 
@@ -22,7 +23,7 @@ NAMES_MAX = 10  # in one log line
 class Upkeep:
     """Finds the next thing to do or to warn of."""
 
-    def __init__(self, state: ClusterState, settings: Settings, *, voters: int, now: float) -> None:
+    def __init__(self, state: ClusterState, settings: Settings, *, voters: Voters, now: float) -> None:
         self._state = state
         self._settings = settings
         self._voters = voters
@@ -116,7 +117,9 @@ class Upkeep:
     def _replicas_for_groups(self) -> Decision | None:
         state = self._state
         topic = state.topics.get(GROUPS_TOPIC)
-        factor = min(self._settings.offsets_topic_replication_factor, max(self._voters, len(state.brokers)))
+        factor = min(
+            self._settings.offsets_topic_replication_factor, max(len(self._voters), len(state.brokers))
+        )
         if topic is None or len(state.unfenced) < factor:
             return None
         moves = [
@@ -136,7 +139,7 @@ class Upkeep:
         names = sorted(found - INTERNAL_TOPICS)
         if not names:
             return None
-        cure = f"kbroker topic alter NAME --replication-factor {min(self._voters, 3)}"
+        cure = f"kbroker topic alter NAME --replication-factor {min(len(self._voters), 3)}"
         event = "topics with one replica do not survive the loss of a broker"
         return Decision(None, event, {"topics": _some(names), "cure": cure}, warning=True)
 

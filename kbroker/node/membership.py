@@ -437,8 +437,7 @@ class Membership:
 
     def _has_majority(self) -> bool:
         links = self.links
-        there = sum(voter == links.node_id or voter in links.connected for voter in links.voters)
-        return 2 * there > len(links.voters)
+        return links.voters.is_majority([links.node_id, *links.connected])
 
     def close(self) -> None:
         """Stop replication, and close the log and the links. Idempotent."""

@@ -7,6 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from kbroker.cluster.voters import Voters
 from kbroker.model import BrokerId, host_port
 from kbroker.peers.addresses import Address, AddressBook
 from kbroker.peers.admission import Kind
@@ -32,7 +33,7 @@ class Dialer:
     def __init__(
         self,
         node_id: BrokerId,
-        voters: Sequence[BrokerId],
+        voters: Voters,
         seeds: Sequence[Address],
         *,
         connected: Collection[int],  # a live view
@@ -44,7 +45,7 @@ class Dialer:
         threads: Threads,
     ) -> None:
         self._node_id = node_id
-        self._voters = [voter for voter in voters if voter != node_id]
+        self._voters = voters
         self._seeds = seeds
         self._connected = connected
         self._book = book
@@ -60,7 +61,7 @@ class Dialer:
 
     def start(self) -> None:
         """Begin to connect."""
-        for voter in self._voters:
+        for voter in self._voters.without(self._node_id):
             self.look_for(voter)
         for seed in self._seeds:
             self._ask_seed(seed, 0)
@@ -133,7 +134,7 @@ class Dialer:
             resolved([])
             self._met_at_seed(seed, refusal, None)
 
-        if all(voter in self._connected for voter in self._voters):
+        if all(voter in self._connected for voter in self._voters.without(self._node_id)):
             return resolved([])
         return self._resolve(seed[0], resolved, unresolved)
 

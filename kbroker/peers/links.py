@@ -13,6 +13,7 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from kbroker.cluster.peers import PAYLOAD_BYTES_MAX, Channel, OnClose, OnFrame, OnOpen, PeerEvent, Receive
+from kbroker.cluster.voters import Voters
 from kbroker.config import Settings
 from kbroker.errors import ProtocolError
 from kbroker.model import BrokerId, Endpoint
@@ -81,10 +82,10 @@ class Links:
     ) -> None:
         tls = LinkTls(settings, clock)
         self.node_id = BrokerId(settings.node_id)
-        self.voters = tuple(map(BrokerId, sorted(voters)))
+        self.voters = Voters(voters)
         self.listeners = tls.listeners  # on which brokers are accepted
         own = tuple(endpoint for endpoint in endpoints if endpoint.listener in self.listeners)
-        self._hello = Hello(self.node_id, incarnation, cluster_id, self.voters, own)
+        self._hello = Hello(self.node_id, incarnation, cluster_id, self.voters.ids, own)
         self._certificate_names = settings.kbroker_cluster_certificate_names
         self._clock = clock
         self._links: dict[BrokerId, _Link] = {}
@@ -97,7 +98,7 @@ class Links:
         self._served: tuple[OnFrame, OnClose] | None = None
         self._timer: Timer | None = None
         self._book = AddressBook(settings.inter_broker_listener, voters, registered)
-        self._refusals = Refusals(len(voters), clock)
+        self._refusals = Refusals(self.voters, clock)
         self._entrance = Entrance(net=net, clock=clock)
         self._handshakes = Handshakes(self, tls, net=net, turn=turn, clock=clock)
         self._further = FurtherConnections(net=net, turn=turn, threads=threads)

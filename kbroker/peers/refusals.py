@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kbroker.cluster.voters import Voters
 from kbroker.observe import logs
 from kbroker.peers.admission import Kind
 from kbroker.peers.messages import Refusal
@@ -23,10 +24,9 @@ _LASTING = (Kind.CLUSTER, Kind.VOTERS, Kind.VERSION, Kind.ID_LINKED)
 class Refusals:
     """The refusals that one broker has given and got."""
 
-    def __init__(self, voter_count: int, clock: Clock) -> None:
+    def __init__(self, voters: Voters, clock: Clock) -> None:
         self._clock = clock
-        # One refusal may come from a stray broker. Two are the cluster's.
-        self._witnesses_min = min(2, voter_count)
+        self._voters = voters
         self._last: dict[int | None, Refusal] = {}  # by wanted broker; None: the seeds
         self._refused_since: dict[int, float] = {}  # by the broker that refuses this one
         self._logged: set[tuple[str, object]] = set()
@@ -75,7 +75,8 @@ class Refusals:
         since = self._refused_since.setdefault(by, now)
         if refusal.kind == Kind.ID_LINKED:
             return now - since >= ID_LINKED_SECONDS
-        return len(self._refused_since) >= self._witnesses_min
+        # One refusal may come from a stray broker. Two are the cluster's.
+        return len(self._refused_since) >= min(2, len(self._voters))
 
 
 def sentence_of(refusal: Refusal) -> str:

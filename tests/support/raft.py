@@ -16,6 +16,7 @@ from kbroker.cluster.peers import PAYLOAD_BYTES_MAX, Channel
 from kbroker.cluster.raft import format
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.voters import Voters
 from tests.support.memory_disk import Crashed, MemoryDisk
 
 FOLDER = "/cluster"
@@ -59,7 +60,7 @@ class Process:
     """One start of a broker: the Peers, Clock and Threads of its log."""
 
     def __init__(self, group, node_id, cluster_id=None, may_form=True):
-        self.group, self.node_id, self.voters = group, node_id, group.voters
+        self.group, self.node_id, self.voters = group, node_id, Voters(group.voters)
         self.connected = {}  # peer -> the link, which holds the time of the last arrival at each end
         self.paused_until = 0
         self.joined = self.refused = self.failed = None

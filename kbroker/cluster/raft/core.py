@@ -15,6 +15,7 @@ from kbroker.cluster.raft.followers import Followers
 from kbroker.cluster.raft.format import Snapshot
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.timing import QUORUM_SECONDS, RaftTime
+from kbroker.cluster.voters import Voters
 from kbroker.errors import ProtocolError
 from kbroker.model import NO_BROKER
 from kbroker.seams import Random
@@ -26,6 +27,7 @@ class Core:
     def __init__(
         self,
         node_id: int,
+        voters: Voters,
         journal: Journal,
         *,
         time: RaftTime,
@@ -34,21 +36,20 @@ class Core:
         on_commit: Callable[[int, bytes], None],
         fetch_snapshot: Callable[[int], None],
     ) -> None:
-        assert journal.origin is not None
         self.connected: set[int] = set()  # peers that have a journal of the same log
         self.settled_index = 0  # all responsive brokers have applied up to here
         self.members: list[tuple[int, int, int, int]] = []  # as a leader last reported them
         self.members_at = 0.0  # the time of that report
         self.acknowledged: dict[int, int] = {}  # per broker, a committed entry that it had on its disk
-        self.engine = Engine(node_id, journal, now=time.now, send=send, on_commit=on_commit)
+        self.engine = Engine(node_id, voters, journal, now=time.now, send=send, on_commit=on_commit)
         self._node_id = node_id
-        self._voters = journal.origin.voters
+        self._voters = voters
         self._journal = journal
         self._time = time
         self._send = send
         self._fetch_snapshot = fetch_snapshot
         self._elections = Elections(
-            node_id, journal, self.engine, self.connected, time=time, random=random, send=send
+            node_id, voters, journal, self.engine, self.connected, time=time, random=random, send=send
         )
         self._followers: Followers | None = None
         self._handing_over = False
@@ -77,7 +78,9 @@ class Core:
             self._followers = None
             return
         if self._followers is None or self._followers.term != self.engine.term:
-            self._followers = Followers(self._node_id, self._journal, self.connected, self._send)
+            self._followers = Followers(
+                self._node_id, self._voters, self._journal, self.connected, self._send
+            )
         now = self._time.now()
         self._followers.send(now, self._applied_index)
         if self._handing_over:

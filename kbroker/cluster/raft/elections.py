@@ -14,6 +14,7 @@ from kbroker.cluster.raft.engine import Engine, Send
 from kbroker.cluster.raft.format import FIRST_TERM
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.timing import ELECTION_SECONDS, LEASE_SECONDS, RaftTime
+from kbroker.cluster.voters import Voters
 from kbroker.model import NO_BROKER
 from kbroker.seams import Random
 
@@ -32,6 +33,7 @@ class Elections:
     def __init__(
         self,
         node_id: int,
+        voters: Voters,
         journal: Journal,
         engine: Engine,
         connected: Set[int],
@@ -42,7 +44,7 @@ class Elections:
     ) -> None:
         assert journal.origin is not None
         self._node_id = node_id
-        self._voters = journal.origin.voters
+        self._voters = voters
         self._founder = journal.origin.founder
         self._journal = journal
         self._engine = engine
@@ -148,7 +150,7 @@ class Elections:
 
     def _count_pre_vote(self, voter: int) -> None:
         self._pre_votes.add(voter)
-        if 2 * len(self._pre_votes) > len(self._voters):
+        if self._voters.is_majority(self._pre_votes):
             self._stand()
 
     def _stand(self) -> None:
@@ -169,7 +171,7 @@ class Elections:
 
     def _can_win(self) -> bool:
         # The first election waits until every voter has its journal: one that got it later would be a learner.
-        needed = len(self._voters) if self._engine.term == FIRST_TERM else len(self._voters) // 2 + 1
+        needed = len(self._voters) if self._engine.term == FIRST_TERM else self._voters.majority
         return self._may_vote() and len(self._reachable()) + 1 >= needed
 
     def _reachable(self) -> list[int]:

@@ -14,6 +14,7 @@ from kbroker.cluster.raft import library
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.library import syncobj
+from kbroker.cluster.voters import Voters
 from kbroker.model import NO_BROKER
 
 Send = Callable[[int, m.Message], None]
@@ -73,21 +74,20 @@ class Engine:
     def __init__(
         self,
         node_id: int,
+        voters: Voters,
         journal: Journal,
         *,
         now: Callable[[], float],
         send: Send,
         on_commit: Callable[[int, bytes], None],
     ) -> None:
-        assert journal.origin is not None
-        voters = journal.origin.voters
         self._journal = journal
         self._now = now
         self._transport = _Transport(journal, send)
         library.now.set(now())
         self._raft: Any = _Trimmed(
             _Node(node_id) if node_id in voters else None,
-            [_Node(voter) for voter in voters if voter != node_id],
+            [_Node(voter) for voter in voters.without(node_id)],
             syncobj.SyncObjConf(
                 autoTick=False, journalFile=journal, commandsWaitLeader=False, commandsQueueSize=0
             ),

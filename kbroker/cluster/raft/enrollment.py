@@ -58,7 +58,7 @@ class Enrollment:
             self._count_start()
 
     def _check(self, origin: Origin) -> None:
-        if origin.voters != self._peers.voters:
+        if origin.voters != self._peers.voters.ids:
             raise StartError(
                 f"{self._folder} belongs to a cluster whose voters are {forming.brokers(origin.voters)}, not "
                 f"{forming.brokers(self._peers.voters)}: voters are fixed, so name those in kbroker.cluster.voters"
@@ -131,7 +131,7 @@ class Enrollment:
             state, index = ClusterState(), 1
             state.apply(FormCluster(next(named, None) or uuid_text(new_uuid(self._random))))
         origin = Origin(
-            state.cluster_id, self._random.getrandbits(62), self._peers.voters, self._peers.node_id
+            state.cluster_id, self._random.getrandbits(62), self._peers.voters.ids, self._peers.node_id
         )
         self._journal.begin(origin, first_snapshot(state, index, FIRST_TERM), learning=False)
         self._alone = None

@@ -14,6 +14,7 @@ from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft.engine import Send
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.timing import HEARTBEAT_SECONDS, LEASE_SECONDS
+from kbroker.cluster.voters import Voters
 
 # Bytes of entries in one message; a larger entry goes alone.
 BATCH_BYTES_MAX = 1 << 20
@@ -41,11 +42,14 @@ class _Seen:
 class Followers:
     """The followers of one leader, with or without a vote. `connected` is the live set of peers with the same log."""
 
-    def __init__(self, node_id: int, journal: Journal, connected: Set[int], send: Send) -> None:
+    def __init__(
+        self, node_id: int, voters: Voters, journal: Journal, connected: Set[int], send: Send
+    ) -> None:
         self.term = journal.ballot.term
         self.heartbeat_at = -inf
         self.settled_index = 0  # the leader and all responsive followers have applied up to here
         self._node_id = node_id
+        self._voters = voters
         self._journal = journal
         self._connected = connected
         self._send = send
@@ -115,7 +119,6 @@ class Followers:
 
     def members(self, now: float) -> list[tuple[int, int, int, int]]:
         """Return the fields of a `MemberStatus` for the leader, the voters that have answered and connected others."""
-        assert self._journal.origin is not None
 
         def ms_ago(then: float) -> int:
             return -1 if then == -inf else int((now - then) * 1000)
@@ -123,5 +126,5 @@ class Followers:
         return [(self._node_id, self._journal.last_index, 0, 0)] + [
             (peer, seen.index, ms_ago(seen.heard_at), ms_ago(seen.caught_up_at))
             for peer, seen in self._seen.items()
-            if peer in self._connected or peer in self._journal.origin.voters
+            if peer in self._connected or peer in self._voters
         ]

@@ -7,10 +7,11 @@ which the same rules go on. After the first election, a broker without a journal
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from kbroker.cluster.raft.messages import Standing
+from kbroker.cluster.voters import Voters
 
 
 class Source(NamedTuple):
@@ -20,7 +21,7 @@ class Source(NamedTuple):
     learning: bool  # this voter may have voted and acknowledged on a disk that is gone
 
 
-def source(node_id: int, voters: Sequence[int], standings: Mapping[int, Standing]) -> Source | None:
+def source(node_id: int, voters: Voters, standings: Mapping[int, Standing]) -> Source | None:
     """Return where a broker without a journal gets one, or None while it must wait.
 
     `standings` are those of the voters that have answered, and of this broker.
@@ -37,21 +38,19 @@ def source(node_id: int, voters: Sequence[int], standings: Mapping[int, Standing
     if holders:
         return Source(holders[0], learning=False)
     empty = not alone and all(each.may_form for each in standings.values())
-    if alone == [node_id] or (empty and node_id == voters[0]):
+    if alone == [node_id] or (empty and node_id == min(voters)):
         return Source(node_id, learning=False)
     return None
 
 
-def refusal(
-    node_id: int, voters: Sequence[int], standings: Mapping[int, Standing], folder: str
-) -> str | None:
+def refusal(node_id: int, voters: Voters, standings: Mapping[int, Standing], folder: str) -> str | None:
     """Return why this broker cannot be part of the cluster, with the cure; None if it can."""
     own = standings[node_id]
     others = {id: each for id, each in standings.items() if id != node_id}
     if own.ran_alone and (why := _refusal_of_single(node_id, voters, others, folder)):
         return why
     foreign = [id for id, each in others.items() if own.origin and each.origin not in (None, own.origin)]
-    if 2 * len(foreign) > len(voters) or any(others[id].leads for id in foreign):
+    if voters.is_majority(foreign) or any(others[id].leads for id in foreign):
         return (
             f"{folder} holds another log than that of {brokers(foreign)}, as after `kbroker recover`: "
             "remove that folder, and this broker joins them"
@@ -73,7 +72,7 @@ def refusal(
 
 
 def _refusal_of_single(
-    node_id: int, voters: Sequence[int], others: Mapping[int, Standing], folder: str
+    node_id: int, voters: Voters, others: Mapping[int, Standing], folder: str
 ) -> str | None:
     holds = f"{folder} holds the data of a broker that ran alone or was recovered"
     if node_id not in voters:
@@ -91,22 +90,21 @@ def _refusal_of_single(
     return None
 
 
-def obstacle(voters: Sequence[int], standings: Mapping[int, Standing]) -> str:
+def obstacle(voters: Voters, standings: Mapping[int, Standing]) -> str:
     """Return what a cluster without a leader waits for."""
     answered = {id: standings[id] for id in voters if id in standings}
     if len({each.origin for each in answered.values() if each.origin}) > 1:
         return "the voters hold different logs, as after `kbroker recover`: remove the folder `cluster` of the older"
     if not any(each.elected for each in standings.values()):
         return f"a new cluster needs all {len(voters)} voters, and joining a cluster needs its leader"
-    needed = len(voters) // 2 + 1
     lost = [id for id, each in answered.items() if each.learning or not each.origin]
-    if len(voters) - len(lost) < needed:
+    if not voters.is_majority(voters.without(*lost)):
         return (
             f"{brokers(lost)} lost the cluster's log, and the others are no majority: bring the disks back, "
             "or stop all brokers and run `kbroker recover` on the most recent data directory"
         )
     abstaining = f", not counting {brokers(lost)} with a new or restored disk" if lost else ""
-    return f"an election needs {needed} of {len(voters)} voters{abstaining}"
+    return f"an election needs {voters.majority} of {len(voters)} voters{abstaining}"
 
 
 def brokers(ids: Iterable[int]) -> str:

@@ -260,6 +260,7 @@ class RaftLog:
         self._peers.set_cluster_id(self._journal.origin.cluster_id)
         self._core = Core(
             self._peers.node_id,
+            self._peers.voters,
             self._journal,
             time=self._time,
             random=self._random,
@@ -432,8 +433,7 @@ class RaftLog:
         """Call back a stopping leader once another leads: until then its vote may be needed."""
         if not self._handing_over:
             return
-        voters = self._peers.voters
-        majority_remains = 2 * sum(voter in self._peers.connected for voter in voters) > len(voters)
+        majority_remains = self._peers.voters.is_majority(self._peers.connected)
         replaced = self.leader not in (NO_BROKER, self._peers.node_id)
         if replaced or not majority_remains or self._clock.monotonic() >= self._hand_over_until:
             calls, self._handing_over = self._handing_over, []
