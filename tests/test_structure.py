@@ -27,6 +27,7 @@ MAY_OPEN = {
     "kbroker/storage/locks.py": "the directory's lock, and the system's list of who holds it",
     "kbroker/testing/host.py": "/dev/null",
     "kbroker/cli": "what the user names, read only",
+    "kbroker/client/tokens.py": "the file of a token",
     "kbroker/security": "certificates and keys",
     "kbroker/config": "server.properties",
 }

@@ -133,7 +133,7 @@ def _add_command(permission: Permission, help: str) -> None:
         resources: list[Named],
         hosts: tuple[str, ...],
     ) -> None:
-        from kbroker.cli.client import acls
+        from kbroker.client import acls
 
         addresses = [host if host == WILDCARD else _address(host) for host in hosts or (WILDCARD,)]
         new = sorted(
@@ -200,7 +200,7 @@ def _check_name(resource: Resource, name: str, pattern: Pattern) -> None:
 @remote
 async def list_(session: Session, user: str | None, resources: list[Named]) -> None:
     """List all ACLs, or those that apply to a user or a resource: also by a wildcard or a prefix."""
-    from kbroker.cli.client import acls
+    from kbroker.client import acls
 
     filters = [
         AclFilter(kind, name, MATCH if pattern is Pattern.LITERAL else pattern)
@@ -231,7 +231,7 @@ async def remove(
     yes: bool,
 ) -> None:
     """Remove the ACLs that allow a user something: all, or those with exactly these operations and resources."""
-    from kbroker.cli.client import acls
+    from kbroker.client import acls
 
     permission = Permission.DENY if deny else Permission.ALLOW
     patterns: Sequence[tuple[int, str | None, int]] = resources or [(ANY, None, ANY)]

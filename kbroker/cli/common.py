@@ -22,8 +22,8 @@ from kbroker.cli import GivenPath
 from kbroker.cli.output import json_text, printable
 
 if TYPE_CHECKING:
-    from kbroker.cli.client.cluster import Cluster
-    from kbroker.cli.client.properties import ClientSettings
+    from kbroker.client.cluster import Cluster
+    from kbroker.client.settings import ClientSettings
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -51,7 +51,7 @@ class Session:
 
     def cluster(self) -> Cluster:
         """The cluster; use it with `async with`."""
-        from kbroker.cli.client.cluster import Cluster
+        from kbroker.client.cluster import Cluster
 
         return Cluster(
             self.reach.bootstrap, self.reach.context(), sasl=self.reach.sasl, client_id=self.reach.client_id
@@ -255,7 +255,8 @@ def _run(
 ) -> None:
     import asyncio
 
-    from kbroker.cli.client.errors import ClientError, say
+    from kbroker.cli.fixes import say
+    from kbroker.client.errors import ClientError
     from kbroker.errors import KafkaError
 
     try:
@@ -265,10 +266,8 @@ def _run(
         asyncio.run(_run_until_sigterm(verb(Session(reach, output))))
     except asyncio.CancelledError:
         leave(TERMINATED)
-    except KafkaError as error:
+    except (KafkaError, ClientError) as error:
         raise Failure(printable(say(error))) from None
-    except ClientError as error:
-        raise Failure(printable(str(error))) from None
 
 
 def _ask_password(user: str | None) -> str | None:
@@ -294,7 +293,7 @@ async def _run_until_sigterm(verb: Coroutine[Any, Any, None]) -> None:
 
 def reach_of(connection: dict[str, Any]) -> ClientSettings:
     """Build the ClientSettings (addresses, client id, TLS, SASL) that a verb's connection options describe."""
-    from kbroker.cli.client.properties import load_properties, reach
+    from kbroker.cli.client_settings import load_properties, reach
 
     given = dict(connection)
     file = given.pop("command_config")

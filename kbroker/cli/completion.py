@@ -12,8 +12,8 @@ from click.shell_completion import get_completion_class
 from kbroker.cli.common import CONNECTION_OPTIONS, reach_of, stdout_written
 
 if TYPE_CHECKING:
-    from kbroker.cli.client.cluster import Cluster
-    from kbroker.cli.client.properties import ClientSettings
+    from kbroker.client.cluster import Cluster
+    from kbroker.client.settings import ClientSettings
 
 VARIABLE = "_KBROKER_COMPLETE"
 # Somebody has pressed Tab and waits.
@@ -51,7 +51,7 @@ def groups_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
 
 
 def _names(params: Mapping[str, Any], incomplete: str, ask: Any) -> list[str]:
-    from kbroker.cli.client.errors import ClientError
+    from kbroker.client.errors import ClientError
     from kbroker.errors import KafkaError
 
     connection = {name: params.get(name) for name in CONNECTION_OPTIONS}
@@ -63,7 +63,7 @@ def _names(params: Mapping[str, Any], incomplete: str, ask: Any) -> list[str]:
 
 
 async def _ask_cluster(reach: ClientSettings, ask: Any) -> list[str]:
-    from kbroker.cli.client.cluster import Cluster
+    from kbroker.client.cluster import Cluster
 
     async with (
         asyncio.timeout(ANSWER_SECONDS_MAX),
@@ -79,6 +79,6 @@ async def _topics(cluster: Cluster) -> list[str]:
 
 
 async def _groups(cluster: Cluster) -> list[str]:
-    from kbroker.cli.client.groups import list_groups
+    from kbroker.client.groups import list_groups
 
     return [group.group_id for group in await list_groups(cluster)]

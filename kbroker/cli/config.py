@@ -12,7 +12,7 @@ from kbroker.cli.output import did_you_mean, on_terminal, table
 from kbroker.cli.topic import pairs, refuse_set_and_unset
 
 if TYPE_CHECKING:
-    from kbroker.cli.client.cluster import Cluster
+    from kbroker.client.cluster import Cluster
     from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 
 SOURCES = {
@@ -55,7 +55,7 @@ async def get(
     NAME is a topic or a broker's id; an empty one ("") means the default of all brokers. With one KEY and no terminal the
     value alone is printed.
     """
-    from kbroker.cli.client import admin
+    from kbroker.client import admin
 
     async with session.cluster() as cluster:
         resource = await _resource(cluster, kind, name)
@@ -110,8 +110,8 @@ async def change(
     cluster: Cluster, resource: int, name: str, setting: Mapping[str, str], unset: Iterable[str]
 ) -> None:
     """Set and unset them; a refusal names what helps."""
-    from kbroker.cli.client import admin
     from kbroker.cli.hints import with_cure
+    from kbroker.client import admin
     from kbroker.errors import KafkaError
 
     try:
@@ -122,7 +122,7 @@ async def change(
 
 async def must_be_known(cluster: Cluster, resource: int, name: str, keys: Iterable[str]) -> None:
     """Brokers take back to its default whatever they are told to, also a name that is a typing mistake."""
-    from kbroker.cli.client import admin
+    from kbroker.client import admin
     from kbroker.errors import ErrorCode, KafkaError
 
     if not keys:
@@ -150,7 +150,7 @@ def unknown_config(key: str, kind: str, known: Iterable[DescribeConfigsResourceR
 
 
 async def _resource(cluster: Cluster, kind: str, name: str) -> int:
-    from kbroker.cli.client import admin
+    from kbroker.client import admin
 
     if kind == "topic":
         await cluster.topic(name)

@@ -9,13 +9,13 @@ import click
 
 from kbroker.cli import positions
 from kbroker.cli.common import Session, complete_groups, remote, topic_argument
-from kbroker.cli.positions import Position
+from kbroker.client.positions import BEGINNING, END, Position, offsets_of
 
 if TYPE_CHECKING:
-    from kbroker.cli.client.admin import Place
-    from kbroker.cli.client.cluster import Cluster
     from kbroker.cli.reading import Reader
-    from kbroker.cli.sinks import Sink
+    from kbroker.cli.records.sinks import Sink
+    from kbroker.client.admin import Place
+    from kbroker.client.cluster import Cluster
 
 
 @click.command()
@@ -90,25 +90,25 @@ async def consume(
             await read_as_member(reader, group, [topic], where, stop_at_end=stop_at_end)
         else:
             chosen = [(topic, partition) for partition in partitions or known]
-            await assigned(cluster, reader, chosen, where or positions.BEGINNING, stop_at_end)
+            await assigned(cluster, reader, chosen, where or BEGINNING, stop_at_end)
 
 
 async def assigned(
     cluster: Cluster, reader: Reader, chosen: list[Place], where: Position, stop_at_end: bool
 ) -> None:
     """Read these partitions."""
-    starts = await positions.offsets(cluster, chosen, where)
+    starts = await offsets_of(cluster, chosen, where)
     words = positions.beyond(where, starts)
     if words:
         click.echo(words, err=True)
-    ends = await positions.offsets(cluster, chosen, positions.END) if stop_at_end else None
+    ends = await offsets_of(cluster, chosen, END) if stop_at_end else None
     await reader.read(starts, ends)
 
 
 def sink(session: Session, key_separator: str | None, form: str | None, raw: bool) -> Sink:
     """Return the sink that writes records in the format that the options ask for."""
-    from kbroker.cli import sinks
     from kbroker.cli.produce import unescape
+    from kbroker.cli.records import sinks
 
     out = sys.stdout.buffer
     safe = sys.stdout.isatty() and not raw

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import click
 
@@ -20,31 +20,14 @@ from kbroker.cli.common import (
     remote,
 )
 from kbroker.cli.output import heading, on_terminal, table
-from kbroker.cli.positions import Position
+from kbroker.client.lag import Progress, progress_of, total_lag
+from kbroker.client.positions import Position, offsets_of, within_logs
+from kbroker.client.resets import NothingCommitted, obstacle_to_reset, shifted
 
 if TYPE_CHECKING:
-    from kbroker.cli.client.admin import Place
-    from kbroker.cli.client.cluster import Cluster
+    from kbroker.client.admin import Place
+    from kbroker.client.cluster import Cluster
     from kbroker.protocol.messages.groups import DescribedGroup
-
-
-IDLE_STATES = ("Empty", "Dead")
-
-
-class Progress(NamedTuple):
-    """A group's committed offset and lag in one partition, and the member that reads it.
-
-    For a member without partitions only the fields of the member are set.
-    """
-
-    topic: str | None
-    partition: int | None
-    committed: int | None
-    end: int | None
-    lag: int | None
-    member: str | None
-    client: str | None
-    host: str | None
 
 
 @click.group()
@@ -57,7 +40,7 @@ def group() -> None:
 @remote
 async def list_(session: Session, state: str | None) -> None:
     """List groups."""
-    from kbroker.cli.client.groups import list_groups
+    from kbroker.client.groups import list_groups
 
     async with session.cluster() as cluster:
         found = await list_groups(cluster)
@@ -78,7 +61,7 @@ async def list_(session: Session, state: str | None) -> None:
 @remote
 async def describe(session: Session, group: str) -> None:
     """Show a group's members, offsets and lag."""
-    from kbroker.cli.client.groups import describe_group
+    from kbroker.client.groups import describe_group
 
     async with session.cluster() as cluster:
         described = await describe_group(cluster, group)
@@ -90,7 +73,7 @@ async def describe(session: Session, group: str) -> None:
                 "group": group,
                 "state": state,
                 "protocol": described.protocol_data or None,
-                "lag": _lag_of(rows),
+                "lag": total_lag(rows),
                 "members": [
                     {
                         "member": member.member_id,
@@ -117,12 +100,6 @@ async def describe(session: Session, group: str) -> None:
 NOTHING = Progress(*[None] * len(Progress._fields))
 
 
-def _lag_of(rows: list[Progress]) -> int | None:
-    """The whole group's; None: nothing was committed, or not in all partitions."""
-    lags = [row.lag for row in rows]
-    return None if not lags or None in lags else sum(lag for lag in lags if lag is not None)
-
-
 def lag_in_words(rows: list[Progress]) -> str:
     """The whole group's, and how much is not known of it."""
     lags = [row.lag for row in rows if row.lag is not None]
@@ -144,57 +121,6 @@ def _without_partitions(described: DescribedGroup, rows: list[Progress]) -> list
         for member in described.members
         if member.member_id not in seen
     ]
-
-
-async def progress_of(cluster: Cluster, described: DescribedGroup) -> list[Progress]:
-    """Return a row for each partition that the group has committed in or is assigned."""
-    from kbroker.cli.client.groups import committed
-
-    owners = _owners(described)
-    known = await committed(cluster, described.group_id)
-    wanted = sorted({*known, *owners})
-    ends = await _ends(cluster, wanted)
-    rows = []
-    for place in wanted:
-        offset = known[place].offset if place in known else None
-        end = ends.get(place)
-        lag = max(end - offset, 0) if end is not None and offset is not None else None
-        rows.append(Progress(*place, offset, end, lag, *owners.get(place, (None, None, None))))
-    return rows
-
-
-def _owners(described: DescribedGroup) -> dict[Place, tuple[str, str, str]]:
-    """Return the member that each partition is assigned to: its id, client id and host."""
-    from kbroker.cli.client.errors import ClientError
-    from kbroker.cli.client.membership import PROTOCOL_TYPE, parse_assignment
-
-    found: dict[Place, tuple[str, str, str]] = {}
-    if described.protocol_type != PROTOCOL_TYPE:
-        return found
-    for member in described.members:
-        try:
-            assigned = parse_assignment(member.member_assignment)
-        except ClientError:
-            continue  # a client of its own kind: its members are shown without partitions
-        found |= dict.fromkeys(assigned, (member.member_id, member.client_id, member.client_host))
-    return found
-
-
-async def _ends(cluster: Cluster, wanted: list[Place]) -> dict[Place, int]:
-    """Return the end offsets of the partitions that still exist and have a leader."""
-    from kbroker.cli.client.admin import LATEST, offsets_at
-
-    if not wanted:
-        return {}
-    answer = await cluster.metadata(sorted({topic for topic, _ in wanted}))
-    led = {
-        (topic.name, part.partition_index)
-        for topic in answer.topics
-        for part in topic.partitions
-        if part.leader_id >= 0
-    }
-    found = await offsets_at(cluster, {place: LATEST for place in wanted if place in led})
-    return {place: each.offset for place, each in found.items()}
 
 
 @group.command("reset-offsets")
@@ -221,7 +147,7 @@ async def reset_offsets(
     execute: bool,
 ) -> None:
     """Move a group's offsets. It must have no members."""
-    from kbroker.cli.client import groups
+    from kbroker.client import groups
 
     if (where is None) == (shift is None):
         raise click.UsageError("say where to go: either --to WHERE or --by N")
@@ -232,12 +158,15 @@ async def reset_offsets(
             raise Failure(f"group {group} has committed nothing: name its topics with --topic")
         asked: dict[Place, int] = {}
         if where is not None:
-            new = await positions.offsets(cluster, wanted, where)
+            new = await offsets_of(cluster, wanted, where)
             if where.offset is not None:
                 asked = dict.fromkeys(wanted, where.offset)
         else:
-            asked = shifted(wanted, {place: known[place].offset for place in known}, shift or 0)
-            new = await positions.within(cluster, asked)
+            try:
+                asked = shifted(wanted, {place: known[place].offset for place in known}, shift or 0)
+            except NothingCommitted as error:
+                raise Failure(f"{error}: go there with --to") from None
+            new = await within_logs(cluster, asked)
         obstacle = await obstacle_to_reset(cluster, group)
         if execute:
             if obstacle is not None:
@@ -289,34 +218,6 @@ async def requested_partitions(cluster: Cluster, topics: tuple[str, ...]) -> lis
     return sorted(found)
 
 
-def shifted(
-    wanted: list[Place], known: dict[Place, int], shift: int, *, flag: str = "--to"
-) -> dict[Place, int]:
-    """Return the committed offsets plus `shift`. `flag` is the cure for a partition without one."""
-    lost = [place for place in wanted if place not in known]
-    if lost:
-        raise Failure(f"the group has committed nothing in {lost[0][0]}-{lost[0][1]}: go there with {flag}")
-    return {place: known[place] + shift for place in wanted}
-
-
-async def obstacle_to_reset(cluster: Cluster, group: str) -> str | None:
-    """Why offsets cannot be moved now. The broker would refuse them with a word that says little."""
-    from kbroker.cli.client.groups import describe_group
-    from kbroker.errors import ErrorCode, KafkaError
-
-    try:
-        described = await describe_group(cluster, group)
-    except KafkaError as error:
-        if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
-            raise
-        return None  # the commit makes it
-    count = len(described.members)
-    if count or described.group_state not in IDLE_STATES:
-        who = "members" if count != 1 else "a member"
-        return f"group {group} has {who} ({described.group_state}): stop what reads with it first"
-    return None
-
-
 @group.command()
 @click.argument(
     "groups",
@@ -330,8 +231,8 @@ async def obstacle_to_reset(cluster: Cluster, group: str) -> str | None:
 @remote
 async def delete(session: Session, groups: tuple[str, ...]) -> None:
     """Delete groups and the offsets they committed."""
-    from kbroker.cli.client.errors import say
-    from kbroker.cli.client.groups import delete_group
+    from kbroker.cli.fixes import say
+    from kbroker.client.groups import delete_group
     from kbroker.errors import KafkaError
 
     async with session.cluster() as cluster:

@@ -1,4 +1,4 @@
-"""Start positions as users write them (beginning, end, an offset, the last N records, a time), and their offsets.
+"""Start positions as users write them (beginning, end, an offset, the last N records, a time).
 
 beginning   end   42   -10 (the last ten)   15m (ago; s m h d w)   2026-11-24T10:00:00Z   @1700000000 (seconds, or finer)
 """
@@ -6,14 +6,14 @@ beginning   end   42   -10 (the last ten)   15m (ago; s m h d w)   2026-11-24T10
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, time, timedelta
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 import click
 
-from kbroker.cli.client.admin import EARLIEST, LATEST, Place, offsets_at
-from kbroker.cli.client.cluster import Cluster
+from kbroker.client.admin import Place
+from kbroker.client.positions import BEGINNING, END, Position
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -46,17 +46,6 @@ HELP = (
     "beginning, end, an OFFSET, -N (the last N), a time (2026-11-24T10:00:00Z, @SECONDS, @MILLISECONDS) or 15m "
     "(ago; s m h d w)"
 )
-
-
-class Position(NamedTuple):
-    """A position in a partition: a timestamp for ListOffsets, an offset, or a number of records before the end."""
-
-    time_ms: int | None = None
-    offset: int | None = None
-    last: int | None = None
-
-
-BEGINNING, END = Position(time_ms=EARLIEST), Position(time_ms=LATEST)
 
 
 def parse(text: str, now_ms: int) -> Position:
@@ -143,26 +132,3 @@ def _parsed(ctx: click.Context, param: click.Parameter, value: str | None) -> Po
         return parse(value, time.time_ns() // 1_000_000)
     except ValueError as error:
         raise click.BadParameter(str(error), ctx, param) from None
-
-
-async def offsets(cluster: Cluster, places: Iterable[Place], where: Position) -> dict[Place, int]:
-    """The offset in each partition, inside of what there is. A time after the last record means the end."""
-    places = list(places)
-    if where.time_ms is not None:
-        found = await offsets_at(cluster, dict.fromkeys(places, where.time_ms))
-        missing = [place for place in places if found[place].offset < 0]
-        ends = await offsets_at(cluster, dict.fromkeys(missing, LATEST)) if missing else {}
-        return {place: (ends if place in ends else found)[place].offset for place in places}
-    if where.last is None:
-        return await within(cluster, dict.fromkeys(places, where.offset or 0))
-    ends = await offsets_at(cluster, dict.fromkeys(places, LATEST))
-    return await within(cluster, {place: ends[place].offset - where.last for place in places})
-
-
-async def within(cluster: Cluster, wanted: Mapping[Place, int]) -> dict[Place, int]:
-    """The offsets, none of them before or after what there is."""
-    first = await offsets_at(cluster, dict.fromkeys(wanted, EARLIEST))
-    last = await offsets_at(cluster, dict.fromkeys(wanted, LATEST))
-    return {
-        place: min(max(offset, first[place].offset), last[place].offset) for place, offset in wanted.items()
-    }

@@ -15,8 +15,8 @@ from kbroker.cli.common import Failure, Session, remote, topic_argument
 from kbroker.cli.output import printable
 
 if TYPE_CHECKING:
-    from kbroker.cli.client.producer import Producer
-    from kbroker.cli.sources import Source
+    from kbroker.cli.records.sources import Source
+    from kbroker.client.producer import Producer
 
 ACKS = {"0": 0, "1": 1, "all": -1, "-1": -1}
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -112,10 +112,10 @@ async def produce(
     kbroker produce orders -K : < key-and-value.txt
     kbroker consume orders -e -o json | kbroker produce copy -i json
     """
-    from kbroker.cli.client.batches import encode_headers
-    from kbroker.cli.client.producer import Producer
     from kbroker.cli.progress import Progress
-    from kbroker.cli.sources import PairSource, ValueSource
+    from kbroker.cli.records.sources import PairSource, ValueSource
+    from kbroker.client.batches import encode_headers
+    from kbroker.client.producer import Producer
     from kbroker.protocol.compression import CODECS as CODES
 
     if form == "json" and key_separator is not None:
@@ -128,7 +128,7 @@ async def produce(
     ):
         source: Source
         if form == "json":
-            from kbroker.cli.json_lines import JsonSource
+            from kbroker.cli.records.json_lines import JsonSource
 
             source = JsonSource(producer, headers, partition)
         elif separator is not None:
@@ -146,8 +146,8 @@ async def produce(
 
 async def send_stdin(producer: Producer, source: Source, on_read: Callable[[int], None], *, raw: bool) -> int:
     """Send all lines of stdin and return their size in bytes. `on_read` gets the size so far after each chunk."""
-    from kbroker.cli.client.errors import ClientError
-    from kbroker.cli.lines import read_lines
+    from kbroker.cli.records.lines import read_lines
+    from kbroker.client.errors import ClientError
     from kbroker.errors import KafkaError
 
     read = 0
@@ -165,8 +165,8 @@ async def send_stdin(producer: Producer, source: Source, on_read: Callable[[int]
 
 def failure(producer: Producer, error: BaseException) -> str:
     """Describe the error that ended producing (of several, the earliest line's) and how many records were sent."""
-    from kbroker.cli.client.errors import say
-    from kbroker.cli.client.producer import TOO_LARGE
+    from kbroker.cli.fixes import say
+    from kbroker.client.producer import TOO_LARGE
     from kbroker.errors import KafkaError
 
     error = min([error, *producer.failures()], key=lambda each: getattr(each, "line", 0))
@@ -177,7 +177,7 @@ def failure(producer: Producer, error: BaseException) -> str:
         what = "is too large" if error.code in TOO_LARGE else "is refused"
         words = say(error) if line is None else f"line {line} {what}: {say(error)}"
     else:
-        words = str(error)
+        words = say(error)
     sent = producer.sent
     records = f"{sent} record{'s' * (sent != 1)}"
     if line is not None and producer.last_line > line:

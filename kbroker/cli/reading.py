@@ -10,16 +10,16 @@ from collections.abc import Mapping
 import click
 
 from kbroker.cli import positions
-from kbroker.cli.client import groups
-from kbroker.cli.client.admin import Place
-from kbroker.cli.client.batches import body_of, records_of
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.consumer import Chunk, Consumer, Gap, name_of
-from kbroker.cli.client.membership import Member, Rebalance
-from kbroker.cli.client.tasks import until_one_ends
-from kbroker.cli.positions import Position
 from kbroker.cli.progress import Progress
-from kbroker.cli.sinks import Sink
+from kbroker.cli.records.sinks import Sink
+from kbroker.client import groups
+from kbroker.client.admin import Place
+from kbroker.client.batches import body_of, records_of
+from kbroker.client.cluster import Cluster
+from kbroker.client.consumer import Chunk, Consumer, Gap, name_of
+from kbroker.client.membership import Member, Rebalance
+from kbroker.client.positions import BEGINNING, END, Position, offsets_of
+from kbroker.client.tasks import until_one_ends
 from kbroker.protocol.records import RecordBatch
 
 # As Kafka's consumers: how often a group learns how far we came.
@@ -127,7 +127,7 @@ async def read_as_member(
             starts = await _starts(cluster, assignment, committed, where)
             ends = None
             if stop_at_end:
-                ends = await positions.offsets(cluster, assignment, positions.END)
+                ends = await offsets_of(cluster, assignment, END)
             try:
                 await _read_generation(reader, member, starts, ends, committed)
             except Rebalance:
@@ -140,7 +140,7 @@ async def _starts(
 ) -> dict[Place, int]:
     """Return each partition's start: the group's committed offset or, if there is none, the position given by --from."""
     new = [place for place in assignment if place not in committed]
-    begin = await positions.offsets(cluster, new, where or positions.BEGINNING) if new else {}
+    begin = await offsets_of(cluster, new, where or BEGINNING) if new else {}
     words = positions.beyond(where, begin)
     if words:
         click.echo(words, err=True)

@@ -6,9 +6,9 @@ import asyncio
 
 import click
 
-from kbroker.cli.client import admin, replicas
-from kbroker.cli.client.cluster import Cluster
 from kbroker.cli.common import Failure
+from kbroker.client import admin, replicas
+from kbroker.client.cluster import Cluster
 
 POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.1, 2.0
 DEFAULT_CONFIG = 5  # a config's source: nobody has set it

@@ -19,7 +19,7 @@ from kbroker.cli.common import (
 from kbroker.cli.output import heading, on_terminal, table
 
 if TYPE_CHECKING:
-    from kbroker.cli.client.cluster import Cluster
+    from kbroker.client.cluster import Cluster
     from kbroker.protocol.messages.metadata import MetadataResponseTopic
 
 # What requests have room for.
@@ -80,8 +80,8 @@ async def create(
     if_not_exists: bool,
 ) -> None:
     """Create a topic."""
-    from kbroker.cli.client import admin
     from kbroker.cli.hints import with_cure
+    from kbroker.client import admin
     from kbroker.errors import ErrorCode, KafkaError
 
     async with session.cluster() as cluster:
@@ -140,7 +140,7 @@ async def list_(session: Session, internal: bool) -> None:
 @remote
 async def describe(session: Session, topic: str, all_configs: bool) -> None:
     """Show a topic's partitions, offsets and configs."""
-    from kbroker.cli.client import admin
+    from kbroker.client import admin
     from kbroker.errors import ErrorCode, KafkaError
 
     async with session.cluster() as cluster:
@@ -180,7 +180,7 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
 
 
 async def _partitions(cluster: Cluster, topic: MetadataResponseTopic) -> list[dict[str, Any]]:
-    from kbroker.cli.client import admin
+    from kbroker.client import admin
 
     name = topic.name or ""
     led = [part.partition_index for part in topic.partitions if part.leader_id >= 0]
@@ -213,8 +213,9 @@ async def _partitions(cluster: Cluster, topic: MetadataResponseTopic) -> list[di
 @remote
 async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> None:
     """Delete topics and their records."""
-    from kbroker.cli.client import admin
-    from kbroker.cli.client.errors import error_of, say
+    from kbroker.cli.fixes import say
+    from kbroker.client import admin
+    from kbroker.client.errors import error_of
     from kbroker.errors import ErrorCode
 
     async with session.cluster() as cluster:
@@ -258,9 +259,9 @@ async def alter(
     unset: tuple[str, ...],
 ) -> None:
     """Add partitions, change the number of replicas, set and unset configs."""
-    from kbroker.cli.client import admin
     from kbroker.cli.config import change, must_be_known
     from kbroker.cli.replication_factor import change_replication_factor
+    from kbroker.client import admin
 
     only_replicas = partitions is None and not configs and not unset
     every = only_replicas and topic == "*"

@@ -13,7 +13,7 @@ from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remo
 from kbroker.cli.output import printable, table
 
 if TYPE_CHECKING:
-    from kbroker.cli.client.cluster import Cluster
+    from kbroker.client.cluster import Cluster
 
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 ITERATIONS = click.IntRange(4096, 16384)
@@ -82,7 +82,7 @@ async def create(
     session: Session, name: str, password: str, mechanism: str | None, iterations: int, if_not_exists: bool
 ) -> None:
     """Create a user."""
-    from kbroker.cli.client import users
+    from kbroker.client import users
 
     shown = printable(name)
     async with session.cluster() as cluster:
@@ -104,7 +104,7 @@ async def create(
 @remote
 async def change_password(session: Session, name: str, password: str, iterations: int | None) -> None:
     """Change a user's password, for all its mechanisms."""
-    from kbroker.cli.client import users
+    from kbroker.client import users
 
     async with session.cluster() as cluster:
         for mechanism, before in (await _credentials(cluster, name)).items():
@@ -116,7 +116,7 @@ async def change_password(session: Session, name: str, password: str, iterations
 @remote
 async def list_(session: Session) -> None:
     """List users, one row for each mechanism."""
-    from kbroker.cli.client import users
+    from kbroker.client import users
 
     async with session.cluster() as cluster:
         found = await users.describe_users(cluster)
@@ -133,7 +133,7 @@ async def list_(session: Session) -> None:
 @remote
 async def delete(session: Session, names: tuple[str, ...]) -> None:
     """Delete users. Their ACLs stay, and their open connections until the sessions end."""
-    from kbroker.cli.client import users
+    from kbroker.client import users
 
     async with session.cluster() as cluster:
         found = {name: await _credentials(cluster, name) for name in names}
@@ -146,7 +146,7 @@ async def delete(session: Session, names: tuple[str, ...]) -> None:
 
 
 async def _credentials(cluster: Cluster, name: str) -> dict[str, int]:
-    from kbroker.cli.client import users
+    from kbroker.client import users
 
     found = await users.describe_users(cluster, name)
     if name not in found:

@@ -17,8 +17,8 @@ from click.testing import CliRunner
 
 from kbroker.cli import main
 from kbroker.cli import produce as produce_module
-from kbroker.cli.client import connection
 from kbroker.cli.diagnosis import probe
+from kbroker.client import connection
 from kbroker.testing import Broker
 
 LIMIT_S = 60

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
-from kbroker.cli.client.connection import Address
 from kbroker.cli.diagnosis import probe, walk
+from kbroker.client.connection import Address
 from kbroker.protocol.frames import encode_response
 from kbroker.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 from kbroker.testing import Broker, Cluster
@@ -453,7 +453,7 @@ async def test_what_was_found_is_told_while_the_next_step_waits(monkeypatch):
 
 
 def test_a_broker_that_accepts_and_never_answers_is_reported_as_such(cli, monkeypatch):
-    monkeypatch.setattr("kbroker.cli.client.connection.CONNECT_SECONDS_MAX", 0.2)
+    monkeypatch.setattr("kbroker.client.connection.CONNECT_SECONDS_MAX", 0.2)
     with answering(None) as address:
         failed = cli("topic", "list", "-b", address, code=1)
 

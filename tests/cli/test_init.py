@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kbroker.cli.client.properties import load_properties, reach
+from kbroker.cli.client_settings import load_properties, reach
 from kbroker.config import Settings
 
 

@@ -198,7 +198,7 @@ def test_an_invalid_topic_name_is_refused(cli, verb):
         (
             ["-p", "3"],
             b"x\n",
-            "line 1 cannot be sent: topic {} has no partition 3: it has 3 (kbroker topic create {} ",
+            "line 1 cannot be sent: topic {} has no partition 3: it has 3; kbroker topic alter {} ",
         ),
         (
             [],

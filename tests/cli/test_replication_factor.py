@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from kbroker.cli.client.replicas import plan
+from kbroker.client.replicas import plan
 from kbroker.protocol.messages.metadata import MetadataResponsePartition, MetadataResponseTopic
 from kbroker.testing import Cluster
 

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from kbroker.cli import kafka_tools
-from kbroker.cli.client import connection
-from kbroker.cli.client.errors import LoginRefused
-from kbroker.cli.client.sasl import Credentials
+from kbroker.client import connection
+from kbroker.client.errors import LoginRefused
+from kbroker.client.sasl import Credentials
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.testing import Broker
 from tests.support.identity_provider import CLIENT_SECRET, IdentityProvider, token_of

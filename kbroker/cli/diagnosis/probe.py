@@ -12,10 +12,12 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from kbroker.bootstrap import DEFAULT_PORT
-from kbroker.cli.client import alerts
-from kbroker.cli.client.connection import CLIENT_ID, Address, words
-from kbroker.cli.client.trust import why_not_accepted
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
+from kbroker.cli.fixes import ADD_NAME, FIXES
+from kbroker.client import alerts
+from kbroker.client.connection import CLIENT_ID, Address, words
+from kbroker.client.errors import Cause
+from kbroker.client.trust import why_not_accepted
 from kbroker.errors import ProtocolError
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
@@ -161,8 +163,11 @@ def _shake_hands(
     try:
         stream = tls.wrap_socket(sock, server_hostname=address.host)
     except ssl.SSLCertVerificationError as error:
-        told = why_not_accepted(address, error, rename=source.cure("a name that is in it"))
-        raise _Stop(failed(check, *told)) from None
+        why, cause = why_not_accepted(address, error)
+        fix = FIXES[cause]
+        if cause is Cause.BROKER_CERTIFICATE_FOR_OTHER_NAMES:
+            fix = f"{source.cure('a name that is in it')}, {ADD_NAME}"
+        raise _Stop(failed(check, why, fix)) from None
     except (OSError, ValueError) as error:
         raise _Stop(failed(check, *_why_no_tls(address, error))) from None
     certificate = stream.getpeercert() or {}
@@ -183,7 +188,7 @@ def _shake_hands(
 def _why_no_tls(address: Address, error: Exception) -> tuple[str, str]:
     alert = alerts.of(error)
     if alert is not None:
-        return f"{address} ends the TLS connection: {alert[0]}", alert[1]
+        return f"{address} ends the TLS connection: {alert[0]}", FIXES[alert[1]]
     if isinstance(error, TimeoutError):
         return f"{address} takes connections and says nothing within {STEP_SECONDS_MAX:.0f} s", _SILENT
     if _speaks_plain(address):
@@ -264,7 +269,7 @@ def _why_no_answer(
     alert = alerts.of(error)
     # under TLS 1.3 that is when a client learns that its certificate is missed or not liked
     if alert is not None:
-        return f"{address} ends the TLS connection: {alert[0]}", alert[1]
+        return f"{address} ends the TLS connection: {alert[0]}", FIXES[alert[1]]
     if tls is not None:
         return (
             f"{address} ends the connection after the handshake ({reason}): it may not take our certificate",

@@ -9,9 +9,9 @@ from __future__ import annotations
 import socket
 import ssl
 
-from kbroker.cli.client.connection import Address
 from kbroker.cli.diagnosis import probe
 from kbroker.cli.diagnosis.findings import Finding, warning
+from kbroker.client.connection import Address
 
 # What helps, by OpenSSL's codes.
 _CA_WITHOUT_KEY_USAGE = 92

@@ -8,15 +8,16 @@ import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
 
-from kbroker.cli.client import admin
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.connection import Address
-from kbroker.cli.client.consumer import Chunk, Consumer
-from kbroker.cli.client.errors import ClientError, LoginRefused, TooOld, code_of, error_of, say
-from kbroker.cli.client.properties import ClientSettings
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 from kbroker.cli.diagnosis.probe import AddressSource, Probe, probe
 from kbroker.cli.diagnosis.strict import check_root, check_strictly
+from kbroker.cli.fixes import fix_of, say
+from kbroker.client import admin
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Address
+from kbroker.client.consumer import Chunk, Consumer
+from kbroker.client.errors import ClientError, LoginRefused, TooOld, code_of, error_of
+from kbroker.client.settings import ClientSettings
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC
 from kbroker.protocol.messages.cluster import DescribeQuorumRequest, PartitionData, TopicData
@@ -81,10 +82,9 @@ async def examine(reach: ClientSettings, topic: str | None, token: str) -> Async
             async for finding in _examine_cluster(cluster, usable, tls, any_tls, topic, token):
                 yield finding
     except LoginRefused as error:
-        yield failed("login", error.why, error.cure)
+        yield failed("login", str(error), fix_of(error))
     except (ClientError, KafkaError) as error:
-        words = say(error) if isinstance(error, KafkaError) else str(error)
-        yield failed("cluster", words, "see the broker's log at this moment")
+        yield failed("cluster", say(error), "see the broker's log at this moment")
 
 
 def _logged_in(mechanism: str, *, encrypted: bool) -> Finding:

@@ -1,6 +1,6 @@
 """Kafka's command-line tools by their own names and flags: `python -m kbroker.cli.kafka_tools TOOL ARGS...`.
 
-Each module translates one tool's flags into calls of `cli.client` and prints in Kafka's format. Health checks call
+Each module translates one tool's flags into calls of `kbroker.client` and prints in Kafka's format. Health checks call
 these tools every second, so only the module of the called tool is imported.
 """
 
@@ -12,8 +12,9 @@ from collections.abc import Sequence
 
 import click
 
-from kbroker.cli.client.errors import ClientError
+from kbroker.cli.fixes import say
 from kbroker.cli.output import did_you_mean, printable
+from kbroker.client.errors import ClientError
 
 # tool -> its module, which has `main(args)`
 TOOLS = {
@@ -92,7 +93,7 @@ def main(argv: Sequence[str]) -> int:
     except click.exceptions.Exit as ended:
         return ended.exit_code
     except (click.ClickException, ClientError) as error:
-        return _fail(name, str(error))
+        return _fail(name, say(error))
     return 0
 
 

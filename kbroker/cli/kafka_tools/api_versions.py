@@ -5,10 +5,11 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Sequence
 
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.errors import Unreachable
+from kbroker.cli.fixes import say
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.output import printable
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import Unreachable
 from kbroker.protocol.messages import APIS
 
 
@@ -27,7 +28,7 @@ async def _print_brokers(cluster: Cluster, flags: Namespace) -> None:
             versions = (await cluster.broker(broker.node_id)).versions
         except Unreachable as error:
             # No failure: a container often cannot reach the address that it advertises to its host.
-            print(f"{node} -> ERROR: {printable(str(error))}")
+            print(f"{node} -> ERROR: {printable(say(error))}")
             continue
         lines = ",\n".join(_api_line(key, *versions[key]) for key in sorted(versions))
         print(f"{node} -> (\n{lines}\n)")

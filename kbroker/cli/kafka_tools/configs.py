@@ -9,14 +9,14 @@ from decimal import Decimal
 from itertools import zip_longest
 from pathlib import Path
 
-from kbroker.cli.client import admin, quotas, users
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.properties import load_properties
+from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure, check_text
 from kbroker.cli.hints import with_cure
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import Parser, given, one_of, pair
 from kbroker.cli.output import printable
+from kbroker.client import admin, quotas, users
+from kbroker.client.cluster import Cluster
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 from kbroker.security.sasl import scram

@@ -9,11 +9,12 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
 from kbroker.cli import common
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.errors import Disconnected, TlsRefused, Unreachable
-from kbroker.cli.client.properties import load_properties
+from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure, Session
+from kbroker.cli.fixes import say
 from kbroker.cli.kafka_tools.flags import Parser, warn
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import Disconnected, TlsRefused, Unreachable
 
 # Kafka's admin client waits this long for a broker. Compose files rely on it: they create topics while the broker starts.
 TIMEOUT_OPTION, TIMEOUT_MS = "default.api.timeout.ms", 60_000
@@ -27,7 +28,7 @@ def client_parser(tool: str, description: str, *, config_flags: Sequence[str] = 
         "--bootstrap-server", "--broker-list", "-b", metavar="HOST:PORT", help="default: localhost:9092"
     )
     parser.flag("--command-config", *config_flags, type=Path, metavar="FILE", help="a client.properties")
-    # The client's messages name these flags of kbroker's verbs as cures.
+    # The messages of cli/fixes.py name these flags.
     parser.switch("--tls", help="connect with TLS")
     parser.flag("--ca", type=Path, metavar="FILE", help="the certificates to trust, PEM")
     parser.flag("--cert", type=Path, metavar="FILE", help="the client's certificate chain, PEM")
@@ -90,5 +91,5 @@ async def _why_not_ready(cluster: Cluster, brokers: int) -> str | None:
     except TlsRefused:
         raise
     except (Unreachable, Disconnected) as error:
-        return str(error)
+        return say(error)
     return f"expected {brokers} brokers but found only {found}" if found < brokers else None

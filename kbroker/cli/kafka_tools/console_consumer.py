@@ -8,10 +8,7 @@ from argparse import Namespace
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from kbroker.cli.client.admin import Place
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.properties import load_properties
-from kbroker.cli.client.tasks import until_one_ends
+from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure
 from kbroker.cli.consume import assigned
 from kbroker.cli.kafka_tools.connecting import PAUSE_SECONDS, client_parser, run
@@ -26,8 +23,11 @@ from kbroker.cli.kafka_tools.flags import (
     warn,
 )
 from kbroker.cli.kafka_tools.formatter import DEFAULTS, Formatter
-from kbroker.cli.positions import BEGINNING, END, Position
 from kbroker.cli.reading import Reader, read_as_member
+from kbroker.client.admin import Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.positions import BEGINNING, END, Position
+from kbroker.client.tasks import until_one_ends
 from kbroker.errors import KafkaError
 
 STARTS = {"earliest": BEGINNING, "latest": END}

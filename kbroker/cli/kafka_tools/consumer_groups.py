@@ -9,16 +9,16 @@ from argparse import Namespace
 from collections.abc import Sequence
 from itertools import groupby
 
-from kbroker.cli.client import groups
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.errors import say
 from kbroker.cli.common import Failure
-from kbroker.cli.group import Progress, progress_of
+from kbroker.cli.fixes import say
 from kbroker.cli.kafka_tools import group_offsets
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import Parser, choose, given, number, one_of, warn
 from kbroker.cli.kafka_tools.tables import print_table
 from kbroker.cli.output import printable
+from kbroker.client import groups
+from kbroker.client.cluster import Cluster
+from kbroker.client.lag import Progress, progress_of
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.groups import DescribedGroup, ListedGroup
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Sequence
 
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.properties import load_properties
+from kbroker.cli.client_settings import load_properties
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import number, warn
+from kbroker.client.cluster import Cluster
 
 
 def main(args: Sequence[str]) -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import BinaryIO
 
-from kbroker.cli.client.admin import Place
-from kbroker.cli.client.batches import ConsumedRecord, body_of, records_of
-from kbroker.cli.client.consumer import name_of
 from kbroker.cli.common import Failure
 from kbroker.cli.kafka_tools.flags import choose, is_true, with_defaults
-from kbroker.cli.sinks import shown
+from kbroker.cli.records.sinks import shown
+from kbroker.client.admin import Place
+from kbroker.client.batches import ConsumedRecord, body_of, records_of
+from kbroker.client.consumer import name_of
 from kbroker.protocol.records import RecordBatch
 
 _PACKAGE = "org.apache.kafka.common.serialization."

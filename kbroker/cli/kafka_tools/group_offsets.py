@@ -10,17 +10,19 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from kbroker.cli import positions
-from kbroker.cli.client import groups
-from kbroker.cli.client.admin import Place
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.errors import say
-from kbroker.cli.client.properties import read_file
-from kbroker.cli.group import notices_of_moved_offsets, obstacle_to_reset, requested_partitions, shifted
+from kbroker.cli.client_settings import read_file
+from kbroker.cli.common import Failure
+from kbroker.cli.fixes import say
+from kbroker.cli.group import notices_of_moved_offsets, requested_partitions
 from kbroker.cli.kafka_tools.flags import INT64_MAX, Parser, number, one_of, warn
 from kbroker.cli.kafka_tools.tables import print_table
 from kbroker.cli.output import printable
-from kbroker.cli.positions import BEGINNING, END, Position
-from kbroker.cli.sources import now_ms
+from kbroker.cli.records.sources import now_ms
+from kbroker.client import groups
+from kbroker.client.admin import Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.positions import BEGINNING, END, Position, offsets_of, within_logs
+from kbroker.client.resets import NothingCommitted, obstacle_to_reset, shifted
 from kbroker.config.text import decode_text
 
 TARGETS = (
@@ -130,20 +132,23 @@ async def _new_offsets(cluster: Cluster, group: str, flags: Namespace) -> dict[P
         planned = flags.from_file.get(None, {}) | flags.from_file.get(group, {})
         if not planned:
             print(f"\nError: No reset plan for group {printable(group)} found")
-        return await _within_logs(cluster, planned)
+        return await _within_logs_with_notices(cluster, planned)
     current = {place: each.offset for place, each in (await groups.committed(cluster, group)).items()}
     places = await requested_partitions(cluster, flags.topic) if flags.topic else sorted(current)
     if flags.to_offset is not None:
-        return await _within_logs(cluster, dict.fromkeys(places, flags.to_offset))
+        return await _within_logs_with_notices(cluster, dict.fromkeys(places, flags.to_offset))
     if flags.shift_by is not None:
-        return await _within_logs(cluster, shifted(places, current, flags.shift_by, flag="--to-offset"))
+        try:
+            return await _within_logs_with_notices(cluster, shifted(places, current, flags.shift_by))
+        except NothingCommitted as error:
+            raise Failure(f"{error}: go there with --to-offset") from None
     where = flags.to_datetime or flags.by_duration or (BEGINNING if flags.to_earliest else END)
-    found = await positions.offsets(cluster, places, where)
+    found = await offsets_of(cluster, places, where)
     return {place: current.get(place, found[place]) for place in places} if flags.to_current else found
 
 
-async def _within_logs(cluster: Cluster, asked: dict[Place, int]) -> dict[Place, int]:
-    offsets = await positions.within(cluster, asked)
+async def _within_logs_with_notices(cluster: Cluster, asked: dict[Place, int]) -> dict[Place, int]:
+    offsets = await within_logs(cluster, asked)
     for notice in notices_of_moved_offsets(asked, offsets):
         warn(notice)
     return offsets

@@ -6,15 +6,16 @@ import re
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Sequence
 
-from kbroker.cli.client import admin
-from kbroker.cli.client.cluster import Cluster
-from kbroker.cli.client.errors import raise_error, say
 from kbroker.cli.common import Failure
 from kbroker.cli.config import DEFAULT
+from kbroker.cli.fixes import say
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import INT16_MAX, Parser, given, number, one_of, topic_pattern
 from kbroker.cli.output import printable, text_of
 from kbroker.cli.topic import id_of
+from kbroker.client import admin
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import raise_error
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.metadata import (
     Cursor,

@@ -1,0 +1,255 @@
+"""Addresses, TLS options and credentials for a cluster, from flags and from a client.properties file of Kafka's tools.
+
+Reads the files that the user names. No message contains a value that may be secret.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from kbroker.bootstrap import PROTOCOLS, Servers, parse_servers
+from kbroker.client.connection import CLIENT_ID, Address
+from kbroker.client.errors import ClientError
+from kbroker.client.settings import ClientSettings
+
+if TYPE_CHECKING:
+    from kbroker.client.sasl import Credentials
+
+DEFAULT_SERVERS = "localhost"
+BOOTSTRAP = "bootstrap.servers"
+VARIABLE = "KBROKER_BOOTSTRAP"
+PASSWORD_VARIABLE = "KBROKER_PASSWORD"
+PEM = "PEM"
+# A file that is larger is another one by mistake: all authorities of a system are 250 KB.
+FILE_BYTES_MAX = 4 << 20
+NAME_SHOWN_MAX = 60
+# How the first lines of these end in PEM: there are several kinds of each.
+PRIVATE_KEY, CERTIFICATE = "PRIVATE KEY-----", "CERTIFICATE-----"
+# Options whose values are such texts: one of them is a secret.
+PEM_TEXTS = ("ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates")
+
+
+def reach(
+    *,
+    bootstrap: str | None,
+    properties: Mapping[str, str],
+    tls: bool,
+    ca: Path | None,
+    cert: Path | None,
+    key: Path | None,
+    sasl_user: str | None = None,
+    sasl_mechanism: str | None = None,
+    password: str | None = None,
+    file: Path | None = None,
+    by_variable: bool = False,
+) -> ClientSettings:
+    """Flags above the properties, which were read from `file`. `by_variable`: no flag gave `bootstrap`."""
+    if file is not None:
+        _check_names(properties, file, addressed=bootstrap is not None)
+    servers = _servers(bootstrap, properties, file, VARIABLE if by_variable else "--bootstrap-server")
+    protocol = properties.get("security.protocol", "PLAINTEXT").strip().upper()
+    if protocol not in PROTOCOLS:
+        raise ClientError(f"security.protocol={protocol}: choose among {', '.join(PROTOCOLS)}")
+    protocols = (protocol, servers.protocol or "")
+    has_sasl = sasl_user is not None or sasl_mechanism or any(each.startswith("SASL") for each in protocols)
+    options = {name: value for name, value in properties.items() if name.startswith("ssl.")}
+    typed: dict[str, str] = {}
+    if ca is not None:
+        options.pop("ssl.truststore.location", None)
+        options |= {"ssl.truststore.type": PEM, "ssl.truststore.certificates": _authorities(ca)}
+        typed["ssl.truststore.certificates"] = f"--ca {ca}"
+    elif location := _librdkafka_authorities(options):
+        options |= {"ssl.truststore.type": PEM, "ssl.truststore.location": location}
+        typed["ssl.truststore.location"] = "ssl.ca.location"
+    own = [(flag, path) for flag, path in (("--cert", cert), ("--key", key)) if path is not None]
+    if own:
+        options.pop("ssl.keystore.location", None)
+        options |= _own_pair(own)
+        typed["ssl.keystore.key and ssl.keystore.certificate.chain"] = " and ".join(
+            f"{flag} {path}" for flag, path in own
+        )
+        typed["ssl.key.password"] = "ssl.key.password in a file for --command-config"
+    identification = options.get("ssl.endpoint.identification.algorithm", "https")
+    return ClientSettings(
+        bootstrap=tuple(Address(*each) for each in servers.addresses),
+        client_id=properties.get("client.id", CLIENT_ID),
+        tls=tls
+        or any(each.endswith("SSL") for each in protocols)
+        or any(path is not None for path in (ca, cert, key)),
+        check_host=bool(identification.strip()),
+        ssl_options=options,
+        typed=typed,
+        sasl=_credentials(properties, sasl_user, sasl_mechanism, password) if has_sasl else None,
+        notice=_notice(servers, properties, file) if by_variable else "",
+    )
+
+
+def _librdkafka_authorities(options: Mapping[str, str]) -> str:
+    """Return the file in ssl.ca.location, unless there is a truststore. "probe" and a folder mean the system's."""
+    if options.get("ssl.truststore.location") or options.get("ssl.truststore.certificates"):
+        return ""
+    location = options.get("ssl.ca.location", "").strip()
+    return "" if location == "probe" or os.path.isdir(location) else location
+
+
+def _credentials(
+    properties: Mapping[str, str], user: str | None, mechanism: str | None, password: str | None
+) -> Credentials:
+    from kbroker.client.sasl import credentials_of
+
+    if user == "":  # what a shell makes of "$UNSET": it must not mean the file's user
+        raise ClientError("--sasl-user is empty: give a name, or leave it out")
+    if user or not properties.keys() & {"sasl.password", "sasl.jaas.config"}:
+        password = password or os.environ.get(PASSWORD_VARIABLE)
+    flags = {"sasl.username": user, "sasl.mechanism": mechanism, "sasl.password": password}
+    return credentials_of({**properties, **{name: value for name, value in flags.items() if value}})
+
+
+def _check_names(properties: Mapping[str, str], file: Path, *, addressed: bool) -> None:
+    """Refuse names that are mistyped, and quotes, which belong to a value in this format.
+
+    A mistyped security.protocol would mean plain text, a mistyped bootstrap.servers this machine.
+    """
+    from kbroker.client.options import EFFECTIVE, meant_by
+
+    for name, value in properties.items():
+        meant = meant_by(name)
+        if meant is not None and meant not in properties and not (addressed and meant == BOOTSTRAP):
+            raise ClientError(
+                f"{file}: {_short(name)} is no option of Kafka's clients: did you mean {meant}?"
+            )
+        quoted = len(value) > 1 and value[0] in "\"'" and value[0] == value[-1]
+        if quoted and name in EFFECTIVE and name != BOOTSTRAP and "password" not in name:
+            shown = "[hidden]" if name in (*PEM_TEXTS, "sasl.jaas.config") else value
+            raise ClientError(
+                f"{file}: the quotes around {name}={shown} belong to the value here: leave them out"
+            )
+
+
+def _servers(given: str | None, properties: Mapping[str, str], file: Path | None, by: str) -> Servers:
+    """Those that were given, else those of the file, else this machine's."""
+    if given is None:
+        if file is not None and not properties.get(BOOTSTRAP):
+            _check_means_no_cluster(properties, file)
+        given, by = properties.get(BOOTSTRAP, DEFAULT_SERVERS), f"{file}: {BOOTSTRAP}"
+    elif not given.strip():  # what a shell makes of "$UNSET": it must not mean the broker of this machine
+        raise ClientError(f"{by} is empty: give HOST:PORT, or leave it out for localhost:9092")
+    try:
+        return parse_servers(given)
+    except ValueError as error:
+        raise ClientError(f"{by}: {error}") from None
+
+
+def _check_means_no_cluster(properties: Mapping[str, str], file: Path) -> None:
+    """Refuse a file that was meant to name a cluster and does not: this machine's would be asked in its place.
+
+    A file of other options of Kafka's clients, for TLS say, goes with the default address.
+    """
+    from kbroker.client.options import is_known
+
+    cure = f"write {BOOTSTRAP}=HOST:PORT into it, or give -b HOST:PORT"
+    if BOOTSTRAP in properties:
+        raise ClientError(f"{file}: {BOOTSTRAP} is empty: {cure}")
+    if not properties and str(file) != os.devnull:
+        raise ClientError(f"{file} holds no option, so it names no cluster: {cure}")
+    stranger = next((name for name in properties if not is_known(name)), None)
+    if stranger is not None:
+        raise ClientError(
+            f"{file} has no {BOOTSTRAP}, and {_short(stranger)} is no option of Kafka's clients: {cure}"
+        )
+
+
+def _notice(servers: Servers, properties: Mapping[str, str], file: Path | None) -> str:
+    """Return a notice if KBROKER_BOOTSTRAP overrides different bootstrap servers in the file; else an empty string."""
+    named = properties.get(BOOTSTRAP)
+    if not named:
+        return ""
+    try:
+        same = {*parse_servers(named).addresses} == {*servers.addresses}
+    except ValueError:
+        same = False
+    used = ",".join(str(Address(*each)) for each in servers.addresses)
+    return "" if same else f"{VARIABLE} stands above {file}: asking {used}, not {named}"
+
+
+def _short(name: str) -> str:
+    """A name that may be anything: the file may be of another kind."""
+    return repr(name if len(name) <= NAME_SHOWN_MAX else name[:NAME_SHOWN_MAX] + "...")
+
+
+def _authorities(ca: Path) -> str:
+    """The certificates to trust."""
+    text = _read(ca, "--ca")
+    if CERTIFICATE in text:
+        return text
+    cure = "give the file of the authority's certificate"
+    if "-----BEGIN " not in text:  # bytes, of one of the other two forms
+        cure = (
+            f"`openssl x509 -in {ca} -out {ca}.pem` makes it from a certificate in DER, "
+            f"`keytool -list -rfc -keystore {ca} > {ca}.pem` from a store of Java's"
+        )
+    raise ClientError(f"--ca {ca} holds no certificate in PEM: {cure}")
+
+
+def _own_pair(given: Sequence[tuple[str, Path]]) -> dict[str, str]:
+    """The options of a certificate of our own and its key: flags and their files, or one that holds both."""
+    (chain_flag, chain_path), (key_flag, key_path) = given[0], given[-1]
+    alone = len(given) == 1
+    if alone and key_flag == "--key" and not key_path.exists():
+        raise ClientError(
+            f"--key is a file with a key for TLS, and {key_path} is none; the key of a record stands in its line: "
+            "echo k1:value | kbroker produce TOPIC -K :"
+        )
+    chain, key = _read(chain_path, chain_flag), _read(key_path, key_flag)
+    if PRIVATE_KEY not in key:
+        cure = ": give its file as --key FILE" if alone and key_flag == "--cert" else ""
+        raise ClientError(f"{key_flag} {key_path} holds no private key in PEM{cure}")
+    if CERTIFICATE not in chain:
+        cure = ": give its file as --cert FILE" if alone and chain_flag == "--key" else ""
+        raise ClientError(f"{chain_flag} {chain_path} holds no certificate in PEM{cure}")
+    return {
+        "ssl.keystore.type": PEM,
+        "ssl.keystore.certificate.chain": chain,
+        "ssl.keystore.key": key,
+    }
+
+
+def load_properties(path: Path | None, flag: str = "--command-config") -> dict[str, str]:
+    """Return the options in a properties file that the user named with `flag`; none without a file."""
+    if path is None:
+        return {}
+    from kbroker.config.properties import parse_properties
+    from kbroker.errors import StartError
+
+    try:
+        return parse_properties(read_file(path, flag), str(path))
+    except StartError as error:
+        raise ClientError(str(error)) from None
+
+
+def _read(path: Path, flag: str) -> str:
+    """The text of a PEM file, whose comments may be in any encoding."""
+    from kbroker.config.text import decode_text
+
+    data = read_file(path, flag)
+    try:
+        return decode_text(data, errors="replace")
+    except ValueError as error:
+        if b"-----BEGIN" in data.replace(b"\0", b""):
+            raise ClientError(f"{flag} {path} is {error}") from None
+        return ""  # bytes: a form that is not PEM
+
+
+def read_file(path: Path, flag: str) -> bytes:
+    """Return the bytes of a small file that the user named with `flag`."""
+    try:
+        with path.open("rb") as file:
+            data = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise ClientError(f"{flag} {path} cannot be read: {error.strerror}") from None
+    if len(data) > FILE_BYTES_MAX:
+        raise ClientError(f"{flag} {path} is larger than {FILE_BYTES_MAX >> 20} MiB: is it the right file?")
+    return data

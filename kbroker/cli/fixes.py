@@ -1,0 +1,76 @@
+"""The client's errors as the command line prints them: each with its fix, in terms of flags and subcommands."""
+
+from __future__ import annotations
+
+from kbroker.client.errors import SENTENCES, Cause, ClientError, TopicError
+from kbroker.errors import ErrorCode, KafkaError
+
+_GIVE_CERTIFICATE = "give one by --cert FILE, and --key FILE where the key is in a file of its own"
+ADD_NAME = "or have this one put into its subjectAltName"
+
+# {} stands for the error's detail.
+FIXES = {
+    Cause.TLS_EXPECTED: "if it is a TLS listener, say --tls",
+    Cause.TLS_UNEXPECTED: "if it is a listener without TLS, leave out --tls, and --ca, --cert and --key, which imply it",
+    Cause.SILENT_WITHOUT_TLS: "is the broker hung, or this a TLS listener (--tls)?",
+    Cause.CLOSED_AFTER_HANDSHAKE: f"if it asks for a client certificate, {_GIVE_CERTIFICATE}",
+    # The least that must be trusted comes first: a CA's certificate means all whom it signs.
+    Cause.BROKER_CERTIFICATE_UNTRUSTED: (
+        "give the broker's certificate, or that of the authority that issued it, as --ca FILE"
+    ),
+    Cause.BROKER_CERTIFICATE_EXPIRED: "renew it, on the broker and in --ca, or set this machine's clock right",
+    Cause.BROKER_CERTIFICATE_NOT_YET_VALID: "set the clocks of both machines right",
+    Cause.BROKER_CERTIFICATE_FOR_OTHER_NAMES: (
+        f"give a name that is in it, as -b or in the broker's advertised.listeners, {ADD_NAME}"
+    ),
+    Cause.BROKER_CERTIFICATE_FAULTY: (
+        "have it made anew without that fault: to trust more of its authorities does not help"
+    ),
+    Cause.CLIENT_CERTIFICATE_MISSING: _GIVE_CERTIFICATE,
+    Cause.CLIENT_CERTIFICATE_UNTRUSTED: (
+        "give one by --cert that an authority in its ssl.truststore has signed, with its chain, or have ours put there"
+    ),
+    Cause.CLIENT_CERTIFICATE_EXPIRED: "renew the certificate in --cert",
+    Cause.CLIENT_CERTIFICATE_REVOKED: "give another by --cert",
+    Cause.CLIENT_CERTIFICATE_REFUSED: "see the broker's log, and give another by --cert",
+    Cause.SASL_EXPECTED: "give --sasl-user NAME, or a file with security.protocol and sasl.* for --command-config",
+    Cause.SASL_UNEXPECTED: "use the port of a SASL listener, or leave out --sasl-user and security.protocol=SASL_*",
+    Cause.MECHANISM_NOT_OFFERED: "set --sasl-mechanism (sasl.mechanism) to {}",
+    Cause.CREDENTIALS_MISSING: (
+        "give --sasl-user NAME and $KBROKER_PASSWORD, or sasl.username and sasl.password (or sasl.jaas.config) "
+        "in a file for --command-config"
+    ),
+    Cause.TOKEN_ENDPOINT_MISSING: "set it to https://HOST/PATH or file:/PATH in a file for --command-config",
+    Cause.PASSWORD_REFUSED: "check the user and the password, or see the reason in the broker's log",
+    Cause.TOKEN_REFUSED: "check the token, or see the reason in the broker's log",
+    Cause.BROKER_NOT_AUTHENTICATED: "check that this is the right broker",
+    Cause.PARTITION_MISSING: "kbroker topic alter {} --partitions N adds partitions",
+    Cause.OTHER_ASSIGNOR: "choose another --group",
+}
+_FIXES_OF_CODES = {
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "an administrator grants it by kbroker acl allow USER OPERATION --topic NAME",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "an administrator grants it by kbroker acl allow USER OPERATION --group NAME",
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "an administrator grants it by kbroker acl allow USER OPERATION --cluster",
+    ErrorCode.MESSAGE_TOO_LARGE: "kbroker topic alter TOPIC --config max.message.bytes=N lets larger ones in",
+}
+
+
+def say(error: BaseException) -> str:
+    """Return an error's message with its fix. The name of a broker's error code comes last."""
+    fix = fix_of(error)
+    behind = f"; {fix}" if fix else ""
+    if not isinstance(error, KafkaError):
+        return f"{error}{behind}"
+    words = error.message or SENTENCES.get(error.code)
+    return f"{words.rstrip('.')}{behind} ({error.code.name})" if words else error.code.name
+
+
+def fix_of(error: BaseException) -> str:
+    """Return the fix that the error's message does not name; an empty string if there is none."""
+    if isinstance(error, ClientError) and error.cause is not None:
+        return FIXES[error.cause].format(error.detail)
+    if isinstance(error, TopicError) and error.code == ErrorCode.INVALID_REPLICATION_FACTOR:
+        return (
+            f"lower it, or say how many replicas: kbroker topic create {error.topic} --replication-factor 1"
+        )
+    return _FIXES_OF_CODES.get(error.code, "") if isinstance(error, KafkaError) else ""

@@ -1,0 +1,1 @@
+"""Records on stdin and stdout: lines, JSON and format strings. Knows no subcommand."""

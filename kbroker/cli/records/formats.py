@@ -1,0 +1,78 @@
+"""The format strings of `consume --format`, with the tokens and escapes of kcat -f. Decides, prints nothing."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+
+from kbroker.client.admin import Place
+from kbroker.client.batches import ConsumedRecord
+
+Part = Callable[[Place, ConsumedRecord], bytes]
+
+# The tokens whose bytes others wrote: on a terminal they are made printable.
+DATA: dict[str, Part] = {
+    "s": lambda _, record: record.value or b"",
+    "k": lambda _, record: record.key or b"",
+    "h": lambda _, record: b",".join(
+        name.encode() + b"=" + (b"NULL" if value is None else value) for name, value in record.headers
+    ),
+}
+OTHERS: dict[str, Part] = {
+    "t": lambda place, _: place[0].encode(),
+    "p": lambda place, _: b"%d" % place[1],
+    "o": lambda _, record: b"%d" % record.offset,
+    "T": lambda _, record: b"%d" % record.timestamp,
+    "S": lambda _, record: b"%d" % length(record.value),
+    "K": lambda _, record: b"%d" % length(record.key),
+    "R": lambda _, record: length(record.value).to_bytes(4, "big", signed=True),
+}
+HELP = (
+    "%s value, %k key, %h headers, %t topic, %p partition, %o offset, %T time in milliseconds, %S and %K lengths of value "
+    "and key, %R length in four bytes, %% a percent sign; \\n, \\t, \\xHH"
+)
+
+_PIECE = re.compile(r"%(.?)|[^%]+", re.DOTALL)
+_ESCAPE = re.compile(rb"\\(?:x([0-9a-fA-F]{1,2})|(0[0-7]{0,3}|[1-9][0-9]{0,2})|(.))", re.DOTALL)
+_NAMED = {b"n": b"\n", b"r": b"\r", b"t": b"\t"}
+
+
+def parse_format(text: str, show: Callable[[bytes], bytes] = bytes) -> list[bytes | Part]:
+    """Literal bytes, and functions for what differs from record to record. ValueError names what is no token.
+
+    `show` is applied to keys, values and headers.
+    """
+    found: list[bytes | Part] = []
+    for piece in _PIECE.finditer(text):
+        token = piece[1]
+        if token is None:
+            found.append(_ESCAPE.sub(_unescaped, os.fsencode(piece[0])))
+        elif token == "%":
+            found.append(b"%")
+        elif token in DATA:
+            found.append(_shown(DATA[token], show))
+        elif token in OTHERS:
+            found.append(OTHERS[token])
+        else:
+            cure = " (a line ends with \\n)" if token == "n" else ""
+            raise ValueError(f"%{token} is no token{cure}; there are {HELP}")
+    return found
+
+
+def length(data: bytes | None) -> int:
+    """Bytes of a key or value; -1: there is none."""
+    return -1 if data is None else len(data)
+
+
+def _shown(part: Part, show: Callable[[bytes], bytes]) -> Part:
+    return lambda place, record: show(part(place, record))
+
+
+def _unescaped(match: re.Match[bytes]) -> bytes:
+    """As C has them, with kcat's difference: a number that does not begin with 0 is decimal."""
+    hexadecimal, number, char = match.groups()
+    if char is not None:
+        return _NAMED.get(char, char)
+    value = int(hexadecimal, 16) if hexadecimal else int(number, 8 if number[:1] == b"0" else 10)
+    return bytes([value & 0xFF])

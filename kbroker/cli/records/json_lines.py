@@ -1,0 +1,168 @@
+"""Lines of JSON to records: what a line may hold, and what helps where it holds something else. Knows no terminal."""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode
+from binascii import Error as NotBase64
+from typing import Annotated
+
+import msgspec
+
+from kbroker.cli.output import did_you_mean
+from kbroker.cli.records.sources import now_ms, send_records
+from kbroker.client.batches import Headers
+from kbroker.client.errors import BadLine
+from kbroker.client.producer import Producer
+from kbroker.protocol.records import Record
+
+# Milliseconds that are rather seconds: as such they are between 1973 and 5138, as what they are before April 1973.
+# They are sent as they stand, since a copy of records must have the same times.
+LIKE_SECONDS = range(10**8, 10**11)
+
+Texts = dict[str, str | None] | list[tuple[str, str | None]]
+
+
+class Line(msgspec.Struct, forbid_unknown_fields=True):
+    """A record as a line of JSON. What is not a string in `value` or `key` is sent as JSON text.
+
+    A name that is none of these is refused: of a mistyped `value` a record without one would be made, a tombstone.
+    """
+
+    value: msgspec.Raw = msgspec.Raw(b"null")
+    key: msgspec.Raw = msgspec.Raw(b"null")
+    value_base64: str | None = None
+    key_base64: str | None = None
+    headers: Texts = msgspec.field(default_factory=dict)
+    headers_base64: Texts = msgspec.field(default_factory=dict)
+    partition: int | None = None
+    timestamp: Annotated[int, msgspec.Meta(ge=-1, le=(1 << 63) - 1)] | None = (
+        None  # -1: none, as Kafka has it
+    )
+    # `consume` writes them; where a record goes does not depend on them
+    topic: msgspec.Raw = msgspec.Raw(b"null")
+    offset: msgspec.Raw = msgspec.Raw(b"null")
+
+
+# What others call a field: kcat -J, and programs of all kinds.
+ELSEWHERE = {
+    **dict.fromkeys(("payload", "message", "data", "body"), "value"),
+    **dict.fromkeys(("ts", "time"), "timestamp"),
+}
+
+
+class JsonSource:
+    """Each line is an object; `consume --output json` writes the same."""
+
+    def __init__(self, producer: Producer, headers: Headers, partition: int | None) -> None:
+        self._producer, self._headers, self._partition = producer, tuple(headers), partition
+        self._decode = msgspec.json.Decoder(Line).decode
+        self._lines = 0
+        self.notice = ""  # what the user may not expect of what was sent
+
+    async def send(self, lines: list[bytes]) -> None:
+        """Send lines, each to the partition it names, else its key's."""
+        now = now_ms()
+        numbered = enumerate(lines, self._lines + 1)
+        self._lines += len(lines)
+        await send_records(
+            self._producer,
+            ((number, *self._read(line, number, now)) for number, line in numbered if line.strip()),
+        )
+
+    def _read(self, text: bytes, number: int, now: int) -> tuple[Record, int | None]:
+        try:
+            line = self._decode(text)
+            key = bytes_of(line.key, line.key_base64, "key")
+            value = bytes_of(line.value, line.value_base64, "value")
+            headers = [(name, None if each is None else each.encode()) for name, each in pairs(line.headers)]
+            headers += [(name, decoded(each)) for name, each in pairs(line.headers_base64)]
+        except (msgspec.DecodeError, NotBase64, TextAndBase64, UnicodeError) as error:
+            raise BadLine(number, f"is not a record in JSON: {why_not(text, error)}") from None
+        timestamp = now if line.timestamp is None else line.timestamp
+        if timestamp in LIKE_SECONDS and not self.notice:
+            self.notice = (
+                f"line {number}: timestamp {timestamp} is in the 1970s: it counts milliseconds, not seconds"
+            )
+        partition = line.partition if self._partition is None else self._partition
+        return Record(-1, timestamp, key, value, (*self._headers, *headers)), partition
+
+
+def why_not(text: bytes, error: Exception) -> str:
+    """Return why a line is not a record in JSON, and how to correct it."""
+    try:
+        text.decode()
+    except UnicodeDecodeError as wrong:
+        byte = f"0x{text[wrong.start]:02x}"
+        return f"it is not in UTF-8 (byte {byte}; Latin-1 or Windows-1252?): save the file as UTF-8"
+    text = text.strip()
+    if text.startswith(b"["):
+        return "an array begins here; `jq -c '.[]' FILE` writes each of its objects in one line"
+    if not text.startswith(b"{"):
+        return 'it is no object, as in {"value": "x"}; where lines are values, leave out --input json'
+    unknown = re.fullmatch(r"Object contains unknown field `(.*)`", str(error), re.DOTALL)
+    if unknown is not None:
+        if unknown[1] in ELSEWHERE:
+            return f"there is no field {unknown[1]!r}: it is called {ELSEWHERE[unknown[1]]} here"
+        names = Line.__struct_fields__
+        near = did_you_mean(unknown[1], names, otherwise=", ".join(names))
+        return f"there is no field {unknown[1]!r}{near}"
+    if isinstance(error, NotBase64):
+        return f"what stands in a field of base64 is none ({error})"
+    if re.search(rb"[:,\[]\s*-?(NaN|Infinity)\b", text):
+        return "JSON has no NaN and no Infinity: write null, or a string"
+    if "$.headers" in str(error):
+        return 'a header is a name and a string, as in {"headers": {"name": "1"}}, or [["name", "1"]]'
+    if "truncated" in str(error) and _is_json(text):
+        return r"half a character stands in a string: an escape such as \ud83d needs its other half behind it"
+    if "truncated" in str(error):
+        return "the object goes on in the next line; `jq -c . FILE` writes each in one line"
+    if "trailing characters" in str(error):
+        if text.endswith(b","):
+            return "a comma stands behind the object: leave it out"
+        return "more stands behind the object; `jq -c . FILE` writes each in a line of its own"
+    if "$.timestamp" in str(error):
+        return "timestamp is a number of milliseconds since 1970, without a fraction"
+    if re.match(rb"\{\s*('|\xe2\x80\x9c)", text):
+        return 'names and texts stand in straight double quotes, as in {"value": "x"}'
+    return str(error)
+
+
+def _is_json(text: bytes) -> bool:
+    """Whether a parser that takes halves of characters reads it."""
+    import json
+
+    try:
+        json.loads(text)
+    except ValueError:
+        return False
+    return True
+
+
+class TextAndBase64(ValueError):
+    """A line gives a key or a value as text and as base64: which one is meant is not known."""
+
+
+def bytes_of(raw: msgspec.Raw, base64: str | None, name: str) -> bytes | None:
+    """A key or value: text, null, base64, or any JSON as it stands. `name` is the field's."""
+    text = bytes(raw)
+    if base64 is not None:
+        if text != b"null":
+            raise TextAndBase64(f"it has {name} and {name}_base64: leave one out")
+        return decoded(base64)
+    if text == b"null":
+        return None
+    if text[:1] == b'"':
+        return msgspec.json.decode(text, type=str).encode()
+    text.decode()  # UnicodeError where it is no JSON after all
+    return text
+
+
+def pairs(texts: Texts) -> list[tuple[str, str | None]]:
+    """Names and texts of an object, or of a list where names come twice."""
+    return list(texts.items()) if isinstance(texts, dict) else texts
+
+
+def decoded(base64: str | None) -> bytes | None:
+    """Bytes of their base64. NotBase64 where it is not."""
+    return None if base64 is None else b64decode(base64, validate=True)

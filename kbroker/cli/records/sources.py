@@ -1,0 +1,120 @@
+"""From lines to batches: values, or keys and values. Knows no terminal; JSON has a module of its own."""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Protocol
+
+from kbroker.client.batches import RECORDS_MAX, encode_pairs, encode_values
+from kbroker.client.errors import BadLine
+from kbroker.client.producer import Body, Producer, body_of
+from kbroker.protocol.records import Record
+
+RECORD_OVERHEAD = 24  # bytes of a record beside its key, value and headers, at most
+
+
+class Source(Protocol):
+    """Turns lines into records and sends them."""
+
+    notice: str  # what the user may not expect of what was sent
+
+    async def send(self, lines: list[bytes]) -> None: ...
+
+
+class ValueSource:
+    """Each line is a value."""
+
+    notice = ""
+
+    def __init__(self, producer: Producer, tail: bytes, partition: int | None) -> None:
+        self._producer, self._tail, self._partition = producer, tail, partition
+        self._lines = 0
+
+    async def send(self, lines: list[bytes]) -> None:
+        """Send lines; the records of one batch go to one partition."""
+        producer, now = self._producer, now_ms()
+        numbers = range(self._lines + 1, self._lines + len(lines) + 1)
+        self._lines += len(lines)
+        for some in cut(list(map(len, lines)), RECORD_OVERHEAD + len(self._tail), producer.batch_bytes):
+            partition = producer.any_partition() if self._partition is None else self._partition
+            values = lines[some]
+            body = Body(encode_values(values, self._tail), len(values), (now, now), numbers[some])
+            await producer.send(partition, body)
+
+
+class PairSource:
+    """Each line is a key, the separator, a value. An empty one is none."""
+
+    notice = ""
+
+    def __init__(self, producer: Producer, tail: bytes, partition: int | None, separator: bytes) -> None:
+        self._producer, self._tail, self._partition = producer, tail, partition
+        self._separator = separator
+        self._lines = 0
+
+    async def send(self, lines: list[bytes]) -> None:
+        """Send lines, each to its key's partition."""
+        producer, separator, fixed = self._producer, self._separator, self._partition
+        by_partition: dict[int, tuple[list[tuple[bytes, bytes]], list[int]]]
+        by_partition = defaultdict(lambda: ([], []))
+        for number, line in enumerate(lines, self._lines + 1):
+            key, found, value = line.partition(separator)
+            if not found:
+                if not line.strip():
+                    continue
+                raise BadLine(number, f"has no {separator.decode('utf-8', 'replace')!r} after its key")
+            pairs, numbers = by_partition[producer.partition_of(key) if fixed is None else fixed]
+            pairs.append((key, value))
+            numbers.append(number)
+        self._lines += len(lines)
+        now = now_ms()
+        overhead = RECORD_OVERHEAD + len(self._tail)
+        for partition, (pairs, numbers) in by_partition.items():
+            sizes = [len(key) + len(value) for key, value in pairs]
+            for some in cut(sizes, overhead, producer.batch_bytes):
+                encoded = encode_pairs(pairs[some], self._tail)
+                body = Body(encoded, len(pairs[some]), (now, now), numbers[some])
+                await producer.send(partition, body)
+
+
+async def send_records(producer: Producer, numbered: Iterable[tuple[int, Record, int | None]]) -> None:
+    """Send (line number, record, partition). Without a partition the record's key chooses one."""
+    by_partition: dict[int, tuple[list[Record], list[int]]] = defaultdict(lambda: ([], []))
+    turn = producer.any_partition()
+    for number, record, named in numbered:
+        partition = named
+        if partition is None:
+            partition = turn if record.key is None else producer.partition_of(record.key)
+        records, numbers = by_partition[partition]
+        records.append(record)
+        numbers.append(number)
+    for partition, (records, numbers) in by_partition.items():
+        for some in cut(list(map(size_of, records)), RECORD_OVERHEAD, producer.batch_bytes):
+            await producer.send(partition, body_of(records[some], numbers[some]))
+
+
+def size_of(record: Record) -> int:
+    """Bytes of its parts."""
+    headers = sum(len(name) * 4 + len(value or b"") + 8 for name, value in record.headers)
+    return len(record.key or b"") + len(record.value or b"") + headers
+
+
+def cut(sizes: Sequence[int], overhead: int, batch_bytes: int) -> Iterator[slice]:
+    """Yield slices that cut records of these sizes into runs, each of which fits into a batch."""
+    if len(sizes) <= RECORDS_MAX and sum(sizes) + overhead * len(sizes) <= batch_bytes:
+        yield slice(0, len(sizes))
+        return
+    start = total = 0
+    for at, size in enumerate(sizes):
+        if at > start and (total + size + overhead > batch_bytes or at - start >= RECORDS_MAX):
+            yield slice(start, at)
+            start, total = at, 0
+        total += size + overhead
+    yield slice(start, len(sizes))
+
+
+def now_ms() -> int:
+    """The time of records that bring none."""
+    return time.time_ns() // 1_000_000

@@ -1,0 +1,128 @@
+"""Errors between a client and a cluster, each one sentence for a person. Knows nothing of how they are shown."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Any
+
+from kbroker.errors import ErrorCode, KafkaError
+
+
+class Cause(Enum):
+    """A cause of a failure whose fix depends on how the caller is configured."""
+
+    TLS_EXPECTED = auto()
+    TLS_UNEXPECTED = auto()
+    SILENT_WITHOUT_TLS = auto()
+    CLOSED_AFTER_HANDSHAKE = auto()
+    BROKER_CERTIFICATE_UNTRUSTED = auto()
+    BROKER_CERTIFICATE_EXPIRED = auto()
+    BROKER_CERTIFICATE_NOT_YET_VALID = auto()
+    BROKER_CERTIFICATE_FOR_OTHER_NAMES = auto()
+    BROKER_CERTIFICATE_FAULTY = auto()
+    CLIENT_CERTIFICATE_MISSING = auto()
+    CLIENT_CERTIFICATE_UNTRUSTED = auto()
+    CLIENT_CERTIFICATE_EXPIRED = auto()
+    CLIENT_CERTIFICATE_REVOKED = auto()
+    CLIENT_CERTIFICATE_REFUSED = auto()
+    SASL_EXPECTED = auto()
+    SASL_UNEXPECTED = auto()
+    MECHANISM_NOT_OFFERED = auto()  # detail: the offered mechanisms
+    CREDENTIALS_MISSING = auto()
+    TOKEN_ENDPOINT_MISSING = auto()
+    PASSWORD_REFUSED = auto()
+    TOKEN_REFUSED = auto()
+    BROKER_NOT_AUTHENTICATED = auto()
+    PARTITION_MISSING = auto()  # detail: the topic
+    OTHER_ASSIGNOR = auto()
+
+
+class ClientError(Exception):
+    """One sentence that says what failed. The sentence has the fix too, unless there is a `cause`."""
+
+    def __init__(self, message: str, cause: Cause | None = None, detail: str = "") -> None:
+        super().__init__(message)
+        self.cause, self.detail = cause, detail
+
+
+class Unreachable(ClientError):
+    """No broker answers at the address, or the answer is not in Kafka's protocol."""
+
+
+class TlsRefused(Unreachable):
+    """One side refused the TLS handshake. Another attempt ends the same way."""
+
+
+class LoginRefused(ClientError):
+    """The SASL login failed, or the listener wants one. Another attempt ends the same way."""
+
+
+class Disconnected(ClientError):
+    """The connection ended before the answer came."""
+
+
+class Silent(Disconnected):
+    """The answer did not come in time; the connection was given up."""
+
+
+class TooOld(ClientError):
+    """The broker does not speak what is needed."""
+
+
+class BadLine(ClientError):
+    """A line of the input that cannot become a record."""
+
+    def __init__(self, line: int, words: str, cause: Cause | None = None, detail: str = "") -> None:
+        super().__init__(f"line {line} {words}", cause, detail)
+        self.line = line
+
+
+class TopicError(KafkaError):
+    """The error of one topic in a Metadata response."""
+
+    def __init__(self, code: ErrorCode, message: str, topic: str) -> None:
+        super().__init__(code, message)
+        self.topic = topic
+
+
+# What a code means to the person who asked, where its name alone does not say it.
+SENTENCES = {
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such topic or partition",
+    ErrorCode.TOPIC_ALREADY_EXISTS: "the topic exists already",
+    ErrorCode.LEADER_NOT_AVAILABLE: "the partition has no leader now",
+    ErrorCode.NON_EMPTY_GROUP: "the group has members; stop them first",
+    ErrorCode.GROUP_ID_NOT_FOUND: "there is no such group",
+    ErrorCode.MESSAGE_TOO_LARGE: "the broker takes no batch of this size",
+    ErrorCode.OFFSET_OUT_OF_RANGE: "the partition has no record at this offset",
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "you may not do this with the topic",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "you may not do this with the group",
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "you may not do this in this cluster",
+    ErrorCode.NOT_ENOUGH_REPLICAS: "fewer replicas are in sync than min.insync.replicas",
+    ErrorCode.COORDINATOR_NOT_AVAILABLE: "no broker coordinates groups now",
+    ErrorCode.REQUEST_TIMED_OUT: "the broker was not done in time",
+}
+
+
+def code_of(number: int) -> ErrorCode:
+    """The code; UNKNOWN_SERVER_ERROR for one that is newer than we are."""
+    try:
+        return ErrorCode(number)
+    except ValueError:
+        return ErrorCode.UNKNOWN_SERVER_ERROR
+
+
+def error_of(result: Any) -> KafkaError | None:
+    """The error that a result of a response carries, if it does."""
+    if not result.error_code:
+        return None
+    message = getattr(result, "error_message", None)
+    if not message and code_of(result.error_code) != result.error_code:
+        message = f"error {result.error_code}, which this kbroker does not know"
+    return KafkaError(code_of(result.error_code), message)
+
+
+def raise_error(result: Any) -> None:
+    """KafkaError for a result that carries an error."""
+    error = error_of(result)
+    if error is not None:
+        raise error

@@ -1,0 +1,78 @@
+"""A group's lag: its committed offsets beside the partitions' ends, and the member that reads each partition."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kbroker.client.admin import LATEST, Place, offsets_at
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError
+from kbroker.client.groups import committed
+from kbroker.client.membership import PROTOCOL_TYPE, parse_assignment
+from kbroker.protocol.messages.groups import DescribedGroup
+
+
+class Progress(NamedTuple):
+    """A group's committed offset and lag in one partition, and the member that reads it.
+
+    For a member without partitions only the fields of the member are set.
+    """
+
+    topic: str | None
+    partition: int | None
+    committed: int | None
+    end: int | None
+    lag: int | None
+    member: str | None
+    client: str | None
+    host: str | None
+
+
+def total_lag(rows: list[Progress]) -> int | None:
+    """Return the whole group's lag; None: nothing was committed, or not in all partitions."""
+    lags = [row.lag for row in rows]
+    return None if not lags or None in lags else sum(lag for lag in lags if lag is not None)
+
+
+async def progress_of(cluster: Cluster, described: DescribedGroup) -> list[Progress]:
+    """Return a row for each partition that the group has committed in or is assigned."""
+    owners = _owners(described)
+    known = await committed(cluster, described.group_id)
+    wanted = sorted({*known, *owners})
+    ends = await _ends(cluster, wanted)
+    rows = []
+    for place in wanted:
+        offset = known[place].offset if place in known else None
+        end = ends.get(place)
+        lag = max(end - offset, 0) if end is not None and offset is not None else None
+        rows.append(Progress(*place, offset, end, lag, *owners.get(place, (None, None, None))))
+    return rows
+
+
+def _owners(described: DescribedGroup) -> dict[Place, tuple[str, str, str]]:
+    """Return the member that each partition is assigned to: its id, client id and host."""
+    found: dict[Place, tuple[str, str, str]] = {}
+    if described.protocol_type != PROTOCOL_TYPE:
+        return found
+    for member in described.members:
+        try:
+            assigned = parse_assignment(member.member_assignment)
+        except ClientError:
+            continue  # a client of its own kind: its members are shown without partitions
+        found |= dict.fromkeys(assigned, (member.member_id, member.client_id, member.client_host))
+    return found
+
+
+async def _ends(cluster: Cluster, wanted: list[Place]) -> dict[Place, int]:
+    """Return the end offsets of the partitions that still exist and have a leader."""
+    if not wanted:
+        return {}
+    answer = await cluster.metadata(sorted({topic for topic, _ in wanted}))
+    led = {
+        (topic.name, part.partition_index)
+        for topic in answer.topics
+        for part in topic.partitions
+        if part.leader_id >= 0
+    }
+    found = await offsets_at(cluster, {place: LATEST for place in wanted if place in led})
+    return {place: each.offset for place, each in found.items()}

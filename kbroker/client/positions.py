@@ -1,0 +1,43 @@
+"""`Position`: a place in a partition by time, offset or distance from the end, and the offset that it stands for."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from kbroker.client.admin import EARLIEST, LATEST, Place, offsets_at
+from kbroker.client.cluster import Cluster
+
+
+class Position(NamedTuple):
+    """A position in a partition: a timestamp for ListOffsets, an offset, or a number of records before the end."""
+
+    time_ms: int | None = None
+    offset: int | None = None
+    last: int | None = None
+
+
+BEGINNING, END = Position(time_ms=EARLIEST), Position(time_ms=LATEST)
+
+
+async def offsets_of(cluster: Cluster, places: Iterable[Place], where: Position) -> dict[Place, int]:
+    """The offset in each partition, inside of what there is. A time after the last record means the end."""
+    places = list(places)
+    if where.time_ms is not None:
+        found = await offsets_at(cluster, dict.fromkeys(places, where.time_ms))
+        missing = [place for place in places if found[place].offset < 0]
+        ends = await offsets_at(cluster, dict.fromkeys(missing, LATEST)) if missing else {}
+        return {place: (ends if place in ends else found)[place].offset for place in places}
+    if where.last is None:
+        return await within_logs(cluster, dict.fromkeys(places, where.offset or 0))
+    ends = await offsets_at(cluster, dict.fromkeys(places, LATEST))
+    return await within_logs(cluster, {place: ends[place].offset - where.last for place in places})
+
+
+async def within_logs(cluster: Cluster, wanted: Mapping[Place, int]) -> dict[Place, int]:
+    """The offsets, none of them before or after what there is."""
+    first = await offsets_at(cluster, dict.fromkeys(wanted, EARLIEST))
+    last = await offsets_at(cluster, dict.fromkeys(wanted, LATEST))
+    return {
+        place: min(max(offset, first[place].offset), last[place].offset) for place, offset in wanted.items()
+    }

@@ -1,0 +1,103 @@
+"""Change the replication factor of topics by reassignments. Knows no terminal."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError, raise_error
+from kbroker.protocol.messages.cluster import (
+    AlterPartitionReassignmentsRequest,
+    ListPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+from kbroker.protocol.messages.metadata import MetadataResponsePartition, MetadataResponseTopic
+
+Targets = dict[tuple[str, int], list[int]]  # replicas by topic and partition
+
+
+def plan(
+    topics: Sequence[MetadataResponseTopic], racks: Mapping[int, str | None], factor: int, moving: Targets
+) -> Targets:
+    """Return new replicas for the partitions that neither have `factor` nor move to as many. `racks`: of live brokers.
+
+    Replicas in sync stay where they are. The others are spread over racks and brokers, and so are preferred leaders.
+    """
+    targets: Targets = {}
+    changing = {
+        (topic.name or "", each.partition_index): each
+        for topic in topics
+        for each in topic.partitions
+        if factor != len(moving.get((topic.name or "", each.partition_index), each.replica_nodes))
+    }
+    held = Counter(
+        broker
+        for each in changing.values()
+        if len(each.replica_nodes) < factor
+        for broker in each.replica_nodes
+    )
+    led: Counter[int] = Counter()
+    for place, partition in changing.items():
+        chosen = _choose(partition, racks, factor, held)
+        held.update(
+            each
+            for each in chosen
+            if each not in partition.replica_nodes or len(partition.replica_nodes) >= factor
+        )
+        first = min(chosen, key=lambda each: (each not in racks, led[each], each != partition.leader_id))
+        led[first] += 1
+        targets[place] = [first, *(each for each in chosen if each != first)]
+    return targets
+
+
+def _choose(
+    partition: MetadataResponsePartition, racks: Mapping[int, str | None], factor: int, held: Counter[int]
+) -> list[int]:
+    candidates = sorted({*racks, *partition.replica_nodes})
+    if factor > len(candidates):
+        raise ClientError(
+            f"{factor} replicas need {factor} running brokers, and the cluster has {len(racks)}"
+        )
+    chosen: list[int] = []
+
+    def cost(broker: int) -> tuple[int, ...]:
+        in_rack = sum(racks.get(each) == racks.get(broker) for each in chosen)
+        return broker not in partition.isr_nodes, broker not in partition.replica_nodes, in_rack, held[broker]
+
+    while len(chosen) < factor:
+        chosen.append(min((each for each in candidates if each not in chosen), key=cost))
+    return chosen
+
+
+async def reassign(cluster: Cluster, targets: Targets) -> None:
+    """Begin the moves; KafkaError for the first that is refused."""
+    topics = {name: ReassignableTopic(name=name) for name, _ in targets}
+    for (name, index), replicas in targets.items():
+        topics[name].partitions.append(ReassignablePartition(partition_index=index, replicas=replicas))
+    request = AlterPartitionReassignmentsRequest(topics=list(topics.values()))
+
+    async def send() -> None:
+        answer = await (await cluster.controller()).ask(request)
+        for result in (answer, *(each for topic in answer.responses for each in topic.partitions)):
+            raise_error(result)
+
+    await cluster.retry(send)
+
+
+async def moves(cluster: Cluster) -> Targets:
+    """Return the targets of the moves that are under way."""
+
+    async def ask() -> Targets:
+        answer = await (await cluster.controller()).ask(ListPartitionReassignmentsRequest())
+        raise_error(answer)
+        return {
+            (topic.name, each.partition_index): [
+                one for one in each.replicas if one not in each.removing_replicas
+            ]
+            for topic in answer.topics
+            for each in topic.partitions
+        }
+
+    return await cluster.retry(ask)

@@ -1,0 +1,42 @@
+"""Why we do not accept the certificate of a broker: OpenSSL's code as a sentence and a cause."""
+
+from __future__ import annotations
+
+import ssl
+
+from kbroker.client.errors import Cause
+
+# OpenSSL's codes of certificates that are not accepted.
+_NOT_YET, _EXPIRED, _SELF_SIGNED = 9, 10, (18, 19)
+_UNKNOWN_ISSUER, _WRONG_NAME = (2, 20, 21), (62, 64)
+
+
+def why_not_accepted(address: object, error: ssl.SSLCertVerificationError) -> tuple[str, Cause]:
+    """Return the sentence and the cause."""
+    code, said = error.verify_code, error.verify_message.rstrip(".")
+    if code == _EXPIRED:
+        return (
+            f"the certificate of {address}, or of an authority above it, has expired",
+            Cause.BROKER_CERTIFICATE_EXPIRED,
+        )
+    if code == _NOT_YET:
+        return f"the certificate of {address} is not valid yet", Cause.BROKER_CERTIFICATE_NOT_YET_VALID
+    if code in _SELF_SIGNED:
+        return (
+            f"the certificate of {address} is signed by itself or by an authority that is not known here ({said})",
+            Cause.BROKER_CERTIFICATE_UNTRUSTED,
+        )
+    if code in _UNKNOWN_ISSUER:
+        return (
+            f"the certificate of {address} leads to no authority that is trusted here ({said})",
+            Cause.BROKER_CERTIFICATE_UNTRUSTED,
+        )
+    if code in _WRONG_NAME:
+        return (
+            f"the certificate of {address} is for other names ({said})",
+            Cause.BROKER_CERTIFICATE_FOR_OTHER_NAMES,
+        )
+    return (
+        f"the certificate of {address} is not accepted ({said})",
+        Cause.BROKER_CERTIFICATE_FAULTY,
+    )

@@ -1,0 +1,56 @@
+"""Admin calls for SCRAM users. A password never leaves the client: the broker gets a key that is derived from it."""
+
+from __future__ import annotations
+
+import secrets
+
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import raise_error
+from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.security import (
+    AlterUserScramCredentialsRequest,
+    DescribeUserScramCredentialsRequest,
+    ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+    UserName,
+)
+from kbroker.security.sasl.scram import BY_CODE, BY_NAME, salt_of
+
+
+async def describe_users(cluster: Cluster, name: str | None = None) -> dict[str, dict[str, int]]:
+    """Return the iterations of each credential, by user and mechanism: of all users, or of one if it exists."""
+    request = DescribeUserScramCredentialsRequest(users=None if name is None else [UserName(name=name)])
+    answer = await (await cluster.controller()).ask(request)
+    raise_error(answer)
+    users = {}
+    for result in sorted(answer.results, key=lambda result: result.user):
+        if result.error_code != ErrorCode.RESOURCE_NOT_FOUND:
+            raise_error(result)
+            known = (info for info in result.credential_infos if info.mechanism in BY_CODE)
+            users[result.user] = dict(
+                sorted((BY_CODE[info.mechanism].name, info.iterations) for info in known)
+            )
+    return users
+
+
+async def set_password(cluster: Cluster, user: str, mechanism: str, password: str, iterations: int) -> None:
+    """Create or replace one credential. Apache Kafka takes only one of a user in a request."""
+    salt = salt_of(secrets.token_bytes(32))
+    upsertion = ScramCredentialUpsertion(
+        name=user,
+        mechanism=BY_NAME[mechanism].code,
+        iterations=iterations,
+        salt=salt,
+        salted_password=BY_NAME[mechanism].salted_password(password, salt, iterations),
+    )
+    await _alter(cluster, AlterUserScramCredentialsRequest(upsertions=[upsertion]))
+
+
+async def delete_credential(cluster: Cluster, user: str, mechanism: str) -> None:
+    """Remove one credential."""
+    deletion = ScramCredentialDeletion(name=user, mechanism=BY_NAME[mechanism].code)
+    await _alter(cluster, AlterUserScramCredentialsRequest(deletions=[deletion]))
+
+
+async def _alter(cluster: Cluster, request: AlterUserScramCredentialsRequest) -> None:
+    raise_error((await (await cluster.controller()).ask(request)).results[0])

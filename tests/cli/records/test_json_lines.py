@@ -1,0 +1,149 @@
+"""`kbroker produce --input json`: records as lines of JSON, and what helps where a line is something else."""
+
+from __future__ import annotations
+
+import json
+
+import msgspec
+import pytest
+from hypothesis import given, seed
+from hypothesis import strategies as st
+
+from kbroker.cli.records.json_lines import JsonSource
+from kbroker.cli.records.sinks import document
+from kbroker.client.batches import ConsumedRecord
+
+
+def test_json_lines_go_in_and_come_out_the_same(cli, broker, topic):
+    line = (
+        b'{"key": "k", "value": {"a": [1, 2]}, "headers": {"h": "1", "n": null}, "partition": 1, "timestamp": 4}\n'
+        b'{"key_base64": "/w==", "value": null, "partition": 1, "timestamp": 5}\n'
+        b'{"value": "text", "headers": [["h", "1"], ["h", "2"]], "partition": 1, "timestamp": 6}\n'
+    )
+    cli("produce", topic, "-i", "json", stdin=line)
+
+    first = cli("consume", topic, "-e", "-o", "json")
+    copy = broker.create_topic(f"{topic}-copy", partitions=3)
+    cli("produce", copy, "-i", "json", stdin=first.out.encode())
+    second = cli("consume", copy, "-e", "-o", "json")
+
+    place = {"topic": topic, "partition": 1}
+    assert [
+        {
+            **place,
+            "offset": 0,
+            "timestamp": 4,
+            "key": "k",
+            "value": '{"a": [1, 2]}',
+            "headers": {"h": "1", "n": None},
+        },
+        {**place, "offset": 1, "timestamp": 5, "key_base64": "/w==", "value": None},
+        {
+            **place,
+            "offset": 2,
+            "timestamp": 6,
+            "key": None,
+            "value": "text",
+            "headers": [["h", "1"], ["h", "2"]],
+        },
+    ] == first.lines
+    assert [{**each, "topic": copy} for each in first.lines] == second.lines
+
+
+DATA = st.none() | st.binary(max_size=8) | st.text(max_size=8).map(str.encode)
+HEADERS = st.lists(st.tuples(st.text(max_size=3), DATA), max_size=3).map(tuple)
+
+
+@seed(1)
+@given(DATA, DATA, HEADERS, st.integers(-1, 1 << 60))
+def test_any_record_that_consume_writes_is_read_the_same(key, value, headers, timestamp):
+    line = msgspec.json.encode(document(("orders", 2), ConsumedRecord(7, timestamp, key, value, headers)))
+
+    record, partition = JsonSource(None, (), None)._read(line, 1, 0)
+
+    assert (2, (-1, timestamp, key, value, headers)) == (partition, record)
+
+
+@pytest.mark.parametrize("form", [{"a": "/w==", "b": None}, [["a", "/w=="], ["b", None]]])
+def test_headers_of_bytes_are_an_object_or_a_list(cli, broker, topic, form):
+    cli("produce", topic, "-p", 0, "-i", "json", stdin=json.dumps({"headers_base64": form}).encode())
+
+    assert [(("a", b"\xff"), ("b", None))] == [record.headers for record in broker.records(topic, 0)]
+
+
+def test_a_time_in_seconds_is_sent_as_it_stands_and_told_of(cli, broker, topic):
+    """A copy of records must have their times, whatever they are."""
+    lines = b'{"timestamp": 5}\n{"timestamp": 1766069000}\n{"timestamp": 1766069001}\n'
+
+    done = cli("produce", topic, "-p", 0, "-i", "json", stdin=lines)
+
+    assert "line 2: timestamp 1766069000 is in the 1970s: it counts milliseconds, not seconds\n" == done.err
+    assert [5, 1_766_069_000, 1_766_069_001] == [record.timestamp for record in broker.records(topic, 0)]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_json_is_read_as_editors_save_it(cli, broker, topic, encoding):
+    cli(
+        "produce",
+        topic,
+        "-i",
+        "json",
+        stdin='{"value": "\xe4pfel"}\r\n\r\n{"value": {"n": 1}}\r\n'.encode(encoding),
+    )
+
+    assert ["\xe4pfel".encode(), b'{"n": 1}'] == [record.value for record in broker.records(topic)]
+
+
+@pytest.mark.parametrize(
+    ("stdin", "said"),
+    [
+        (b'{"value": "x"}\n{"value": \n', "line 2 is not a record in JSON"),
+        (b'{"value_base64": "!"}\n', "line 1 is not a record in JSON"),
+        (b'{"key": "k", "valeu": "x"}\n', "there is no field 'valeu': did you mean value?"),
+        (b'{"\x1b[2J": "x"}\n', "is not a record in JSON"),
+        (b'{"magic": "x"}\n', "there is no field 'magic': choose among value, key, value_base64, "),
+        (b'{"payload": "x"}\n', "there is no field 'payload': it is called value here"),
+        (b'{"value": "x", "value_base64": "eA=="}\n', "it has value and value_base64: leave one out"),
+        (b'{"value_base64": "eA"}\n', "what stands in a field of base64 is none (Incorrect padding)"),
+        (b'{"value": {"n": NaN}}\n', "JSON has no NaN and no Infinity: write null, or a string"),
+        (b'{"value": "\\ud83d"}\n', "half a character stands in a string"),
+        (b'{"headers": {"n": 1}}\n', 'a header is a name and a string, as in {"headers": {"name": "1"}}'),
+        (b'{"headers": [{"key": "n", "value": "1"}]}\n', "a header is a name and a string"),
+        (b'{"value": "x", "partition": 9}\n', "line 1 cannot be sent: topic {} has no partition 9: it has 3"),
+        (
+            b'{\n  "value": "x"\n}\n',
+            "the object goes on in the next line; `jq -c . FILE` writes each in one line",
+        ),
+        (
+            b'[\n  {"value": "x"}\n]\n',
+            "an array begins here; `jq -c '.[]' FILE` writes each of its objects in one line",
+        ),
+        (b'[{"value": "x"}]\n', "an array begins here; `jq -c '.[]' FILE`"),
+        (b'{"value": "x"}{"value": "y"}\n', "more stands behind the object; `jq -c . FILE`"),
+        (b'{"value": "x"},\n', "a comma stands behind the object: leave it out"),
+        (b"hello\n", 'it is no object, as in {"value": "x"}; where lines are values, leave out --input json'),
+        (b"{'value': 'x'}\n", "names and texts stand in straight double quotes"),
+        ("{\u201cvalue\u201d: 1}\n".encode(), "names and texts stand in straight double quotes"),
+        (
+            b'{"key": "k", "value": {"drink": "Caf\xe9"}}\n',
+            "it is not in UTF-8 (byte 0xe9; Latin-1 or Windows-1252?)",
+        ),
+        (b'{"key": "k", "value": "Caf\xe9"}\n', "it is not in UTF-8 (byte 0xe9; Latin-1 or Windows-1252?)"),
+    ],
+)
+def test_a_line_that_is_no_record_is_named_with_what_helps(cli, broker, topic, stdin, said):
+    failed = cli("produce", topic, "-i", "json", stdin=stdin, code=1)
+
+    assert said.replace("{}", topic) in failed.err
+    assert 1 == failed.err.count("\n")
+    assert [] == broker.records(topic)
+
+
+def test_what_came_before_a_bad_line_is_told(cli, broker, topic):
+    """Lines are taken in chunks: those of the bad line's own are not sent."""
+    chunk = b'{"value": "good"}\n' * 50_000
+
+    failed = cli("produce", topic, "-i", "json", stdin=chunk + b"bad\n", code=1)
+
+    assert f"; {len(broker.records(topic))} records before it were sent\n" in failed.err
+    assert 0 < len(broker.records(topic)) < 50_000
