@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import ast
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from functools import cache
 from pathlib import Path
 
@@ -37,21 +37,22 @@ def module_of(path: Path) -> str:
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
 
-def imports_of(path: Path) -> Iterator[str]:
-    """Yield the modules of ours that a file imports anywhere in it, for its types too."""
+def imports_of(path: Path, modules: Container[str]) -> Iterator[str]:
+    """Yield the modules that a file imports anywhere in it. `from package import module` needs only the module."""
     for node in ast.walk(parsed(path)):
         if isinstance(node, ast.Import):
             yield from (name.name for name in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module:
-            yield node.module
-            yield from (f"{node.module}.{name.name}" for name in node.names)
+            for name in node.names:
+                member = f"{node.module}.{name.name}"
+                yield member if member in modules else node.module
 
 
-def circles(folder: str) -> list[set[str]]:
-    """Return the groups of modules below `folder` that import each other in a circle."""
-    files = {module_of(path): path for path in sorted((SOURCE / folder).rglob("*.py"))}
+def circles() -> list[set[str]]:
+    """Return the groups of modules that import each other in a circle."""
+    files = {module_of(path): path for path in sorted(SOURCE.rglob("*.py"))}
     graph = {
-        name: {each for each in imports_of(path) if each in files and each != name}
+        name: {each for each in imports_of(path, files) if each in files and each != name}
         for name, path in files.items()
     }
     reached = {name: _reach(graph, name) for name in graph}
@@ -142,9 +143,9 @@ def unclear_docstrings() -> list[str]:
 
 
 def main() -> None:
+    for circle in circles():
+        print(f"circle: {', '.join(sorted(circle))}")
     for folder in OWNED:
-        for circle in circles(folder):
-            print(f"circle in {folder}: {', '.join(sorted(circle))}")
         print(*foreign_fields(folder), sep="\n")
     print(*unclear_docstrings(), sep="\n")
 

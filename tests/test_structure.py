@@ -88,10 +88,9 @@ SET_FOR_SPEED = {
 }
 
 
-@pytest.mark.parametrize("folder", structure.OWNED)
-def test_modules_of_a_folder_do_not_import_each_other_in_a_circle(folder):
-    """Covers what the contract in pyproject.toml cannot see: circles through an `__init__.py` or its ignored import."""
-    assert [] == structure.circles(folder)
+def test_no_modules_import_each_other_in_a_circle():
+    """Covers every file, with imports inside functions and for types. The contract in pyproject.toml adds subfolders."""
+    assert [] == structure.circles()
 
 
 @pytest.mark.parametrize("folder", structure.OWNED)

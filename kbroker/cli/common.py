@@ -69,20 +69,6 @@ class Session:
             click.echo(sentence)
 
 
-def complete_topics(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Topic names that begin so, if a cluster answers at once."""
-    from kbroker.cli.completion import topics_of
-
-    return topics_of(ctx.params, incomplete)
-
-
-def complete_groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Groups that begin so, if a cluster answers at once."""
-    from kbroker.cli.completion import groups_of
-
-    return groups_of(ctx.params, incomplete)
-
-
 def _file_option(flag: str, help: str) -> Callable[[Any], Any]:
     return click.option(
         flag, metavar="FILE", type=GivenPath(path_type=Path, dir_okay=False), is_eager=True, help=help
@@ -151,10 +137,6 @@ def refuse_dashes(ctx: click.Context, param: click.Parameter, value: Any) -> Any
             words = f"{name!r} begins with a dash that is none of the keyboard's: type the option anew, with - or --"
             raise click.UsageError(words, ctx)
     return value
-
-
-group_argument = click.argument("group", shell_complete=complete_groups, callback=refuse_dashes)
-topic_argument = click.argument("topic", shell_complete=complete_topics, callback=refuse_dashes)
 
 
 def remote(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:

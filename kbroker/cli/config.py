@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kbroker.cli.common import Failure, Session, complete_topics, refuse_dashes, remote
+from kbroker.cli.arguments import complete_topics
+from kbroker.cli.common import Failure, Session, refuse_dashes, remote
 from kbroker.cli.output import did_you_mean, on_terminal, table
-from kbroker.cli.topic import pairs, refuse_set_and_unset
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
@@ -33,6 +33,27 @@ TYPES = ("unknown", "boolean", "string", "int", "short", "long", "double", "list
 
 KIND = click.Choice(["topic", "broker"])
 name_argument = click.argument("name", shell_complete=complete_topics, callback=refuse_dashes)
+
+
+def pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """NAME=VALUE options as a dict."""
+    found = {}
+    for value in values:
+        name, equals, rest = value.partition("=")
+        name = name.strip()
+        if not equals or not name:
+            raise click.BadParameter(f"{value!r} is not NAME=VALUE", ctx, param)
+        if name in found:
+            raise click.BadParameter(f"{name} is given twice: leave one of them out", ctx, param)
+        found[name] = rest
+    return found
+
+
+def refuse_set_and_unset(configs: Iterable[str], unset: Iterable[str]) -> None:
+    """A config cannot get a value and its default at once."""
+    both = sorted({*configs} & {*unset})
+    if both:
+        raise click.UsageError(f"{both[0]} is set and unset: leave one of them out")
 
 
 @click.group()

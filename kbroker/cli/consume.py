@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 import click
 
 from kbroker.cli import positions
-from kbroker.cli.common import Session, complete_groups, remote, topic_argument
+from kbroker.cli.arguments import complete_groups, topic_argument
+from kbroker.cli.common import Session, remote
 from kbroker.client.positions import BEGINNING, END, Position, offsets_of
 
 if TYPE_CHECKING:

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kbroker.cli.common import Session, complete_topics, remote
+from kbroker.cli.arguments import complete_topics
+from kbroker.cli.common import Session, remote
 from kbroker.cli.output import on_terminal, printable, styled
 
 if TYPE_CHECKING:

@@ -9,16 +9,8 @@ from typing import TYPE_CHECKING
 import click
 
 from kbroker.cli import positions
-from kbroker.cli.common import (
-    Failure,
-    Session,
-    asks_first,
-    complete_groups,
-    complete_topics,
-    group_argument,
-    refuse_dashes,
-    remote,
-)
+from kbroker.cli.arguments import complete_groups, complete_topics, group_argument
+from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
 from kbroker.cli.output import heading, on_terminal, table
 from kbroker.client.lag import Progress, progress_of, total_lag
 from kbroker.client.positions import Position, offsets_of, within_logs

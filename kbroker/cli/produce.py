@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kbroker.cli.common import Failure, Session, remote, topic_argument
+from kbroker.cli.arguments import topic_argument
+from kbroker.cli.common import Failure, Session, remote
 from kbroker.cli.output import printable
 
 if TYPE_CHECKING:

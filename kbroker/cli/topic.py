@@ -2,20 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from kbroker.cli.common import (
-    Failure,
-    Session,
-    asks_first,
-    complete_topics,
-    refuse_dashes,
-    remote,
-    topic_argument,
-)
+from kbroker.cli.arguments import complete_topics, topic_argument
+from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
+from kbroker.cli.config import change, must_be_known, pairs, refuse_set_and_unset
 from kbroker.cli.output import heading, on_terminal, table
 
 if TYPE_CHECKING:
@@ -25,27 +18,6 @@ if TYPE_CHECKING:
 # What requests have room for.
 PARTITIONS, REPLICAS = click.IntRange(1, (1 << 31) - 1), click.IntRange(1, (1 << 15) - 1)
 OF_THE_TOPIC = 1  # a config's source: it was set for this topic
-
-
-def pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
-    """NAME=VALUE options as a dict."""
-    found = {}
-    for value in values:
-        name, equals, rest = value.partition("=")
-        name = name.strip()
-        if not equals or not name:
-            raise click.BadParameter(f"{value!r} is not NAME=VALUE", ctx, param)
-        if name in found:
-            raise click.BadParameter(f"{name} is given twice: leave one of them out", ctx, param)
-        found[name] = rest
-    return found
-
-
-def refuse_set_and_unset(configs: Iterable[str], unset: Iterable[str]) -> None:
-    """A config cannot get a value and its default at once."""
-    both = sorted({*configs} & {*unset})
-    if both:
-        raise click.UsageError(f"{both[0]} is set and unset: leave one of them out")
 
 
 config_option = click.option(
@@ -259,7 +231,6 @@ async def alter(
     unset: tuple[str, ...],
 ) -> None:
     """Add partitions, change the number of replicas, set and unset configs."""
-    from kbroker.cli.config import change, must_be_known
     from kbroker.cli.replication_factor import change_replication_factor
     from kbroker.client import admin
 

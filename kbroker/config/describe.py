@@ -74,7 +74,8 @@ def describe_topic(settings: Settings, overrides: Mapping[str, str]) -> list[Con
 
 def describe_broker(settings: Settings) -> list[ConfigRow]:
     """All options of this broker, those without effect here too."""
-    from kbroker.config.ignored_options import KNOWN, find
+    from kbroker.config.ignored_options import KNOWN
+    from kbroker.config.lookup import find
 
     options = {**BROKER_OPTIONS, **KNOWN}
     for name in (*settings.static, *settings.dynamic_default, *settings.dynamic):

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from kbroker.config import ignored_options
+from kbroker.config import lookup
 from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.properties import parse_properties
 from kbroker.errors import StartError
@@ -52,7 +52,7 @@ def from_environment(environment: Mapping[str, str], read: Callable[[str], str])
         secret = option_name(variable.removesuffix(FILE))
         if variable.endswith(FILE) and not _is_broker_option(name) and _is_broker_option(secret):
             name, value = secret, read(text).rstrip("\r\n")
-        elif _is_broker_option(name) or ignored_options.find(name):
+        elif _is_broker_option(name) or lookup.find(name):
             value = _value(variable, text)
         else:
             found.unknown[variable] = name
@@ -66,7 +66,7 @@ def from_environment(environment: Mapping[str, str], read: Callable[[str], str])
 
 def _is_broker_option(name: str) -> bool:
     """Whether Kafka or kbroker has this option, as opposed to a plug-in."""
-    row = BROKER_OPTIONS.get(name) or ignored_options.find(name)
+    row = BROKER_OPTIONS.get(name) or lookup.find(name)
     return row is not None and not row.of_plugin
 
 

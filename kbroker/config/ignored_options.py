@@ -5,21 +5,13 @@ The table is text that is parsed at its first use, so that a start does not pay 
 
 from __future__ import annotations
 
-import re
-
-from kbroker.config.broker import BROKER_OPTIONS
-from kbroker.config.listeners import PREFIX
 from kbroker.config.options import (
     CLUSTER_WIDE,
-    LIST,
     PER_BROKER,
-    PLUGIN_DOC,
     READ_ONLY,
-    STRING,
     ConfigType,
     Option,
 )
-from kbroker.config.topics import TOPIC_OPTIONS
 
 INERT_DOC = "Known to Kafka; has no effect here."
 
@@ -67,7 +59,7 @@ REMOVED = frozenset(
 # The cures of options that are not passed over. What they ask for is not done here, and a broker that started without a
 # word would listen where nobody looks for it. Without a value they ask
 # for nothing. Those that are no row of the table are removed ones.
-_CURES = {
+CURES = {
     "port": "it is no option since Kafka 3.0: say it in listeners, as in listeners=PLAINTEXT://localhost:9092",
     "host.name": "it is no option since Kafka 3.0: say it in listeners, as in listeners=PLAINTEXT://localhost:9092",
     "advertised.port": "it is no option since Kafka 3.0: say it in advertised.listeners",
@@ -354,7 +346,7 @@ def _row(name: str, kind: ConfigType, default: str, bounds: str, dynamic: str) -
         dynamic=_DYNAMIC[dynamic[-1:]],
         inert=True,
         internal=dynamic.startswith("i"),
-        cure=_CURES.get(name, ""),
+        cure=CURES.get(name, ""),
         doc=INERT_DOC,
     )
     if default != "null":
@@ -364,37 +356,3 @@ def _row(name: str, kind: ConfigType, default: str, bounds: str, dynamic: str) -
 
 _DYNAMIC = {"": READ_ONLY, "i": READ_ONLY, "c": CLUSTER_WIDE, "b": PER_BROKER}
 KNOWN = _table()
-_MECHANISM = re.compile(r"(plain|gssapi|oauthbearer|scram-sha-256|scram-sha-512)\.")
-
-
-def find(name: str) -> Option | None:
-    """The row of a name that is accepted without having an effect; None: nobody knows it.
-
-    Behind "listener.name.<listener>." (and there behind a SASL mechanism) stand broker options; those of TLS and SASL act.
-    """
-    row = KNOWN.get(name)
-    if row is not None:
-        return row
-    if name.startswith(PREFIX):
-        return _of_listener(name)
-    if name in _CURES:
-        return Option(name, ConfigType.UNKNOWN, None, inert=True, cure=_CURES[name], doc=INERT_DOC)
-    if name in TOPIC_OPTIONS or name in REMOVED or name.startswith(PLUGIN_PREFIXES + REMOVED_PREFIXES):
-        return Option(name, ConfigType.UNKNOWN, None, inert=True, doc=INERT_DOC)
-    from kbroker.config.names import of_plugin
-
-    return Option(name, ConfigType.UNKNOWN, None, inert=True, doc=PLUGIN_DOC) if of_plugin(name) else None
-
-
-def _of_listener(name: str) -> Option | None:
-    _, _, rest = name.removeprefix(PREFIX).partition(".")
-    if rest in BROKER_OPTIONS and rest.startswith("ssl."):
-        return BROKER_OPTIONS[rest]
-    bare = _MECHANISM.sub("", rest, count=1)
-    if bare in BROKER_OPTIONS and bare.startswith(("sasl.", "connections.max.reauth.ms")):
-        return BROKER_OPTIONS[bare]
-    base = KNOWN.get(bare) or BROKER_OPTIONS.get(bare)
-    if base is None:
-        return None
-    kind = base.type if base.type is not LIST else STRING
-    return Option(name, kind, None, dynamic=base.dynamic, inert=True, doc=INERT_DOC)

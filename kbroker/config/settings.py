@@ -14,9 +14,7 @@ from weakref import WeakValueDictionary
 
 from kbroker.config import folder
 from kbroker.config import listeners as lst
-from kbroker.config.alter import ConfigOp
 from kbroker.config.broker import BROKER_OPTIONS, BrokerOptions
-from kbroker.config.checks import check_alter, check_topic
 from kbroker.config.given import WrongOptions, check_given, shown
 from kbroker.config.options import BadValue, Option
 from kbroker.config.properties import parse_lines
@@ -27,7 +25,6 @@ from kbroker.model import BrokerId, Endpoint, host_port
 
 if TYPE_CHECKING:
     from kbroker.config.cluster import ClusterOptions
-    from kbroker.config.describe import ConfigRow
 
 
 class Settings(BrokerOptions):
@@ -230,55 +227,6 @@ class Settings(BrokerOptions):
         for call in self._on_change:
             call()
 
-    # What requests ask -----------------------------------------------------------------------------------------
-
-    def describe_topic(self, overrides: Mapping[str, str]) -> list[ConfigRow]:
-        """All options of a topic with these overrides, for DescribeConfigs."""
-        from kbroker.config.describe import describe_topic
-
-        return describe_topic(self, overrides)
-
-    def describe_broker(self) -> list[ConfigRow]:
-        """All options of this broker, for DescribeConfigs."""
-        from kbroker.config.describe import describe_broker
-
-        return describe_broker(self)
-
-    def describe_all_brokers(self) -> list[ConfigRow]:
-        """The dynamic configs of all brokers (the resource without a name), for DescribeConfigs."""
-        from kbroker.config.describe import describe_all_brokers
-
-        return describe_all_brokers(self)
-
-    def describe_group(self, overrides: Mapping[str, str]) -> list[ConfigRow]:
-        """All options of a group with these overrides, for DescribeConfigs."""
-        from kbroker.config.describe import describe_group
-
-        return describe_group(self, overrides)
-
-    def describe_client_metrics(self, overrides: Mapping[str, str]) -> list[ConfigRow]:
-        """All options of a client metrics subscription with these overrides, for DescribeConfigs."""
-        from kbroker.config.describe import describe_client_metrics
-
-        return describe_client_metrics(overrides)
-
-    def check_topic(self, configs: Mapping[str, str | None]) -> dict[str, str]:
-        """The overrides of a topic to be created; INVALID_CONFIG for what cannot be."""
-        return check_topic(self, configs)
-
-    def check_alter(
-        self,
-        type: int,
-        name: str,
-        ops: Sequence[ConfigOp],
-        current: Mapping[str, str],
-        *,
-        replace: bool = False,
-    ) -> list[ConfigOp]:
-        """The changes to propose (`commands.ConfigChange.ops`) for what a request wants of a topic or broker that has
-        `current` set; KafkaError for what cannot be."""
-        return check_alter(self, type, name, ops, current, replace=replace)
-
     # Looking up ------------------------------------------------------------------------------------------------
 
     def _layers(self) -> tuple[Mapping[str, str], ...]:
@@ -408,9 +356,9 @@ def _read(path: str | os.PathLike[str]) -> dict[str, tuple[str, int]]:
 
 def _inert(name: str) -> Option | None:
     """The row of a name that Kafka knows and that does nothing here, also behind a listener's prefix."""
-    from kbroker.config import ignored_options
+    from kbroker.config.lookup import find
 
-    return ignored_options.find(name)
+    return find(name)
 
 
 def _must_resolve(host: str) -> None:

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from kbroker.config import ConfigOp, ResourceType, Settings
 from kbroker.config.alter import APPEND, DELETE, SET, SUBTRACT, altered
+from kbroker.config.checks import check_alter, check_topic
 from kbroker.errors import ErrorCode, KafkaError
 
 TOPIC, BROKER = ResourceType.TOPIC, ResourceType.BROKER
@@ -28,7 +29,7 @@ def refusal(call, *arguments, **keywords):
 def test_the_overrides_of_a_new_topic_are_those_given(settings):
     given = {"retention.ms": " 5 ", "cleanup.policy": "compact,delete"}
 
-    assert given == settings.check_topic(given)
+    assert given == check_topic(settings, given)
 
 
 @pytest.mark.parametrize(
@@ -58,19 +59,19 @@ def test_the_overrides_of_a_new_topic_are_those_given(settings):
     ],
 )
 def test_a_new_topics_overrides_are_refused(settings, configs, message):
-    assert (CONFIG, message) == refusal(settings.check_topic, configs)
+    assert (CONFIG, message) == refusal(check_topic, settings, configs)
 
 
 def test_overrides_are_checked_against_the_brokers_defaults(settings):
     settings.apply_dynamic("", {"log.cleaner.min.compaction.lag.ms": "500"})
 
-    code, message = refusal(settings.check_topic, {"max.compaction.lag.ms": "50"})
+    code, message = refusal(check_topic, settings, {"max.compaction.lag.ms": "50"})
 
     assert (CONFIG, True) == (code, "(500) > max.compaction.lag.ms (50)" in message)
 
 
 def alter(settings, type, name, *ops, current=None, replace=False):
-    return settings.check_alter(type, name, [ConfigOp(*op) for op in ops], current or {}, replace=replace)
+    return check_alter(settings, type, name, [ConfigOp(*op) for op in ops], current or {}, replace=replace)
 
 
 def test_lists_to_append_to_come_with_the_default_as_their_base(settings):

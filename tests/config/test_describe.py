@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from kbroker.config import ConfigSource, Settings
+from kbroker.config.describe import describe_all_brokers, describe_broker, describe_topic
 
 HERE = Path(__file__).parent
 TOPIC, BROKER, ALL, STATIC, DEFAULT = (
@@ -64,7 +65,7 @@ FIXED_HERE = {"listeners", "listener.security.protocol.map"}  # change with a re
 
 
 def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind():
-    kafka, here = recorded("broker"), ours(settings().describe_broker())
+    kafka, here = recorded("broker"), ours(describe_broker(settings()))
 
     assert set() == kafka.keys() - here.keys()
     assert {
@@ -106,11 +107,11 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
 
 
 def test_every_topic_option_of_kafka_is_listed_with_its_type_and_default():
-    assert recorded("topic") == ours(settings().describe_topic({}))
+    assert recorded("topic") == ours(describe_topic(settings(), {}))
 
 
 def test_every_row_says_what_it_is_for():
-    rows = [*settings().describe_broker(), *settings().describe_topic({})]
+    rows = [*describe_broker(settings()), *describe_topic(settings(), {})]
 
     assert [] == [row.name for row in rows if not row.doc.endswith(".")]
 
@@ -152,7 +153,7 @@ def four_levels():
     ],
 )
 def test_a_topics_option_lists_where_it_is_looked_up(name, value, synonyms):
-    row = row_of(four_levels().describe_topic({"retention.ms": " 7777", "segment.bytes": "+3000000"}), name)
+    row = row_of(describe_topic(four_levels(), {"retention.ms": " 7777", "segment.bytes": "+3000000"}), name)
 
     assert (value, synonyms) == (row.value, list(row.synonyms))
     assert (synonyms[0][2] if synonyms else DEFAULT) is row.source
@@ -160,18 +161,18 @@ def test_a_topics_option_lists_where_it_is_looked_up(name, value, synonyms):
 
 
 def test_a_retention_in_hours_alone_is_shown_as_kafka_shows_it():
-    row = row_of(settings(log_retention_hours="24").describe_topic({}), "retention.ms")
+    row = row_of(describe_topic(settings(log_retention_hours="24"), {}), "retention.ms")
 
     assert ("86400000", [], DEFAULT) == (row.value, row.synonyms, row.source)
 
 
 @pytest.mark.parametrize("policy", ["delete,compact", "compact,delete", "", "compact"])
 def test_a_list_is_shown_as_it_was_given(policy):
-    assert policy == row_of(settings().describe_topic({"cleanup.policy": policy}), "cleanup.policy").value
+    assert policy == row_of(describe_topic(settings(), {"cleanup.policy": policy}), "cleanup.policy").value
 
 
 def test_a_brokers_option_lists_where_it_is_looked_up():
-    row = row_of(four_levels().describe_broker(), "log.segment.bytes")
+    row = row_of(describe_broker(four_levels()), "log.segment.bytes")
 
     assert ("4000000", BROKER) == (row.value, row.source)
     assert [("4000000", BROKER), ("5000000", ALL), ("2097152", STATIC), ("1073741824", DEFAULT)] == [
@@ -180,7 +181,7 @@ def test_a_brokers_option_lists_where_it_is_looked_up():
 
 
 def test_a_listeners_own_option_stands_before_the_brokers():
-    rows = Settings.load({"listener.name.plaintext.ssl.client.auth": "required"}).describe_broker()
+    rows = describe_broker(Settings.load({"listener.name.plaintext.ssl.client.auth": "required"}))
     row = row_of(rows, "listener.name.plaintext.ssl.client.auth")
 
     assert ("required", STATIC, True) == (row.value, row.source, row.read_only)
@@ -191,9 +192,9 @@ def test_a_listeners_own_option_stands_before_the_brokers():
 
 
 def test_secrets_and_names_of_plug_ins_are_never_shown():
-    rows = Settings.load(
-        {"ssl.key.password": "hunter2", "config.providers.x.secret": "hunter2"}
-    ).describe_broker()
+    rows = describe_broker(
+        Settings.load({"ssl.key.password": "hunter2", "config.providers.x.secret": "hunter2"})
+    )
 
     assert "hunter2" not in repr(rows)
     for name in ("ssl.key.password", "config.providers.x.secret"):
@@ -208,17 +209,17 @@ def test_secrets_and_names_of_plug_ins_are_never_shown():
 
 def test_options_of_all_brokers_are_those_set_for_all():
     assert [("log.segment.bytes", "5000000", ALL, [("log.segment.bytes", "5000000", ALL)])] == [
-        (row.name, row.value, row.source, row.synonyms) for row in four_levels().describe_all_brokers()
+        (row.name, row.value, row.source, row.synonyms) for row in describe_all_brokers(four_levels())
     ]
 
 
 def test_internal_options_are_not_listed():
-    assert "log.initial.task.delay.ms" not in ours(settings().describe_broker())
-    assert "internal.segment.bytes" not in ours(settings().describe_topic({}))
+    assert "log.initial.task.delay.ms" not in ours(describe_broker(settings()))
+    assert "internal.segment.bytes" not in ours(describe_topic(settings(), {}))
 
 
 def test_the_brokers_id_is_shown_under_both_of_its_names():
-    rows = settings().describe_broker()
+    rows = describe_broker(settings())
 
     assert ("1", STATIC, [("node.id", "1", STATIC), ("node.id", "0", DEFAULT)]) == (
         row_of(rows, "node.id").value,
@@ -230,4 +231,4 @@ def test_the_brokers_id_is_shown_under_both_of_its_names():
         row_of(rows, "broker.id").source,
         row_of(rows, "broker.id").synonyms,
     )
-    assert "0" == row_of(Settings.load().describe_broker(), "broker.id").value
+    assert "0" == row_of(describe_broker(Settings.load()), "broker.id").value

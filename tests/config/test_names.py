@@ -4,6 +4,7 @@ import pytest
 
 from kbroker.config import ConfigOp, ResourceType, Settings
 from kbroker.config.alter import SET
+from kbroker.config.checks import check_alter
 from kbroker.errors import KafkaError, StartError
 
 # As the files of distributions and the guides of plug-ins have them: Confluent Platform, Cruise Control, Ambari, Strimzi,
@@ -127,6 +128,6 @@ def test_all_that_is_wrong_in_a_file_is_told_at_once(start):
 def test_a_running_broker_takes_no_options_of_plugins(name, why):
     """In a file they come from elsewhere; who sets one on a running broker expects an effect."""
     with pytest.raises(KafkaError, match="Unknown config name: ") as refused:
-        Settings({}).check_alter(ResourceType.BROKER, "0", [ConfigOp(name, SET, "1")], {})
+        check_alter(Settings({}), ResourceType.BROKER, "0", [ConfigOp(name, SET, "1")], {})
 
     assert refused.value.message.endswith(f"{name}: {why}")

@@ -4,6 +4,8 @@ import pytest
 
 from kbroker.config import ConfigOp, ResourceType, Settings
 from kbroker.config.alter import SET
+from kbroker.config.checks import check_alter
+from kbroker.config.describe import describe_broker
 from kbroker.config.jaas import parse_line
 from kbroker.config.sasl import configured_passwords, sasl_options
 from kbroker.errors import KafkaError, StartError
@@ -83,17 +85,17 @@ def test_a_jaas_file_whose_users_would_be_ignored_is_refused(tmp_path, section, 
 def test_a_dynamic_value_that_would_stop_the_next_start_is_refused():
     settings = settings_of({})
 
-    assert settings.check_alter(
-        ResourceType.BROKER, "0", [ConfigOp(name=JAAS, op=SET, value=f"{MODULE} required;")], {}
+    assert check_alter(
+        settings, ResourceType.BROKER, "0", [ConfigOp(name=JAAS, op=SET, value=f"{MODULE} required;")], {}
     )
     with pytest.raises(KafkaError, match="the word required is expected"):
-        settings.check_alter(ResourceType.BROKER, "0", [ConfigOp(name=JAAS, op=SET, value=MODULE)], {})
+        check_alter(settings, ResourceType.BROKER, "0", [ConfigOp(name=JAAS, op=SET, value=MODULE)], {})
 
 
 def test_passwords_are_not_described():
     settings = settings_of({JAAS: f"{MODULE} required user_a=hunter2;", "kbroker.sasl.users": "a=hunter2"})
 
-    assert "hunter2" not in repr((settings.describe_broker(), sasl_options(settings, "SASL_SSL")))
+    assert "hunter2" not in repr((describe_broker(settings), sasl_options(settings, "SASL_SSL")))
 
 
 def test_only_sasl_with_tls_may_listen_beyond_loopback():

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from kbroker.config import Settings, ignored_options
+from kbroker.config import Settings, lookup
 from kbroker.errors import StartError
 from kbroker.model import Endpoint
 
@@ -82,13 +82,13 @@ def test_the_data_goes_where_xdg_says():
 def test_what_would_leave_the_broker_open_or_elsewhere_is_refused(option, cure):
     name = option.partition("=")[0]
 
-    assert f"{option} cannot be had: {ignored_options.find(name).cure}" == refused(option)
+    assert f"{option} cannot be had: {lookup.find(name).cure}" == refused(option)
     assert cure in refused(option)
     assert [name] == load(f"{name}=").ignored  # nothing is asked for
 
 
 def test_ignored_options_are_listed_without_a_cure():
-    assert "" == ignored_options.find("num.io.threads").cure == ignored_options.find("zookeeper.connect").cure
+    assert "" == lookup.find("num.io.threads").cure == lookup.find("zookeeper.connect").cure
 
 
 def test_a_stock_file_is_taken(tmp_path):

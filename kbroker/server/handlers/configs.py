@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from kbroker.cluster.commands import AlterConfigs, ConfigChange
 from kbroker.cluster.names import check_topic_name
 from kbroker.config.alter import SET, ConfigOp, altered
+from kbroker.config.checks import check_alter
 from kbroker.config.options import ResourceType
 from kbroker.cooperative import Pace, Work, is_large, slices
 from kbroker.errors import ErrorCode, KafkaError, StartError
@@ -160,21 +161,28 @@ class _Rows:
             return list(logger_rows(frozenset(keys)))
         if kind != ResourceType.BROKER:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"Resources of type {kind} have no configs here.")
+        from kbroker.config.describe import describe_all_brokers, describe_broker
+
+        settings = self._services.settings
         if name == ALL_BROKERS:
-            return self._rows((kind, name, keys), keys, self._services.settings.describe_all_brokers)
+            return self._rows((kind, name, keys), keys, lambda: describe_all_brokers(settings))
         _check_broker(self._services, name)
-        return self._rows((kind, name, keys), keys, self._services.settings.describe_broker)
+        return self._rows((kind, name, keys), keys, lambda: describe_broker(settings))
 
     def _of_group_or_subscription(
         self, kind: int, name: str, keys: tuple[str, ...]
     ) -> list[DescribeConfigsResourceResult]:
         """Return the rows of a group or a client metrics subscription, which need not exist."""
+        from kbroker.config.describe import describe_client_metrics, describe_group
+
         if not name:
             what = "Group" if kind == ResourceType.GROUP else "Client metrics subscription"
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"{what} name must not be empty")
         settings, overrides = self._services.settings, self._services.cluster.state.config(kind, name)
-        describe = settings.describe_group if kind == ResourceType.GROUP else settings.describe_client_metrics
-        return self._rows((kind, frozenset(overrides.items()), keys), keys, lambda: describe(overrides))
+        asked = (kind, frozenset(overrides.items()), keys)
+        if kind == ResourceType.GROUP:
+            return self._rows(asked, keys, lambda: describe_group(settings, overrides))
+        return self._rows(asked, keys, lambda: describe_client_metrics(overrides))
 
     def _overrides(self, topic: str) -> Mapping[str, str]:
         state = self._services.cluster.state
@@ -392,7 +400,7 @@ def _change(
         if name not in state.topics:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
     current = state.config(kind, name)
-    checked = services.settings.check_alter(kind, name, ops, current, replace=replace)
+    checked = check_alter(services.settings, kind, name, ops, current, replace=replace)
     if kind == ResourceType.BROKER and name != ALL_BROKERS:
         touched = {op.name for op in checked}
         if replace:

@@ -8,6 +8,7 @@ from typing import Any
 from kbroker.cluster.commands import CreateTopics, NewTopic
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cluster.placement import place_in, replicas_max
+from kbroker.config.checks import check_topic
 from kbroker.cooperative import Pace, Work, breathe
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, new_uuid
@@ -92,7 +93,7 @@ def groups_topic(services: Services) -> NewTopic:
         "compression.type": "producer",
         "segment.bytes": str(settings.offsets_topic_segment_bytes),
     }
-    return NewTopic(GROUPS_TOPIC, new_uuid(services.random), replicas, settings.check_topic(configs))
+    return NewTopic(GROUPS_TOPIC, new_uuid(services.random), replicas, check_topic(settings, configs))
 
 
 def _answer(

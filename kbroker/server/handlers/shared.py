@@ -64,7 +64,9 @@ def unknown_partition(state: ClusterState, name: str, index: int) -> KafkaError 
 
 def topic_rows(settings: Settings, overrides: Mapping[str, str], min_insync: int) -> list[ConfigRow]:
     """Return a topic's configs. `min_insync` is the value in force, which depends on its replicas where it is not set."""
-    rows = settings.describe_topic(overrides)
+    from kbroker.config.describe import describe_topic
+
+    rows = describe_topic(settings, overrides)
     if _MIN_INSYNC in overrides:
         return rows
     return [row._replace(value=str(min_insync)) if row.name == _MIN_INSYNC else row for row in rows]

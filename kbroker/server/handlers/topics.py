@@ -14,6 +14,7 @@ from kbroker.cluster.commands import CreatePartitions, CreateTopics, DeleteTopic
 from kbroker.cluster.names import check_topic_name
 from kbroker.cluster.placement import check_assignment, check_replication_factor, place_in
 from kbroker.cluster.state import ClusterState, Topic
+from kbroker.config.checks import check_topic
 from kbroker.cooperative import Pace, Work, is_large
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, new_uuid
@@ -170,7 +171,7 @@ def _checked(services: Services, topic: CreatableTopic, quota: Mutations) -> New
             )
         _check_name(state, topic.name)
         # of several values for one name the last counts, as in Kafka
-        configs = services.settings.check_topic({config.name: config.value for config in topic.configs})
+        configs = check_topic(services.settings, {config.name: config.value for config in topic.configs})
         replicas = (
             _client_assignment(state, topic)
             if topic.assignments

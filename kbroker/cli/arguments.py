@@ -1,0 +1,25 @@
+"""Arguments that name topics and groups, with their completion. Imports the client only when a shell asks."""
+
+from __future__ import annotations
+
+import click
+
+from kbroker.cli.common import refuse_dashes
+
+
+def complete_topics(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Topic names that begin so, if a cluster answers at once."""
+    from kbroker.cli.completion import topics_of
+
+    return topics_of(ctx.params, incomplete)
+
+
+def complete_groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Groups that begin so, if a cluster answers at once."""
+    from kbroker.cli.completion import groups_of
+
+    return groups_of(ctx.params, incomplete)
+
+
+group_argument = click.argument("group", shell_complete=complete_groups, callback=refuse_dashes)
+topic_argument = click.argument("topic", shell_complete=complete_topics, callback=refuse_dashes)
