@@ -46,7 +46,7 @@ VERBS = {
     "doctor": Verb(
         "kbroker.cli.doctor",
         "doctor",
-        "Walk to a cluster as a client does, and say what fails and what helps.",
+        "Diagnose the connection to a cluster.",
     ),
     "completion": Verb(
         "kbroker.cli.completion",
@@ -85,9 +85,7 @@ class LazyVerbs(click.Group):
         except click.NoSuchOption as error:
             if error.possibilities:
                 raise
-            words = (
-                f"{error.format_message()} Options of a verb stand behind it: kbroker VERB --help has them."
-            )
+            words = f"{error.format_message()} Put options after the subcommand: kbroker COMMAND --help lists them."
             raise click.UsageError(words, ctx) from None
 
     def invoke(self, ctx: click.Context) -> Any:

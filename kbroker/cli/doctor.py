@@ -28,7 +28,7 @@ CHECK_WIDTH = 24
 )
 @remote
 async def doctor(session: Session, topic: str | None) -> None:
-    """Walk to a cluster as a client does, and say what fails and what helps.
+    """Diagnose the connection to a cluster.
 
     Names, connections, TLS, versions, every advertised address, then a record there and back, in a topic that is deleted
     afterwards. The exit code is 1 if anything failed.

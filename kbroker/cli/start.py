@@ -153,7 +153,8 @@ def load(*, port: int | None, overrides: list[str], config: Path | None) -> Sett
         )
     if all(port != endpoint.port for endpoint in settings.listeners):
         raise StartError(
-            f"--port {port} is none of listeners={settings.static['listeners']}; leave --port out, or set the port there"
+            f"--port {port} matches no listener in listeners={settings.static['listeners']}; "
+            "leave --port out, or set the port there"
         )
     return settings
 

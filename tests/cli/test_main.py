@@ -39,7 +39,7 @@ def test_an_option_before_the_verb_is_sent_behind_it(line):
 
     assert 2 == result.exit_code
     assert "No such option" in result.stderr
-    assert "Options of a verb stand behind it: kbroker VERB --help has them." in result.stderr
+    assert "Put options after the subcommand: kbroker COMMAND --help lists them." in result.stderr
 
 
 def test_a_mistyped_option_is_told_which_was_meant():

@@ -113,7 +113,7 @@ def test_a_port_beside_other_listeners_is_refused(started, tmp_path):
     result, _ = started("--port", 9999, "--set", "listeners=PLAINTEXT://127.0.0.1:7000")
 
     assert 1 == result.exit_code
-    assert "--port 9999 is none of listeners=PLAINTEXT://127.0.0.1:7000" in result.stderr
+    assert "--port 9999 matches no listener in listeners=PLAINTEXT://127.0.0.1:7000" in result.stderr
 
 
 @pytest.mark.parametrize(
