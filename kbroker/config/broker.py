@@ -526,7 +526,7 @@ class BrokerOptions:
         "super.users", STRING, "", doc="Principals that no ACL restricts, with semicolons between: `User:anne;User:bob`.",
     )  # fmt: skip
     allow_everyone_if_no_acl_found: bool = option(
-        "allow.everyone.if.no.acl.found", BOOLEAN, False,
+        "allow.everyone.if.no.acl.found", BOOLEAN, False, lenient=True,
         doc="Whether every client may use a resource that no ACL names.",
     )  # fmt: skip
     kbroker_audit_log: str | None = option(

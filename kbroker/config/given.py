@@ -28,16 +28,17 @@ class WrongOptions(StartError):
 def check_given(given: Mapping[str, str], row_of: Callable[[str], Option | None]) -> list[str]:
     """The given options that have no effect here, in words. WrongOptions for unknown names and values out of bounds."""
     wrong, ignored = [], []
-    providers = [name.strip() for name in given.get("config.providers", "").split(",") if name.strip()]
     for name, text in given.items():
         row = row_of(name)
-        why = _refusal(name, text, row, providers)
+        why = _refusal(name, text, row)
         if why:
             wrong.append(why)
             if len(wrong) == WRONG_MAX:
                 break
-        elif row is not None and row.inert:
+        elif row is not None and row.inert and not name.startswith("config.providers"):
             ignored.append(_ignored(name))
+        elif row is not None and row.lenient and text.strip().lower() not in ("true", "false"):
+            ignored.append(f"{name} (only the value true turns it on)")
     if wrong:
         raise WrongOptions(wrong)
     return sorted(ignored)
@@ -48,7 +49,7 @@ def shown(row: Option, text: str) -> str:
     return "[hidden]" if row.sensitive else text
 
 
-def _refusal(name: str, text: str, row: Option | None, providers: Sequence[str]) -> str:
+def _refusal(name: str, text: str, row: Option | None) -> str:
     if not name.strip():
         return f"{name} has no name before its value: write name=value"
     if row is None:
@@ -57,8 +58,8 @@ def _refusal(name: str, text: str, row: Option | None, providers: Sequence[str])
         return f"{name} is no option of Kafka or kbroker{nearest(name)}"
     if row.cure and text.strip():
         return f"{name}={text} cannot be had: {row.cure}"
-    if not row.inert and any(f"${{{provider}:" in text for provider in providers):
-        return f"{name} is left to config.providers, which have no effect here: write the value itself"
+    if row.inert and "${" in text:  # a config provider's placeholder, which nothing here needs resolved
+        return ""
     try:
         row.parse(text)
     except BadValue as error:

@@ -99,6 +99,7 @@ class Option:
         "ignores_case",
         "inert",
         "internal",
+        "lenient",
         "name",
         "type",
     )
@@ -114,6 +115,7 @@ class Option:
         also: float | None = None,
         choices: Sequence[str] | None = None,
         ignores_case: bool = False,
+        lenient: bool = False,
         dynamic: str = READ_ONLY,
         falls_back_to: Sequence[tuple[str, int]] = (),
         check: Callable[[Any], str | None] | None = None,
@@ -130,6 +132,7 @@ class Option:
         self.also = also  # one value allowed outside the bounds
         self.choices = choices  # of the text, or of each member of a list
         self.ignores_case = ignores_case
+        self.lenient = lenient  # of a boolean: any text but true is false, as for Java's parseBoolean
         self.dynamic = dynamic  # READ_ONLY | CLUSTER_WIDE | PER_BROKER
         self.falls_back_to = (
             falls_back_to  # a topic's option: (broker option, factor to this one's unit), first set wins
@@ -223,7 +226,7 @@ class Option:
             return _integer(text, kind)
         if kind is BOOLEAN:
             lower = text.lower()
-            if lower not in ("true", "false"):
+            if lower not in ("true", "false") and not self.lenient:
                 raise BadValue("Expected value to be either true or false")
             return lower == "true"
         if kind is DOUBLE:

@@ -14,7 +14,7 @@ from typing import Any
 
 from kbroker.config import jaas
 from kbroker.config.settings import Settings
-from kbroker.config.text import decode_text
+from kbroker.config.text import read_text, unreadable
 from kbroker.errors import StartError
 
 PLAIN, OAUTHBEARER = "PLAIN", "OAUTHBEARER"
@@ -28,8 +28,6 @@ MECHANISMS = tuple(LOGIN_MODULES)
 USERS, USERS_FILE = "kbroker.sasl.users", "kbroker.sasl.users.file"
 JAAS_FILE = "kbroker.sasl.jaas.file"
 
-# A larger file of users or of JAAS is another file by mistake.
-FILE_BYTES_MAX = 1 << 20
 # The keys of each configured user are derived at every start, in some milliseconds. Others belong in the cluster's state.
 CONFIGURED_USERS_MAX = 1000
 
@@ -232,7 +230,7 @@ def _entries_of_folder(folder: str) -> Iterable[tuple[str, str, str]]:
     try:
         names = sorted(name for name in os.listdir(folder) if not name.startswith("."))
     except OSError as error:
-        raise _unreadable(USERS_FILE, folder, error) from None
+        raise StartError(f"{USERS_FILE}: {unreadable(folder, error)}") from None
     for name in names:
         path = os.path.join(folder, name)
         yield f"{USERS_FILE}: {path}", name, _read(USERS_FILE, path).rstrip("\r\n")
@@ -240,18 +238,6 @@ def _entries_of_folder(folder: str) -> Iterable[tuple[str, str, str]]:
 
 def _read(option: str, path: str) -> str:
     try:
-        with open(path, "rb") as file:
-            data = file.read(FILE_BYTES_MAX + 1)
-        if len(data) > FILE_BYTES_MAX:
-            raise ValueError(f"larger than {FILE_BYTES_MAX >> 20} MiB: is it the right file?")
-        return decode_text(data)
-    except OSError as error:
-        raise _unreadable(option, path, error) from None
-    except ValueError as error:
-        raise StartError(f"{option}: {path} is {error}") from None
-
-
-def _unreadable(option: str, path: str, error: OSError) -> StartError:
-    return StartError(
-        f"{option}: {path} cannot be read ({error.strerror}): check the path and its permissions"
-    )
+        return read_text(path)
+    except StartError as error:
+        raise StartError(f"{option}: {error}") from None

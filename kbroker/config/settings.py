@@ -53,6 +53,8 @@ class Settings(BrokerOptions):
         self.dynamic_default: dict[str, str] = {}  # of all brokers
         self._topics: WeakValueDictionary[frozenset[tuple[str, str]], TopicConfig] = WeakValueDictionary()
         self._plain_topic: TopicConfig | None = None  # of a topic without overrides
+        if self.static.get("config.providers"):
+            self._resolve_placeholders(environment or {})
         # Known to Kafka or to its plug-ins, without effect here, in words: for one log line.
         self.ignored = check_given(self.static, self.option)
         self._on_change: list[Callable[[], None]] = []
@@ -72,7 +74,8 @@ class Settings(BrokerOptions):
     ) -> Settings:
         """From a `server.properties` (its path, or its values) and "name=value" texts, which win.
 
-        `environment` is asked for XDG_DATA_HOME and HOME. StartError names the option, the value and the cure.
+        `environment` is asked for XDG_DATA_HOME, HOME and the variables of placeholders.
+        StartError names the option, the value and the cure.
         """
         lines: dict[str, int] = {}  # of what the file gives
         if file is None or isinstance(file, Mapping):
@@ -276,6 +279,13 @@ class Settings(BrokerOptions):
         return row.default
 
     # Starting --------------------------------------------------------------------------------------------------
+
+    def _resolve_placeholders(self, environment: Mapping[str, str]) -> None:
+        from kbroker.config.providers import resolve
+
+        for name, text in self.static.items():
+            if "${" in text and (row := self.option(name)) is not None and not row.inert:
+                self.static[name] = resolve(name, self.static, environment)
 
     def _take_one_id(self) -> None:
         """`node.id` and `broker.id` are two names for one number, given by either."""

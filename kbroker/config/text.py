@@ -1,12 +1,42 @@
-"""Decode the text files that users write: editors save them in several encodings. Knows no format."""
+"""Read and decode the text files that users write: editors save them in several encodings. Knows no format."""
 
 from __future__ import annotations
 
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE, BOM_UTF32_BE, BOM_UTF32_LE
 
+from kbroker.errors import StartError
+
+# A larger file of users, secrets or JAAS entries is another file by mistake.
+FILE_BYTES_MAX = 1 << 20
+
 # UTF-32 first: its little-endian mark begins with that of UTF-16.
 _REFUSED = {BOM_UTF32_LE: "UTF-32", BOM_UTF32_BE: "UTF-32"}
 _TAKEN = {BOM_UTF8: "utf-8", BOM_UTF16_LE: "utf-16-le", BOM_UTF16_BE: "utf-16-be"}
+
+
+def read_text(path: str) -> str:
+    """Return the text of a file that an option names. The message of a StartError begins with the path."""
+    try:
+        return decode_text(read_small(path))
+    except ValueError as error:
+        raise StartError(f"{path} is {error}") from None
+
+
+def read_small(path: str) -> bytes:
+    """Return the bytes of a file that an option names. The message of a StartError begins with the path."""
+    try:
+        with open(path, "rb") as file:
+            data = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise StartError(unreadable(path, error)) from None
+    if len(data) > FILE_BYTES_MAX:
+        raise StartError(f"{path} is larger than {FILE_BYTES_MAX >> 20} MiB: is it the right file?")
+    return data
+
+
+def unreadable(path: str, error: OSError) -> str:
+    """Return the message for a file or a folder that cannot be read."""
+    return f"{path} cannot be read ({error.strerror}): check the path and its permissions"
 
 
 def decode_text(data: bytes, *, errors: str = "strict") -> str:

@@ -154,7 +154,6 @@ def test_a_file_that_is_not_there_is_said():
         "retention.ms",
         "zookeeper.connect",
         "inter.broker.protocol.version",
-        "config.providers.file.class",
         "listener.name.internal.ssl.client.auth",
         "listener.name.internal.plain.sasl.login.class",
         "sasl.kerberos.service.name",
@@ -443,3 +442,11 @@ def test_a_dynamic_value_that_does_not_parse_counts_as_not_set():
 def test_a_cluster_id_that_would_break_meta_properties_is_refused():
     with pytest.raises(StartError, match="one line"):
         Settings({"kbroker.cluster.id": "Formatting...\nq1Sh-9_ISia_zwGINzRvyQ"})
+
+
+@pytest.mark.parametrize("text", ["1", "yes", "", '"true"'])
+def test_any_text_but_true_keeps_resources_without_acls_closed_as_in_kafka(text):
+    settings = Settings.load({"allow.everyone.if.no.acl.found": text})
+
+    assert settings.allow_everyone_if_no_acl_found is False
+    assert ["allow.everyone.if.no.acl.found (only the value true turns it on)"] == settings.ignored

@@ -62,9 +62,9 @@ def test_booleans_are_read_in_any_case(typed):
     assert Settings.load({}, [f"auto.create.topics.enable={typed}"]).auto_create_topics_enable
 
 
-def test_a_value_that_is_left_to_a_config_provider_is_refused():
+def test_a_value_that_is_left_to_an_unknown_config_provider_is_refused():
     given = {"config.providers": "env, file", "ssl.keystore.password": "${file:/run/secrets/kafka:password}"}
 
-    with pytest.raises(StartError, match=r"^ssl\.keystore\.password is left to config\.providers"):
+    with pytest.raises(StartError, match=r"^ssl\.keystore\.password: config\.providers\.file\.class"):
         Settings.load(given)
     assert "${env" == Settings.load({**given, "ssl.keystore.password": "${env"}).ssl_keystore_password

@@ -11,6 +11,7 @@ import subprocess
 import pytest
 import trustme
 
+from kbroker.testing import Broker
 from tests.released import archives, tables
 from tests.released.commands import Commands
 from tests.released.served import COMMAND, Served
@@ -40,6 +41,34 @@ TEXT_LINE = re.compile(
 def test_the_line_on_stdout_names_version_address_folder_and_time(broker):
     pattern = r"kbroker \S+(?: \(compiled\))? serving on \S+:\d+, data in (.+), ready in \d+\.\d\d s\n"
     assert str(broker.data) == re.fullmatch(pattern, broker.said)[1]
+
+
+def test_options_that_12eea7e_ignored_still_take_the_values_that_kafka_takes(tmp_path):
+    (tmp_path / "secrets").write_text("admins=User:anne\n")
+    without_bounds = """
+        broker.heartbeat.interval.ms broker.session.timeout.ms replica.lag.time.max.ms connections.max.reauth.ms
+        sasl.server.max.receive.size sasl.oauthbearer.jwks.endpoint.refresh.ms sasl.oauthbearer.clock.skew.seconds
+        sasl.oauthbearer.jwks.endpoint.retry.backoff.ms sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms
+    """
+    texts = """
+        replica.selector.class ssl.principal.mapping.rules sasl.enabled.mechanisms sasl.jaas.config
+        sasl.oauthbearer.sub.claim.name sasl.oauthbearer.jwks.endpoint.url sasl.oauthbearer.expected.audience
+        sasl.oauthbearer.expected.issuer
+    """
+    options = {
+        **dict.fromkeys(without_bounds.split(), "-1"),
+        **dict.fromkeys(texts.split(), "any text"),
+        "allow.everyone.if.no.acl.found": "1",
+        "auto.leader.rebalance.enable": "FALSE",
+        "connection.failed.authentication.delay.ms": "0",
+        "leader.imbalance.check.interval.seconds": str(2**63 - 1),
+        "config.providers": "file",
+        "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
+        "super.users": f"${{file:{tmp_path}/secrets:admins}}",
+    }
+
+    with Broker(config=options) as running:
+        assert "orders" == running.create_topic("orders")
 
 
 def test_server_properties_may_have_every_config(tmp_path):

@@ -1,0 +1,62 @@
+"""Kafka's config providers (KIP-297): `${name:path:key}` in a value stands for a text in a file or a variable.
+
+Kafka keeps a placeholder that it cannot resolve, which would then be a password. Here it stops the start.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from kbroker.config.properties import parse_properties
+from kbroker.config.text import read_small, read_text
+from kbroker.errors import StartError
+
+_PACKAGE = "org.apache.kafka.common.config.provider."
+_FILE, _DIRECTORY, _VARIABLE = (f"{_PACKAGE}{kind}ConfigProvider" for kind in ("File", "Directory", "EnvVar"))
+_PLACEHOLDER = re.compile(r"\$\{([^}:]*):(?:([^}:]*):)?([^}]*)\}")
+
+
+def resolve(option: str, given: Mapping[str, str], environment: Mapping[str, str]) -> str:
+    """Return the value of one of the given options with its placeholders replaced."""
+    providers = [name.strip() for name in given.get("config.providers", "").split(",")]
+
+    def replace(found: re.Match[str]) -> str:
+        provider, path, key = found.groups("")
+        if provider not in providers:
+            return found[0]
+        try:
+            return _look_up(f"config.providers.{provider}", path, key, given, environment)
+        except (StartError, re.error) as error:
+            raise StartError(f"{option}: {error}") from None
+
+    return _PLACEHOLDER.sub(replace, given[option])
+
+
+def _look_up(
+    prefix: str, path: str, key: str, given: Mapping[str, str], environment: Mapping[str, str]
+) -> str:
+    kind = given.get(f"{prefix}.class", "")
+    if kind == _VARIABLE:
+        if not re.fullmatch(given.get(f"{prefix}.param.allowlist.pattern", ".*"), key):
+            raise StartError(f"the variable {key} is not allowed: add it to {prefix}.param.allowlist.pattern")
+        if key not in environment:
+            raise StartError(f"the variable {key} is not set: set it, or write the value itself")
+        return environment[key]
+    if kind not in (_FILE, _DIRECTORY):
+        raise StartError(
+            f"{prefix}.class={kind} is a Java class that kbroker does not have: name {_FILE}, "
+            "or DirectoryConfigProvider or EnvVarConfigProvider of the same package"
+        )
+    file = Path(os.path.abspath(path if kind == _FILE else os.path.join(path, key)))
+    allowed = given.get(f"{prefix}.param.allowed.paths") or "/"
+    if not any(file.is_relative_to(each.strip()) for each in allowed.split(",")):
+        raise StartError(f"the file {file} is not allowed: add it to {prefix}.param.allowed.paths")
+    if kind == _DIRECTORY:
+        return read_text(str(file))
+    values = parse_properties(read_small(path), path)
+    if key not in values:
+        raise StartError(f"{path} has no key {key}: add it, or write the value itself")
+    return values[key]
