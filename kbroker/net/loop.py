@@ -59,7 +59,7 @@ class LoopNet:
         try:
             call()
         except Exception as error:  # a door: one socket's failure ends what we do with it, nothing else
-            logger.exception("a socket is served no more", error, fd=sock.fileno())
+            logger.exception("socket callback failed", error, fd=sock.fileno())
             if sock.fileno() >= 0:
                 self.forget(sock)
 
@@ -110,7 +110,7 @@ def new_loop(turn: Turn) -> tuple[asyncio.AbstractEventLoop, Net]:
     """Return a new event loop and its `Net`: the one in `selector` on Linux, `LoopNet` elsewhere."""
     if sys.platform == "linux":
         net = SelectorNet(turn)
-        loop: asyncio.AbstractEventLoop = asyncio.SelectorEventLoop(net)
+        loop: asyncio.AbstractEventLoop = asyncio.SelectorEventLoop(net.selector)
         net.attach(loop)
         return loop, net
     loop = asyncio.new_event_loop()

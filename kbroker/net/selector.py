@@ -49,13 +49,15 @@ class _Watched:
         self.ended = ended
 
 
-class SelectorNet(selectors.EpollSelector):
-    """asyncio's own selector, which also serves the broker's sockets, inside `select`."""
+class SelectorNet:
+    """The broker's sockets, served inside `select` of the selector that asyncio is given."""
 
     def __init__(self, turn: Turn) -> None:
-        super().__init__()
+        # A compiled class cannot inherit from EpollSelector, so this replaces the method of one instance.
+        self.selector = cast(Any, selectors.EpollSelector())
+        self.selector.select = self.select
         self._turn = turn
-        self._epoll: select.epoll = self._selector  # type: ignore[attr-defined]  # the base class's own epoll
+        self._epoll: select.epoll = self.selector._selector
         self._loop: _Rounds | None = None
         self._calls: dict[int, _Watched] = {}  # by descriptor
         turn.attach(broke, monotonic=time.monotonic)
@@ -146,7 +148,7 @@ class SelectorNet(selectors.EpollSelector):
         for fd, event in events:
             ours = calls.get(fd)
             if ours is None:
-                key = self._fd_to_key.get(fd)  # type: ignore[attr-defined]  # the base class's own table
+                key = self.selector._fd_to_key.get(fd)
                 if key is not None:
                     ready = (event & ~select.EPOLLIN and selectors.EVENT_WRITE) | (
                         event & ~select.EPOLLOUT and selectors.EVENT_READ
@@ -182,7 +184,7 @@ class SelectorNet(selectors.EpollSelector):
             ours.ended()
 
     def _broke_at(self, fd: int, error: BaseException) -> None:
-        logger.exception("a socket is served no more", error, fd=fd)
+        logger.exception("socket callback failed", error, fd=fd)
         if self._calls.pop(fd, None) is not None:
             with suppress(OSError):  # closed already
                 self._epoll.unregister(fd)

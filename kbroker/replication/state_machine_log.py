@@ -285,7 +285,7 @@ class StateMachineLog:
                 try:
                     change.committed()
                 except Exception as raised:  # a door: the others count too
-                    logger.exception("a change was not taken over", raised, partition=str(self.tp))
+                    logger.exception("committed change not applied", raised, partition=str(self.tp))
                     in_doubt = True
             elif change.in_log or not error or change.answered:
                 in_doubt = True

@@ -256,7 +256,7 @@ def _drop(disk: Disk, folder: str, segments: list[Segment], at: int, end: int, w
         if kept is None:
             segment.remove()
         logger.warning(
-            "segment cut",
+            "segment truncated",
             folder=folder,
             offset=end,
             base=segment.base,

@@ -334,7 +334,7 @@ def test_a_socket_whose_callback_fails_is_no_longer_watched_and_the_others_are(h
     house.rounds()
 
     [record] = caplog.records
-    assert "served no more" in record.getMessage()
+    assert "socket callback failed" in record.getMessage()
     assert record.exc_info
     house.net.watch(house.ours, house.read)  # it may be watched again
     house.until(lambda: house.seen)

@@ -464,7 +464,7 @@ def test_a_copy_of_a_compacted_log_has_its_epochs_and_survives_a_power_cut(polic
         sim[2].power_cut("none")
         sim.start()
 
-        assert [] == sim[2].lines("torn tail") + sim[2].lines("segment cut")
+        assert [] == sim[2].lines("torn tail") + sim[2].lines("segment truncated")
         assert [0, 3, 6] == [start for _, start in replica(sim[2]).log.epochs.pairs]
         assert [b"7", b"8"] == stored(sim[2])
 
