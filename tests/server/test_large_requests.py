@@ -200,10 +200,8 @@ async def test_of_many_topics_those_that_are_missing_are_created(served):
 async def test_a_request_of_many_topics_that_makes_no_sense_is_refused_as_a_whole(served):
     response = await served.ask(metadata(*["t"] * MANY, None), 12)
 
-    assert ([ErrorCode.INVALID_REQUEST] * (MANY + 1), SLICES) <= (
-        [each.error_code for each in response.topics],
-        served.pauses,
-    )
+    assert [ErrorCode.INVALID_REQUEST] * (MANY + 1) == [each.error_code for each in response.topics]
+    assert SLICES <= served.pauses
 
 
 # -- groups
