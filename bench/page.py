@@ -1,0 +1,96 @@
+"""Write the tables of docs/performance.md from one run: `python -m bench.page .cache/bench/bench-TIME.json`.
+
+The page has a selection of the figures, under names that stand alone. Its text is not generated.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+from bench.metrics import BY_KEY
+
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "performance.md"
+
+Medians = Mapping[str, Mapping[str, float]]  # by metric, then by broker
+
+# The rows below each heading of the page.
+TABLES = {
+    "One broker": {
+        "produce": "produce 1 KiB records",
+        "fsync_produce": "produce 1 KiB records, with fsync",
+        "tls_produce": "produce 1 KiB records over TLS",
+        "produce_cpu": "broker CPU to produce 1 KiB records",
+        "small": "produce 100 B records",
+        "fetch": "fetch",
+        "tls_fetch": "fetch over TLS",
+        "fetch_cpu": "broker CPU to fetch",
+        "sync1": "round trips on 1 connection",
+        "sync16": "round trips on 16 connections",
+        "fsync_sync16": "round trips on 16 connections, with fsync",
+        "e2e_p50": "end-to-end latency, median",
+        "e2e_p99": "end-to-end latency, 99th percentile",
+        "commit_cpu": "broker CPU to commit the offsets of 10 partitions",
+        "compaction_100": "compact 100 B records, of which a tenth stays",
+    },
+    "Three brokers": {
+        "rf3_produce": "produce 1 KiB records",
+        "rf3_fsync_produce": "produce 1 KiB records, with fsync",
+        "rf3_sync1": "round trips on 1 connection",
+        "rf3_fsync_sync1": "round trips on 1 connection, with fsync",
+        "rf3_fsync_sync16": "round trips on 16 connections, with fsync",
+        "rf3_e2e_p99": "end-to-end latency, 99th percentile",
+        "rf3_fsync_e2e_p99": "end-to-end latency, 99th percentile, with fsync",
+        "failover": "kill of a leader to the next acknowledged record, median",
+    },
+    "A quiet client beside a loud one": {
+        "beside_100k_p99": "beside 100,000 records/s",
+        "fsync_beside_100k_p99": "beside 100,000 records/s, with fsync",
+        "beside_full_p99": "beside a client at full speed",
+        "fsync_beside_full_p99": "beside a client at full speed, with fsync",
+    },
+    "Start, memory, number of partitions": {
+        "start": "start of one broker to the first acknowledged record",
+        "cluster_start": "start of three brokers to the first acknowledged record",
+        "idle": "memory after the start",
+        "loaded": "memory after the loads of one broker",
+        "connection_kb": "memory of an idle connection",
+        "partition_used_kb": "memory of an idle partition that holds a record",
+    },
+}
+
+
+def filled(page: str, medians: Medians) -> str:
+    """Return the page with the first table below each heading replaced."""
+    missing = [key for rows in TABLES.values() for key in rows if "kbroker" not in medians.get(key, {})]
+    if missing:
+        raise SystemExit(f"this run lacks {', '.join(missing)}: run `make bench` without --only and --peer")
+    for heading, rows in TABLES.items():
+        lines = ["| | unit | Apache Kafka | kbroker | better |", "|---|---|--:|--:|---|"]
+        lines += [_row(key, name, medians) for key, name in rows.items()]
+        at = page.index(f"\n## {heading}\n")
+        page = page[:at] + re.sub(r"(?m)(^\|.*\n)+", "\n".join(lines) + "\n", page[at:], count=1)
+    return page
+
+
+def _row(key: str, name: str, medians: Medians) -> str:
+    metric = BY_KEY[key]
+    ours = medians[key]["kbroker"]
+    theirs = medians.get(key.replace("fsync_", ""), {}).get("kafka")  # Kafka never waits for an fsync
+    figures = ["" if value is None else f"{value:,.{metric.digits}f}" for value in (theirs, ours)]
+    better = ""
+    if theirs is not None:
+        factor = f"{max(ours, theirs) / min(ours, theirs):.1f}"
+        broker = "kbroker" if (ours > theirs) == metric.more_is_better else "Kafka"
+        better = "neither" if factor == "1.0" else f"{broker}, {factor}x"
+    return f"| {' | '.join([name, metric.unit, *figures, better])} |"
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        raise SystemExit(__doc__)
+    run = json.loads(Path(sys.argv[1]).read_text())
+    PAGE.write_text(filled(PAGE.read_text(), {key: each["median"] for key, each in run["metrics"].items()}))
