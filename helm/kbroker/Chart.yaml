@@ -3,7 +3,7 @@ name: kbroker
 description: A log broker that existing Kafka clients use unchanged
 type: application
 version: 0.2.0
-appVersion: 0.1.0
+appVersion: 0.2.0
 kubeVersion: ">=1.27.0-0"
 keywords: [kafka, broker, streaming]
 annotations:

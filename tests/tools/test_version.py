@@ -1,0 +1,76 @@
+"""One version names one set of formats, and package, chart, docs and changelog agree on it."""
+
+from __future__ import annotations
+
+import shutil
+
+import msgspec
+import pytest
+
+from kbroker import __version__
+from kbroker.cluster import commands
+from tools import formats, version
+
+
+@pytest.fixture
+def clone(tmp_path):
+    """A copy of the files that name the version."""
+    for file in (*version.MENTIONS, version.CHANGELOG):
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(version.ROOT / file, tmp_path / file)
+    return tmp_path
+
+
+def versions_in(root):
+    return {file: version.mentioned(root, file) for file in version.MENTIONS}
+
+
+def test_formats_and_feature_level_change_only_with_the_version():
+    assert version.recorded_formats() == formats.declared(), (
+        f"these are not the formats of {__version__}: raise it with `python -m tools.version NEW`, "
+        "or run `python -m tools.version --amend` if it is not released yet"
+    )
+
+
+def test_chart_docs_and_changelog_name_the_version_of_the_package():
+    assert {file: {__version__} for file in version.MENTIONS} == versions_in(version.ROOT)
+    assert __version__ == version.newest_changes()[0]
+
+
+class Later(msgspec.Struct, array_like=True, tag="later"):
+    broker: int
+
+
+@pytest.mark.parametrize(
+    "name, value, line",
+    [
+        ("features.LEVEL", 99, "cluster features.LEVEL = 99"),
+        ("raft.format.HEADER", b"new", "cluster format.HEADER = b'new'"),
+        ("commands._decoder", msgspec.msgpack.Decoder(commands.Command | Later), "Later(broker) tag later"),
+    ],
+    ids=["feature level", "header of a file", "command"],
+)
+def test_a_changed_format_is_noticed_and_recorded_with_the_next_version(
+    name, value, line, clone, monkeypatch
+):
+    before = formats.declared()
+    monkeypatch.setattr(f"kbroker.cluster.{name}", value)
+
+    version.raise_to("99.0.0", clone)
+
+    assert {line} == set(version.recorded_formats(clone)) - set(before)
+
+
+def test_one_command_raises_the_version_everywhere(clone):
+    version.raise_to("99.0.0", clone)
+
+    assert {file: {"99.0.0"} for file in version.MENTIONS} == versions_in(clone)
+    assert f"\n## 99.0.0\n\n## {__version__}\n" in (clone / version.CHANGELOG).read_text()
+
+
+@pytest.mark.parametrize("wanted", [__version__, "0.1.10", "v99.0.0", "99"])
+def test_a_version_that_is_not_higher_is_refused(wanted, clone):
+    with pytest.raises(SystemExit, match="give a higher"):
+        version.raise_to(wanted, clone)
+
+    assert __version__ == version.current(clone)

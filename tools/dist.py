@@ -1,0 +1,152 @@
+"""Build the files of a release into dist/: sdist, pure wheel, manylinux wheel and the Helm chart.
+
+The wheels are built from the sdist. Each Python package is installed outside the clone, where it must serve a record.
+dist/ gets its files only if all of that succeeds. Needs Linux, a C compiler and Python's headers.
+"""
+
+# ruff: noqa: T201 -- a command line
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import select
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tools import conda, version
+
+ROOT = version.ROOT
+DIST = ROOT / "dist"
+CONSTRAINTS = ROOT / "constraints.txt"
+COMPILE = "HATCH_BUILD_HOOK_ENABLE_CUSTOM"
+
+COMMAND_LIMIT_S = 1800  # the compiler needs minutes
+BROKER_LIMIT_S = 60
+
+
+def build(work: Path) -> list[Path]:
+    """Build and try all files in the folder `work`, and return them."""
+    chart = build_chart(work / "chart")
+    sdist = build_sdist(work / "sdist")
+    try_package(sdist, compiled=False)
+    pure = build_wheel(sdist, work / "pure", compiled=False)
+    try_package(pure, compiled=False)
+    manylinux = tag_manylinux(build_wheel(sdist, work / "linux", compiled=True), work / "manylinux")
+    try_package(manylinux, compiled=True)
+    return [sdist, pure, manylinux, chart]
+
+
+def build_chart(folder: Path) -> Path:
+    helm = shutil.which("helm") or conda.install(conda.HELM) / "helm"
+    _run(helm, "package", "helm/kbroker", "--destination", folder)
+    return _only_file(folder)
+
+
+def build_sdist(folder: Path) -> Path:
+    _python("hatchling", "build", "--target", "sdist", "--directory", folder)
+    return _only_file(folder)
+
+
+def build_wheel(sdist: Path, folder: Path, *, compiled: bool) -> Path:
+    """Build as a user's pip does, with the compiler that CI tests. pip's cache cannot tell the two kinds apart."""
+    print(f"building the {'compiled' if compiled else 'pure'} wheel", flush=True)
+    options = ("--no-deps", "--no-cache-dir", "--build-constraint", CONSTRAINTS, "--wheel-dir", folder)
+    _run(sys.executable, "-m", "pip", "wheel", *options, sdist, variables={COMPILE: str(compiled).lower()})
+    return _only_file(folder)
+
+
+def tag_manylinux(wheel: Path, folder: Path) -> Path:
+    """Tag a wheel with the oldest glibc that has its symbols. PyPI refuses the compiler's tag `linux_*`."""
+    _python("auditwheel", "repair", "--patcher", "none", "--wheel-dir", folder, wheel)
+    return _only_file(folder)
+
+
+def try_package(package: Path, *, compiled: bool) -> None:
+    """Install a package into a new environment, with the newest dependencies as users get them, and try its broker."""
+    print(f"installing and starting {package.name}", flush=True)
+    with tempfile.TemporaryDirectory(prefix="kbroker-installed-") as name:
+        folder = Path(name)
+        _python("venv", "--without-pip", folder / "venv")
+        _python("pip", "--python", folder / "venv", "install", "--no-compile", package)
+        try_command(folder / "venv/bin/kbroker", folder, compiled=compiled)
+
+
+def try_command(kbroker: Path, folder: Path, *, compiled: bool) -> None:
+    """Exit unless this command is the expected build, returns a record and stops cleanly."""
+    kind = "compiled" if compiled else "not compiled"
+    _expect("--version", f"kbroker {version.current()} ({kind})\n", _run(kbroker, "--version", cwd=folder))
+    start = [kbroker, "start", "--port", "0", "--data-dir", "data"]
+    environment = {**_environment(), "KBROKER_LOG_LEVEL": "warning"}
+    with subprocess.Popen(start, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True) as broker:
+        try:
+            ready, _, _ = select.select([broker.stdout], [], [], BROKER_LIMIT_S)
+            serving = re.search(r"serving on ([^,]+),", ready[0].readline() if ready else "")
+            if serving is None:
+                raise SystemExit("the installed broker did not start")
+            topic = ("greetings", "-b", serving[1])
+            _run(kbroker, "produce", *topic, cwd=folder, stdin="hello\n")
+            _expect("consume", "hello\n", _run(kbroker, "consume", *topic, "--stop-at-end", cwd=folder))
+            broker.terminate()
+            _expect("start", 0, broker.wait(BROKER_LIMIT_S))
+        finally:
+            broker.kill()
+
+
+def _expect(arguments: str, expected: object, found: object) -> None:
+    if expected != found:
+        raise SystemExit(f"the installed `kbroker {arguments}` gave {found!r} instead of {expected!r}")
+
+
+def _python(module: str, *arguments: str | Path) -> None:
+    _run(sys.executable, "-m", module, *arguments)
+
+
+def _run(
+    *words: str | Path, cwd: Path = ROOT, stdin: str = "", variables: dict[str, str] | None = None
+) -> str:
+    environment = _environment() | (variables or {})
+    done = subprocess.run(
+        words, cwd=cwd, env=environment, input=stdin, capture_output=True, text=True, timeout=COMMAND_LIMIT_S
+    )
+    if done.returncode:
+        raise SystemExit(f"{' '.join(map(str, words))} failed:\n{done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def _environment() -> dict[str, str]:
+    """Return the caller's variables, without those that would select another build or another broker."""
+    hidden = ("PYTHONPATH", "KBROKER_", "HATCH_BUILD_")
+    return {name: value for name, value in os.environ.items() if not name.startswith(hidden)}
+
+
+def _only_file(folder: Path) -> Path:
+    (file,) = folder.iterdir()
+    return file
+
+
+def main(argv: list[str]) -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--tag", help="the git tag of this release, which must be v and the version")
+    tag = parser.parse_args(argv).tag
+    if tag not in (None, f"v{version.current()}"):
+        raise SystemExit(
+            f"the tag {tag} is not v{version.current()}: run `python -m tools.version NEW`, then tag"
+        )
+    if sys.platform != "linux":
+        raise SystemExit(
+            "a manylinux wheel is built on Linux; `pip wheel --no-deps .` builds the pure one here"
+        )
+    with tempfile.TemporaryDirectory(prefix="kbroker-dist-") as work:
+        files = build(Path(work))
+        DIST.mkdir(exist_ok=True)
+        for file in files:
+            print(shutil.copy(file, DIST))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

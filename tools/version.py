@@ -1,0 +1,98 @@
+"""Print or raise the version, which is `kbroker.__version__`.
+
+python -m tools.version            print it
+python -m tools.version 1.2.0      raise it in package, chart, docs and changelog, and record its formats
+python -m tools.version --amend    record the formats again: only before this version is released, or after a rename
+python -m tools.version --notes    print its section of the changelog
+"""
+
+# ruff: noqa: T201 -- a command line
+
+from __future__ import annotations
+
+import argparse
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+SOURCE = "kbroker/__init__.py"
+CHANGELOG = "CHANGELOG.md"
+FORMATS = "tests/released/formats.txt"
+
+_NUMBER = r"\d+\.\d+\.\d+"
+# Each file that names the version, and a pattern of the text before it.
+MENTIONS = {
+    SOURCE: r'^__version__ = "',
+    "helm/kbroker/Chart.yaml": r"^version: |^appVersion: ",
+    "README.md": r"kbroker[ :]|Version ",
+    "docs/cli.md": r"^kbroker ",
+    "docs/kubernetes.md": r"\$IMAGE:",
+    "helm/gke/README.md": r"\$IMAGE:",
+    FORMATS: r"^# The formats of kbroker ",
+}
+
+
+def current(root: Path = ROOT) -> str:
+    (version,) = mentioned(root, SOURCE)
+    return version
+
+
+def mentioned(root: Path, file: str) -> set[str]:
+    """Return the versions that a file of MENTIONS names."""
+    return {version for _, version in _mention(file).findall((root / file).read_text())}
+
+
+def raise_to(version: str, root: Path = ROOT) -> None:
+    """Write a higher version into all files, and begin its section of the changelog."""
+    before = current(root)
+    if not re.fullmatch(_NUMBER, version) or _numbers(version) <= _numbers(before):
+        raise SystemExit(f"{version} does not follow {before}: give a higher MAJOR.MINOR.PATCH")
+    record_formats(root)
+    for file in MENTIONS:
+        path = root / file
+        path.write_text(_mention(file).sub(rf"\g<1>{version}", path.read_text()))
+    changelog = root / CHANGELOG
+    changelog.write_text(changelog.read_text().replace("\n## ", f"\n## {version}\n\n## ", 1))
+
+
+def record_formats(root: Path = ROOT) -> None:
+    from tools import formats  # needs kbroker's dependencies, which printing the version does not
+
+    head = f"# The formats of kbroker {current(root)}, written by `python -m tools.version`."
+    (root / FORMATS).write_text("\n".join([head, *formats.declared(), ""]))
+
+
+def recorded_formats(root: Path = ROOT) -> list[str]:
+    return (root / FORMATS).read_text().splitlines()[1:]
+
+
+def newest_changes(root: Path = ROOT) -> tuple[str, str]:
+    """Return the heading and the text of the changelog's first section."""
+    heading, _, text = (root / CHANGELOG).read_text().split("\n## ")[1].partition("\n")
+    return heading, text.strip()
+
+
+def _mention(file: str) -> re.Pattern[str]:
+    return re.compile(f"({MENTIONS[file]})({_NUMBER})", re.MULTILINE)
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(part) for part in version.split(".")]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("version", nargs="?")
+    choice.add_argument("--amend", action="store_true")
+    choice.add_argument("--notes", action="store_true")
+    arguments = parser.parse_args()
+    if arguments.version:
+        raise_to(arguments.version)
+    elif arguments.amend:
+        record_formats()
+    print(newest_changes()[1] if arguments.notes else current())
+
+
+if __name__ == "__main__":
+    main()
