@@ -15,10 +15,11 @@ import pytest
 from kbroker.config import Settings
 from kbroker.security.tls import build_server_context
 from kbroker.testing import Broker
+from tests.support import clients
 
 ROOT = Path(__file__).resolve().parent.parent
 CLIENTS = (ROOT / "docs/clients.md").read_text()
-OPERATING = (ROOT / "docs/operating.md").read_text()
+CERTIFICATES = (ROOT / "docs/certificates.md").read_text()
 TEXTS = [
     *ROOT.glob("*.md"),
     *(ROOT / "docs").rglob("*.md"),
@@ -39,12 +40,13 @@ def blocks(page, heading, language):
 
 def follow(recipe, folder):
     """Type the block's lines into a shell, up to the one that starts a broker."""
+    clients.require("openssl", "apt-get install openssl")
     typed = re.sub(r"^\$ ", "", recipe.partition("$ kbroker start")[0], flags=re.MULTILINE)
     subprocess.run(["sh", "-ec", typed], cwd=folder, check=True, capture_output=True, timeout=LIMIT_S)
 
 
 def recipe_with(text):
-    (found,) = [block for block in blocks(OPERATING, "TLS", "console") if text in block]
+    (found,) = [block for block in blocks(CERTIFICATES, "With openssl", "console") if text in block]
     return found
 
 
@@ -93,7 +95,9 @@ def test_the_certificate_of_a_broker_alone_is_accepted_by_strict_clients(tmp_pat
 def test_certificates_of_both_sides_are_accepted_by_strict_clients_and_a_strict_broker(tmp_path):
     """RFC 5280: an authority says what its key is for. OpenSSL's `req -x509` does not by itself."""
     follow(recipe_with("our authority"), tmp_path)
-    (properties,) = [block for block in blocks(OPERATING, "TLS", "properties") if "listeners=" in block]
+    (properties,) = [
+        block for block in blocks(CERTIFICATES, "Mutual TLS", "properties") if "listeners=" in block
+    ]
     (tmp_path / "server.properties").write_text(properties.replace("/etc/kbroker", str(tmp_path)))
     server = build_server_context(Settings.load(tmp_path / "server.properties").tls("SSL"))
     client = ssl.create_default_context(cafile=tmp_path / "ca.pem")
