@@ -35,6 +35,7 @@ from kbroker.children.ports import reserve_port
 HERE = Path(__file__).resolve().parent
 HOME = HERE.parent / ".cache" / "kafka"
 POM = HERE / "kafka-pom.xml"  # which jars
+LOG4J = HERE / "kafka-log4j2.xml"
 LIBS = HOME / "libs"  # them, and a copy of POM, written last
 RUNNING = HOME / "running"  # one <port>.json per broker: its pid and folder
 
@@ -46,7 +47,7 @@ STOP_S_MAX = 20
 HEAP = "512m"
 
 # As Kafka's own start script has them.
-JVM_FLAGS = (
+BROKER_FLAGS = (
     "-server",
     "-XX:+UseG1GC",
     "-XX:MaxGCPauseMillis=20",
@@ -54,17 +55,8 @@ JVM_FLAGS = (
     "-XX:+ExplicitGCInvokesConcurrent",
     "-XX:MaxInlineLevel=15",
 )
-
-LOG4J = """<?xml version="1.0" encoding="UTF-8"?>
-<Configuration>
-  <Appenders>
-    <Console name="out"><PatternLayout pattern="%d %p %m (%c)%n%throwable"/></Console>
-  </Appenders>
-  <Loggers>
-    <Root level="WARN"><AppenderRef ref="out"/></Root>
-  </Loggers>
-</Configuration>
-"""
+# Clients and tools run for seconds: the optimizing compiler would cost more CPU than it saves.
+CLIENT_FLAGS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 
 # What makes a single broker behave in tests as a cluster does in production: internal topics with one replica,
 # no wait for a group's first members. Everything else stays at Kafka's own defaults.
@@ -136,19 +128,15 @@ def _download() -> None:
         (work / "pom.xml").rename(LIBS / POM.name)
 
 
-def java(main_class: str, *args: str, heap: str = "256m", log4j: Path | None = None) -> list[str]:
+def java(main_class: str, *args: str, heap: str = "256m", flags: tuple[str, ...] = CLIENT_FLAGS) -> list[str]:
     """The command line that runs a class from Kafka's jars."""
     if why := missing():
         raise KafkaUnavailable(why)
-    if log4j is None:
-        log4j = HOME / "log4j2.xml"
-        if not log4j.exists():
-            log4j.write_text(LOG4J)
     return [
         "java",
         f"-Xmx{heap}",
-        f"-Dlog4j2.configurationFile={log4j}",
-        *JVM_FLAGS,
+        f"-Dlog4j2.configurationFile={LOG4J}",
+        *flags,
         "-cp",
         f"{LIBS}/*",
         main_class,
@@ -241,7 +229,6 @@ class Kafka:
             HOME.mkdir(parents=True, exist_ok=True)
             self._folder = Path(tempfile.mkdtemp(prefix=f"broker-{self.port}-", dir=HOME))
         self.folder.mkdir(parents=True, exist_ok=True)
-        (self.folder / "log4j2.xml").write_text(LOG4J)
         (self.folder / "server.properties").write_text(
             "".join(f"{k}={v}\n" for k, v in self._properties().items())
         )
@@ -254,9 +241,11 @@ class Kafka:
         _refuse_taken(self.port, self.tls_port, self.controller_port)
         self.prepare()
         command = java(
-            "kafka.Kafka", str(self._server_properties), heap=self._heap, log4j=self.folder / "log4j2.xml"
+            "kafka.Kafka",
+            str(self._server_properties),
+            heap=self._heap,
+            flags=(f"-Xms{self._heap}", *BROKER_FLAGS),
         )
-        command.insert(1, f"-Xms{self._heap}")
         with (self.folder / "kafka.log").open("ab") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True

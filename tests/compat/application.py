@@ -105,7 +105,7 @@ def java_application(
     command = kafka.java(main_class, *args)
     if classes is not None:
         command[command.index("-cp") + 1] += f":{classes}"
-    return Application(name, [command[0], "-XX:TieredStopAtLevel=1", *command[1:]], folder)
+    return Application(name, command, folder)
 
 
 class Looker:

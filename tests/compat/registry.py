@@ -104,8 +104,7 @@ def _kcat() -> list[str]:
 def _console() -> list[str]:
     if why := kafka.missing():
         require("Kafka's console consumer", why.partition(": ")[2], found=False)
-    command = kafka.java("org.apache.kafka.tools.consumer.ConsoleConsumer")
-    return [command[0], "-XX:TieredStopAtLevel=1", *command[1:]]
+    return kafka.java("org.apache.kafka.tools.consumer.ConsoleConsumer")
 
 
 def java_classes(name: str, sources: list[Path]) -> Path:
@@ -123,7 +122,7 @@ def _java() -> list[str]:
     classes = java_classes("java", sorted(DRIVERS.glob("*.java")))
     command = kafka.java("Driver")
     command[command.index("-cp") + 1] += f":{classes}"
-    return [command[0], "-XX:TieredStopAtLevel=1", *command[1:]]
+    return command
 
 
 def require_go() -> None:
