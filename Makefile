@@ -144,7 +144,6 @@ kubernetes: $(DEV_STAMP)  ## the Helm chart on a real Kubernetes (tests/kubernet
 	$(PYTEST) $(KUBERNETES_TESTS) -rfEs $(PYTEST_ARGS)
 
 dist: $(DEV_STAMP)  ## sdist, wheels and the chart's package in dist/, each tried outside the clone
-	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --group dist
 	$(BIN)/python -m tools.dist $(ARGS)
 
 bench: $(COMPILED_STAMP)  ## kbroker, compiled, and Apache Kafka in turn, as ratios (needs Java and Go; ARGS=--source: not compiled)
