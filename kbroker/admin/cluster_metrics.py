@@ -16,6 +16,7 @@ def cluster_metrics(services: Services) -> Iterator[bytes]:
     yield render(m.BROKERS, len(state.brokers)) + render(m.FENCED, len(state.brokers) - len(state.unfenced))
     yield render(m.CONTROLLER, services.cluster.leader) + render(m.TOPICS, len(state.topics))
     yield render(m.CLUSTER_TERM, status.term) + render(m.CLUSTER_INDEX, status.index)
+    yield render(m.CLUSTER_REPAIRS, status.repairs)
     replicator = services.partitions.replicator
     counters = ReplicationCounters() if replicator is None else replicator.counters
     yield render_labelled(m.ISR_CHANGES, {"shrink": counters.shrinks, "expand": counters.expansions})

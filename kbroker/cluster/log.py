@@ -36,6 +36,7 @@ class LogStatus:
     voters: tuple[MemberStatus, ...] = ()  # all of them, by id
     observers: tuple[MemberStatus, ...] = ()  # brokers without a vote that are connected to the leader
     learning: bool = False  # this voter lost entries with its disk, and does not vote until it has caught up
+    repairs: int = 0  # times that this broker's journal was found damaged
 
 
 class ReplicatedLog(Protocol):

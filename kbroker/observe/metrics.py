@@ -105,6 +105,10 @@ CLUSTER_INDEX = _cluster.add(
     Gauge, "kbroker_cluster_log_index",
     help="Last entry of the cluster's log that this broker has applied.",
 )
+CLUSTER_REPAIRS = _cluster.add(
+    Counter, "kbroker_cluster_log_repairs_total",
+    help="Times that this broker found its Raft journal damaged, and wrote or copied it anew.",
+)
 LEADERLESS = _cluster.add(
     Gauge, "kbroker_leaderless_partitions",
     help="Partitions of the whole cluster that have no leader.",

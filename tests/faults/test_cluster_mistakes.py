@@ -26,7 +26,9 @@ def refusal_of(cluster, node_id):
     after = contents(cluster[node_id].data_dir)
     journal = cluster[node_id].data_dir / "cluster" / "raft.journal"  # a start may add its vote
     assert after.get(journal, b"").startswith(before.pop(journal, b""))
-    assert [] == [path for path in before if before[path] != after.get(path)]
+    assert [] == [
+        path for path in before if before[path] != after.get(path) and not path.match("raft.synced.*")
+    ]
     [line] = str(refused.value).splitlines()
     return line
 
@@ -58,7 +60,7 @@ def test_a_broker_that_ran_alone_cannot_take_a_voters_place(cluster, new_cluster
     assert_goes_on(cluster)
 
 
-def test_a_damaged_journal_stops_the_start_and_the_named_cure_works(cluster):
+def test_a_damaged_journal_is_kept_and_the_broker_rejoins(cluster):
     cluster.create_topic("t", 3)
     send(cluster, "t", b"v", range(3))
     cluster.stop(2)
@@ -67,10 +69,9 @@ def test_a_damaged_journal_stops_the_start_and_the_named_cure_works(cluster):
     content[40] ^= 0xFF
     journal.write_bytes(content)
 
-    assert f"{journal} is damaged" in refusal_of(cluster, 2)
-
-    journal.unlink()
     cluster.start(2)
+
+    assert content == journal.with_suffix(".journal.damaged").read_bytes()
     assert [b"v"] * 3 == values(cluster, "t")
 
 

@@ -93,7 +93,7 @@ class Process:
         def finish():
             try:
                 result = work()
-            except OSError as error:
+            except (OSError, format.Damaged) as error:
                 done(None, error)
             else:
                 done(result, None)

@@ -40,6 +40,7 @@ class Enrollment:
         cluster_id: str | None,
         alone: LocalLog | None,
         may_form: bool,
+        damage: StartError | None,  # of the journal on the disk, which counts as missing
     ) -> None:
         self.start_id = random.getrandbits(62)
         self._folder = folder
@@ -49,7 +50,8 @@ class Enrollment:
         self._send = send
         self._cluster_id = alone.state.cluster_id if alone else cluster_id
         self._alone = alone
-        self._may_form = may_form
+        self._may_form = may_form and damage is None
+        self._damage = damage
         self._heard: dict[int, Hello] = {}  # the latest on each link
         self._told: dict[int, Standing] = {}
         self._hellos_sent = 0
@@ -115,7 +117,10 @@ class Enrollment:
 
     def refusal(self) -> StartError | None:
         """Return why this broker cannot be part of the cluster."""
-        why = forming.refusal(self._peers.node_id, self._peers.voters, self._standings(), self._folder)
+        voters, standings = self._peers.voters, self._standings()
+        if self._damage is not None and forming.has_no_log(voters, standings):
+            return self._damage
+        why = forming.refusal(self._peers.node_id, voters, standings, self._folder)
         return None if why is None else StartError(why)
 
     def source(self) -> forming.Source | None:

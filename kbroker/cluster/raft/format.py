@@ -23,6 +23,17 @@ UNDECODABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 62)]
 
 
+class Damaged(StartError):
+    """A journal's file lacks what was synced. A broker copies the log anew; the message is for cases without a source."""
+
+    def __init__(self, path: str, why: str) -> None:
+        super().__init__(
+            f"{path} is damaged ({why}): start this broker while the other voters run, and it copies the cluster's "
+            "log from them; without a majority, recover from another broker's directory or restore a copy"
+        )
+        self.why = why
+
+
 class Origin(msgspec.Struct, frozen=True, array_like=True):
     """The facts that are fixed when a cluster is formed."""
 
@@ -90,36 +101,28 @@ def frame(record: Head | Write) -> bytes:
 
 
 def read(data: bytes, path: str) -> Stored:
-    """Return the content of a file. A torn last frame is left out; other damage is a StartError."""
+    """Return the content of a file. A torn last frame is left out; other damage raises Damaged."""
     if not data.startswith(HEADER):
         if data.startswith(HEADER[:-1]) and data[: len(HEADER)] > HEADER:
             raise journal.newer(path, f"format {data[len(HEADER) - 1]}, {HEADER[-1]} is known")
-        raise damaged(path, "its header is wrong")
+        raise Damaged(path, "its header is wrong")
     bodies, end = journal.whole_frames(data, len(HEADER))
     if not bodies:
-        raise damaged(path, "its snapshot has a bad checksum")
+        raise Damaged(path, "its snapshot has a bad checksum")
     if journal.was_synced(data, end):
-        raise damaged(path, f"a bad checksum at byte {end}, before what was acknowledged later")
+        raise Damaged(path, f"a bad checksum at byte {end}, before what was acknowledged later")
     try:
         head = msgspec.msgpack.decode(bodies[0][1:], type=Head)
         writes = [head.write, *(msgspec.msgpack.decode(body[1:], type=Write) for body in bodies[1:])]
     except UNDECODABLE as error:
-        raise damaged(path, str(error)) from error
+        raise Damaged(path, str(error)) from error
     entries: list[tuple[int, bytes]] = []
     for write in writes:
         kept = write.first_index - head.snapshot.index - 1
         if not 0 <= kept <= len(entries):
-            raise damaged(path, f"entries before {write.first_index} are missing")
+            raise Damaged(path, f"entries before {write.first_index} are missing")
         entries[kept:] = write.entries
     last = writes[-1]
     if not 0 <= last.commit_index - head.snapshot.index <= len(entries):
-        raise damaged(path, f"the committed entry {last.commit_index} is missing")
+        raise Damaged(path, f"the committed entry {last.commit_index} is missing")
     return Stored(head.origin, head.snapshot, last.ballot, last.commit_index, entries, end)
-
-
-def damaged(path: str, why: str) -> StartError:
-    """Return the StartError for a damaged Raft journal."""
-    return StartError(
-        f"{path} is damaged ({why}): move it away and start again while the other voters run, "
-        "and this broker copies the cluster's log from them; without a majority, recover from another broker's directory"
-    )

@@ -55,8 +55,7 @@ def refusal(node_id: int, voters: Voters, standings: Mapping[int, Standing], fol
             f"{folder} holds another log than that of {brokers(foreign)}, as after `kbroker recover`: "
             "remove that folder, and this broker joins them"
         )
-    no_log = not any(each.origin or each.ran_alone for each in standings.values())
-    if not own.may_form and no_log and sorted(standings) == list(voters):
+    if not own.may_form and has_no_log(voters, standings):
         return (
             f"the data directory holds partitions, and neither {folder} nor another voter has a log that knows their "
             "topics: put that folder back, or start this broker once alone so that it adopts them"
@@ -69,6 +68,13 @@ def refusal(node_id: int, voters: Voters, standings: Mapping[int, Standing], fol
                     "all the same kbroker.cluster.id or none, and start the wrong one on an empty data directory"
                 )
     return None
+
+
+def has_no_log(voters: Voters, standings: Mapping[int, Standing]) -> bool:
+    """Tell whether all voters have answered, and none has a log."""
+    return sorted(standings) == list(voters) and not any(
+        each.origin or each.ran_alone for each in standings.values()
+    )
 
 
 def _refusal_of_single(

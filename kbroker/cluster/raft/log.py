@@ -91,25 +91,25 @@ class RaftLog:
         self._committed: deque[tuple[int, Snapshot | tuple[int, bytes]]] = deque()
         self._core: Core | None = None  # None until there is a journal
 
-        # A thread of its own: a vote must not wait behind the partitions' flushes.
         self._store = Store(
             folder,
             disk=disk,
-            threads=threads.pool("raft", 1),
+            threads=threads,
             clock=clock,
             on_synced=self._wake,
             on_failure=self._fail,
         )
         journal = self._journal = self._store.journal
-        # A peer knew this voter in a later state than its disk held. An earlier process may have learned that.
-        self.restored = journal.ballot.learning
+        damage = self._store.damage
+        # This broker was in a later state than its disk holds. An earlier process may have learned that.
+        self.restored = journal.ballot.learning or damage is not None
         self._time = RaftTime(clock, lambda: self._store.write_seconds)
         self._outbox = Outbox(peers, self._store)
         self._download = Download(clock, self._outbox.send)
         self._machine = StateMachine()
         self.state = self._machine.state
         alone = None
-        if any(is_local_file(name) for name in disk.list(folder)):
+        if damage is None and any(is_local_file(name) for name in disk.list(folder)):
             alone = LocalLog(
                 folder,
                 node_id=peers.node_id,
@@ -127,6 +127,7 @@ class RaftLog:
             cluster_id=cluster_id,
             alone=alone,
             may_form=may_form,
+            damage=damage,
         )
         self._proposals = Proposals(peers.node_id, self._enrollment.start_id, clock)
         if journal.origin is not None:
@@ -158,6 +159,7 @@ class RaftLog:
             voters=voters,
             observers=tuple(members.values()),
             learning=self._journal.ballot.learning,
+            repairs=self._store.repairs,
         )
 
     def waiting_for(self) -> str:

@@ -2,11 +2,13 @@
 
 A write that lacks space or a descriptor is tried again, and the broker is silent in Raft until it succeeds. Any other
 failure, and every failed fsync, stops the store for good.
+
+A file that is found damaged while the broker runs is written anew from memory. One that is damaged at the start counts
+as missing, and stays untouched until the log has been copied from another broker.
 """
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import NamedTuple
@@ -14,6 +16,7 @@ from typing import NamedTuple
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.raft import format
 from kbroker.cluster.raft.journal import Journal
+from kbroker.cluster.raft.mark import Synced, SyncMark
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, NotOpened, Threads
 from kbroker.storage.failures import FULL, cure_of, passes
@@ -27,12 +30,15 @@ RESERVE_BYTES = 256 << 10
 RESERVE_FREE_BYTES = 4 << 20
 # Time for which the duration of the last write counts as the speed of the disk.
 SPEED_KNOWN_SECONDS = 10.0
+# Time between two checks of the file. Damage that waits for the next start could meet that of another voter.
+CHECK_SECONDS = 60.0
 
 
 class _Job(NamedTuple):
     """One write: a new file, a frame to append, or both, where the frame serves if there is no room for the file."""
 
     version: int
+    snapshot_index: int  # of `content`
     content: bytes | None
     frame: bytes | None
 
@@ -42,7 +48,7 @@ class _NoRoom(OSError):
 
 
 class Store:
-    """The file of a `Journal`. The constructor reads it, and raises StartError if it is damaged."""
+    """The file of a `Journal`. The constructor reads it, and raises StartError if a newer version wrote it."""
 
     def __init__(
         self,
@@ -55,22 +61,35 @@ class Store:
         on_failure: Callable[[str, BaseException], None],
     ) -> None:
         self.path = f"{folder}/{RAFT_JOURNAL}"
-        self.size = 0  # bytes of the file that are synced
+        self.damage: format.Damaged | None = None  # that the start found
+        self.repairs = 0  # times that the file was found damaged
+        self.lacks_room = False  # a write waits for space or for a descriptor
         self.appended_bytes = 0  # since the last snapshot
         self.synced_version = 0  # of the journal
         self._folder = folder
         self._reserve = f"{folder}/raft.reserve"
         self._disk = disk
-        self._threads = threads
+        # Threads of their own: a vote must not wait behind the partitions' flushes, or behind the mark's.
+        self._threads = threads.pool("raft", 1)
+        self._mark_threads = threads.pool("raft mark", 1)
         self._clock = clock
         self._on_synced = on_synced
         self._on_failure = on_failure
         self._busy = False
         self._closed = False
-        self._lacks_room = False
+        self._synced = Synced()
+        self._mark = SyncMark(disk, folder)
+        self._mark_syncing = False
+        self._rewrite_due = False
+        self._check_at = clock.monotonic() + CHECK_SECONDS
         self._last_write = (0.0, 0.0)  # when it began and ended
         self.journal = Journal(self._read())
         self._snapshot_index = self.journal.snapshot.index  # the last that was handed to a write
+
+    @property
+    def size(self) -> int:
+        """The bytes of the file that are synced."""
+        return self._synced.size
 
     @property
     def write_seconds(self) -> float:
@@ -79,18 +98,22 @@ class Store:
         return ended - began if self._clock.monotonic() - ended < SPEED_KNOWN_SECONDS else 0.0
 
     def write(self) -> None:
-        """Begin to write the journal's changes, unless a write is under way."""
+        """Begin to write the journal's changes, or to check the file, unless a write is under way."""
         journal = self.journal
         compacted = journal.snapshot.index != self._snapshot_index
-        if self._busy or not (compacted or journal.version > self.synced_version):
+        if self._busy or self._closed:
+            return
+        if not (compacted or self._rewrite_due or journal.version > self.synced_version):
+            self._check_if_due()
             return
         self._busy = True
         self._snapshot_index = journal.snapshot.index
-        reset = journal.reset_version > self.synced_version
+        reset = self._rewrite_due or journal.reset_version > self.synced_version
+        self._rewrite_due = False
         frame = format.frame(journal.take_write())
         content = format.HEADER + format.frame(journal.head()) if compacted or reset else None
         self.appended_bytes = 0 if content else self.appended_bytes + len(frame)
-        self._begin(_Job(journal.version, content, None if reset else frame))
+        self._begin(_Job(journal.version, journal.snapshot.index, content, None if reset else frame))
 
     def compact(self, snapshot: format.Snapshot) -> None:
         """Let the next write begin a new file with this snapshot."""
@@ -108,9 +131,21 @@ class Store:
         # What is found may have survived in the page cache only; from here on it counts as durable.
         disk.sync_dir(self._folder.rpartition("/")[0] or "/")
         if not disk.exists(self.path):
+            self._mark.remove()
             return None
         data = disk.read(self.path)
-        stored = format.read(data, self.path)
+        try:
+            stored = _read_whole(data, self._mark.read(), self.path)
+        except format.Damaged as damage:
+            logger.error(
+                "Raft journal is damaged: no vote until the log is copied from the controller",
+                path=self.path,
+                why=damage.why,
+                cure="keep the other voters running, and check this disk",
+            )
+            self.damage = damage
+            self.repairs += 1
+            return None
         with closing(disk.open(self.path)) as file:
             if stored.end < len(data):
                 logger.warning(
@@ -120,7 +155,7 @@ class Store:
             file.sync()
         disk.sync_dir(self._folder)
         remove_local_log(disk, self._folder)
-        self.size = stored.end
+        self._synced = Synced(stored.snapshot.index).extended(data[: stored.end])
         self.appended_bytes = stored.end - len(stored.snapshot.data)
         return stored
 
@@ -134,24 +169,68 @@ class Store:
             return
         now = self._clock.monotonic()
         if error is None:
-            self._busy = self._lacks_room = False
+            self._busy = self.lacks_room = False
             self._last_write = began, now
             self.synced_version = job.version
             self._on_synced()
+            self._sync_mark()
+        elif isinstance(error, format.Damaged):
+            self._checked(None, error)
         elif isinstance(error, _NoRoom | NotOpened) and passes(error):
-            if not self._lacks_room:
+            if not self.lacks_room:
                 logger.error(
                     "Raft journal not written; trying again",
                     path=self.path,
                     why=error.strerror,
                     cure=cure_of(error),
                 )
-            self._lacks_room = True
+            self.lacks_room = True
             self._clock.call_at(now + RETRY_SECONDS, lambda: self._begin(job))
         else:
             self._on_failure(f"the cluster log was not written: {error}", error)
 
+    def _sync_mark(self) -> None:
+        """Make the mark durable. No message waits for that."""
+        version = self.synced_version
+
+        def ended(_: None, error: BaseException | None) -> None:
+            self._mark_syncing = False
+            if self._closed:
+                return
+            if error is not None and not (isinstance(error, NotOpened) and passes(error)):
+                self._on_failure(f"the cluster log was not written: {error}", error)
+            elif self.synced_version > version:
+                self._sync_mark()
+
+        if not self._mark_syncing:
+            self._mark_syncing = True
+            self._mark_threads.run(lambda: self._disk.sync_dir(self._folder), ended)
+
+    def _check_if_due(self) -> None:
+        now = self._clock.monotonic()
+        if self.size and now >= self._check_at:
+            self._busy, self._check_at = True, now + CHECK_SECONDS
+            self._threads.run(self._check, self._checked)
+
+    def _checked(self, _: None, error: BaseException | None) -> None:
+        self._busy = False
+        if error is not None and not (isinstance(error, OSError) and passes(error)) and not self._closed:
+            why = error.why if isinstance(error, format.Damaged) else str(error)
+            logger.error(
+                "Raft journal written anew: its file is damaged",
+                path=self.path,
+                why=why,
+                cure="check this disk",
+            )
+            self._rewrite_due = True
+            self.repairs += 1
+        self.write()
+
     # In a thread -----------------------------------------------------------------------------------------------
+
+    def _check(self) -> None:
+        if not self._synced.is_start_of(self._disk.read(self.path)):
+            raise format.Damaged(self.path, "its checksum is wrong")
 
     def _work(self, job: _Job) -> None:
         if self._closed:
@@ -166,6 +245,8 @@ class Store:
         else:
             with suppress(OSError):  # tried again after the next write
                 self._keep_reserve()
+        with suppress(OSError):  # a mark may lag
+            self._mark.move(self._synced)
 
     def _keep_reserve(self) -> None:
         disk, path = self._disk, self._reserve
@@ -178,7 +259,7 @@ class Store:
     def _write(self, job: _Job) -> None:
         if job.content is not None:
             try:
-                self._replace(job.content)
+                self._replace(job.content, job.snapshot_index)
                 return
             except _NoRoom as error:
                 if job.frame is None:
@@ -189,22 +270,37 @@ class Store:
         self._append(job.frame)
 
     def _append(self, frame: bytes) -> None:
+        if not self._disk.exists(self.path):
+            raise format.Damaged(self.path, "it was removed")
         with closing(self._disk.open(self.path)) as file:
             if file.size < self.size:
-                raise OSError(errno.EIO, "it was cut short or replaced", self.path)
+                raise format.Damaged(self.path, "it was shortened or replaced")
             with _needing_room():
                 if file.size > self.size:  # the rest of an attempt that failed
                     file.truncate(self.size)
                 file.append([frame])
             file.sync()
-        self.size += len(frame)
+        self._synced = self._synced.extended(frame)
 
-    def _replace(self, content: bytes) -> None:
+    def _replace(self, content: bytes, snapshot_index: int) -> None:
+        if self.damage is not None and not self.size and self._disk.exists(self.path):
+            with _needing_room():
+                self._disk.rename(self.path, f"{self.path}.damaged")
         write_whole(self._disk, self.path, content)
-        self.size = len(content)
+        self._synced = Synced(snapshot_index).extended(content)
         self._disk.sync_dir(self._folder)
         with suppress(OSError):  # the next start removes them
             remove_local_log(self._disk, self._folder)
+
+
+def _read_whole(data: bytes, marked: Synced | None, path: str) -> format.Stored:
+    """Return the content of a file. Raise Damaged unless it has all that was marked as synced."""
+    if marked is not None and not data.startswith(format.HEADER):  # the mark names the format
+        raise format.Damaged(path, "its header is wrong")
+    stored = format.read(data, path)
+    if marked is not None and stored.snapshot.index <= marked.snapshot_index and not marked.is_start_of(data):
+        raise format.Damaged(path, f"it differs from the {marked.size} bytes that were synced")
+    return stored
 
 
 def write_whole(disk: Disk, path: str, content: bytes) -> None:

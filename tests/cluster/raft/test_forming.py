@@ -78,7 +78,7 @@ def test_a_broker_that_ran_alone_leads_first_and_the_others_get_its_topics():
     assert (2, "alone", ["raft.journal", "raft.reserve"]) == (
         group.leader,
         group.processes[0].joined,
-        group.disks[2].list(FOLDER),
+        [name for name in group.disks[2].list(FOLDER) if not name.startswith("raft.synced")],
     )
 
 

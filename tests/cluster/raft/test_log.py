@@ -9,7 +9,7 @@ from kbroker.cluster.raft import machine, proposals, transfer
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode, ProtocolError
-from tests.support.raft import Answer, Group, create
+from tests.support.raft import PATH, Answer, Group, create
 
 
 @pytest.mark.parametrize("proposer", [0, 1, 3], ids=["leader", "follower", "observer"])
@@ -48,7 +48,7 @@ def test_a_thousand_proposals_share_their_writes(group):
     answers = [group.propose(0, create(f"t{number}")) for number in range(1000)]
     group.until(lambda: answers[-1].ok)
 
-    assert ["append", "sync"] == [what for what, _ in group.disks[0].log]
+    assert ["append", "sync"] == [what for what, path in group.disks[0].log if path == PATH]
 
 
 def test_a_snapshot_of_fifty_thousand_partitions_reaches_a_new_broker_in_pieces(

@@ -12,7 +12,7 @@ from kbroker.cluster.commands import DeleteTopics
 from kbroker.cluster.raft import format, machine
 from kbroker.cluster.raft import messages as m
 from kbroker.errors import ErrorCode, StartError
-from tests.support.raft import PATH, Group, create
+from tests.support.raft import FOLDER, PATH, Group, create
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -32,7 +32,7 @@ def test_a_power_cut_at_any_step_of_appending_and_compacting_loses_no_acknowledg
             break
 
         assert {name for name, answer in answers.items() if answer.ok} <= set(group.start().converge())
-    assert 3 <= sum(what == "rename" for what, _ in group.disks[0].log)
+    assert 3 <= sum(what == "rename" and PATH in path for what, path in group.disks[0].log)
 
 
 def test_a_power_cut_at_any_step_of_installing_a_snapshot_leaves_a_journal_that_opens(small_journal):
@@ -74,36 +74,6 @@ def test_a_vote_survives_a_power_cut_at_the_moment_when_it_is_sent(group):
     assert (1, 0, m.Vote(9)) not in group.sent
 
 
-def test_a_wrong_bit_anywhere_before_the_last_write_stops_the_start_and_leaves_the_file(group):
-    group.commit(0, create("a"))
-    size = group.disks[1].size(PATH)
-    group.commit(0, create("b"))
-    group.crash(1)
-    data = group.disks[1].find(PATH).data
-
-    for at in range(size):
-        data[at] ^= 1
-        damaged = bytes(data)
-        with pytest.raises(
-            StartError, match=r"raft\.journal is damaged \(.*\): move it away and start again"
-        ):
-            group.start(1)
-        assert damaged == group.disks[1].read(PATH)
-        data[at] ^= 1
-
-    group.disks[1].rename(PATH, "/damaged")
-    assert ["a", "b"] == group.start(1).converge()
-
-
-def test_a_damaged_last_write_is_named_and_the_voter_catches_up_before_it_votes(group, caplog):
-    group.commit(0, create("t"))
-    group.crash(1)
-    group.disks[1].find(PATH).data[-1] ^= 1
-
-    assert (["t"], True) == (group.start(1).converge(), group[1].restored)
-    assert "unfinished write cut off the Raft journal" in caplog.text
-
-
 def test_a_missing_frame_is_damage(group):
     for name in "ab":
         group.commit(0, create(name))
@@ -134,12 +104,12 @@ def test_a_failed_fsync_stops_the_log_and_the_others_go_on(group, code):
     assert group.processes[0].failed.startswith("the cluster log was not written")
 
 
-def test_a_journal_that_is_removed_below_the_broker_stops_the_log(group):
-    group.disks[1].remove(PATH)
+def test_a_folder_that_is_removed_below_the_broker_stops_the_log(group):
+    group.disks[1].rename(FOLDER, "/elsewhere")
 
     group.commit(0, create("t"))
 
-    assert "no such file" in group.processes[1].failed
+    assert group.processes[1].failed.startswith("the cluster log was not written")
 
 
 @pytest.mark.parametrize("lack", ["capacity", "no_descriptors"])
