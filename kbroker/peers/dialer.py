@@ -22,6 +22,8 @@ PAUSE_SECONDS_MAX = 1.0
 MEMBER_ATTEMPTS = 4
 # Threads that resolve names: a name server that is slow for one name must not hold up the others.
 RESOLVERS_MAX = 4
+# Time that a broker's configured or advertised address gets before the address at which it was seen is tried too.
+HEAD_START_SECONDS = 0.1
 
 # Gets a failed attempt: the wanted broker (None: a seed), the refusal, the broker that answered.
 OnFailure = Callable[[BrokerId | None, Refusal, int | None], None]
@@ -79,13 +81,50 @@ class Dialer:
         self._met = {address: met for address, met in self._met.items() if met != peer}
         self._later(peer, after_seconds, partial(self._attempt, peer, 0))
 
+    def moved(self, peer: BrokerId, address: Address) -> None:
+        """Try a voter's new address without waiting for an attempt that hangs at its old one."""
+
+        def try_it() -> None:
+            if peer in self._under_way and peer not in self._connected and not self._closed:
+                self._handshakes.open(*address, peer, lambda refusal, by: None)
+
+        self._clock.call_at(self._clock.monotonic() + HEAD_START_SECONDS, try_it)
+
     def reach(self, peer: BrokerId, done: Done, take: Take | None = None) -> None:
-        """Try each address of a broker once, until one leads to it."""
+        """Try each address of a broker once, until one leads to it. `done` is called once, `take` maybe twice."""
+        tried: set[Address] = set()
+        race = _Race(done)
+
+        def try_seen() -> None:
+            address = self._book.seen_at(peer)
+            if address is not None and address not in tried and not self._closed:
+                tried.add(address)
+                race.enter()
+                self._handshakes.open(*address, peer, seen_ended, take)
+
+        def seen_ended(refusal: Refusal | None, by: int | None) -> None:
+            if by not in (None, peer):  # the address is another broker's by now
+                self._book.see(peer, None)
+            race.end(refusal, by, explains=by == peer)
+
+        def named_ended(refusal: Refusal | None, by: int | None) -> None:
+            timer.cancel()
+            if refusal is None:  # a second address that a firewall blocks would delay the news of its end
+                self._book.see(peer, None)
+            elif by != peer:
+                try_seen()
+            race.end(refusal, by, explains=True)
+
+        timer = self._clock.call_at(self._clock.monotonic() + HEAD_START_SECONDS, try_seen)
+        self._reach_by_name(peer, named_ended, take, tried)
+
+    def _reach_by_name(self, peer: BrokerId, done: Done, take: Take | None, opened: set[Address]) -> None:
         addresses = self._book.of(peer)
         failures: list[tuple[Refusal, int | None]] = []
 
         def try_next(name: Address | None, ips: list[str]) -> None:
             if name is not None and ips:
+                opened.add((ips[0], name[1]))
                 self._handshakes.open(ips[0], name[1], peer, partial(tried, name, ips[1:]), take)
             elif addresses:
                 name = addresses.pop(0)
@@ -163,6 +202,28 @@ class Dialer:
             self._timers[key].cancel()
         if not self._closed:
             self._timers[key] = self._clock.call_at(self._clock.monotonic() + seconds, call)
+
+
+class _Race:
+    """Attempts that run side by side, one at first. The first success ends the race, or else the last failure."""
+
+    def __init__(self, done: Done) -> None:
+        self._done: Done | None = done
+        self._running = 1
+        self._failure: tuple[Refusal, int | None] | None = None
+
+    def enter(self) -> None:
+        """Count a further attempt."""
+        self._running += 1
+
+    def end(self, refusal: Refusal | None, by: int | None, *, explains: bool) -> None:
+        """Take the outcome of an attempt. Of the failures that explain anything, the most telling one is reported."""
+        self._running -= 1
+        if refusal is not None and explains:
+            self._failure = min((refusal, by), self._failure or (refusal, by), key=_rank)
+        if self._done is not None and (refusal is None or not self._running):
+            done, self._done = self._done, None
+            done(*(self._failure if refusal is not None and self._failure else (refusal, by)))
 
 
 def _pause(failures: int) -> float:

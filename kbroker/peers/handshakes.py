@@ -151,7 +151,10 @@ class _Handshake:
         return self._limit(HANDSHAKE_SECONDS) if fits else self._refuse(self._wire, protocol_mismatch())
 
     def _own(self) -> Hello:
-        return replace(self._tools.host.hello(), to=self._to, link=self._take is None)
+        ends = None if self._wire is None else self._wire.ends()
+        return replace(
+            self._tools.host.hello(), to=self._to, link=self._take is None, socket=ends[0] if ends else None
+        )
 
     def on_frame(self, channel: int, payload: bytes) -> None:
         wire = self._wire

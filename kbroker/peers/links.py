@@ -50,11 +50,13 @@ class _Link:
         self,
         wire: Wire,
         hello: Hello,
+        seen_at: Address | None,
         on_frame: Callable[[_Link, int, bytes], None],
         on_end: Callable[[_Link, BaseException | None], None],
     ) -> None:
         self.wire = wire
         self.hello = hello
+        self.seen_at = seen_at
         self.peer = BrokerId(hello.node_id)
         self.ticks = 0
         self.silent_ticks = 0
@@ -85,7 +87,8 @@ class Links:
         self.voters = Voters(voters)
         self.listeners = tls.listeners  # on which brokers are accepted
         own = tuple(endpoint for endpoint in endpoints if endpoint.listener in self.listeners)
-        self._hello = Hello(self.node_id, incarnation, cluster_id, self.voters.ids, own)
+        host = next(at.host for at in settings.listeners if at.listener == settings.inter_broker_listener)
+        self._hello = Hello(self.node_id, incarnation, cluster_id, self.voters.ids, own, listener_host=host)
         self._certificate_names = settings.kbroker_cluster_certificate_names
         self._clock = clock
         self._links: dict[BrokerId, _Link] = {}
@@ -207,7 +210,10 @@ class Links:
         opened: list[Connection] = []
 
         def take(wire: Wire, other: Hello, first: bytes) -> None:
-            opened.append(self._further.add(wire, to, on_frame, on_close))
+            if opened:  # two addresses have led to the broker
+                wire.close()
+            else:
+                opened.append(self._further.add(wire, to, on_frame, on_close))
 
         def done(refusal: Refusal | None, by: int | None) -> None:
             if refusal is None:
@@ -248,7 +254,10 @@ class Links:
 
     def take_link(self, wire: Wire, other: Hello) -> None:
         """Make an admitted wire the link to its peer."""
-        link = _Link(wire, other, self._received, self._ended)
+        ends = wire.ends()
+        link = _Link(
+            wire, other, self._book.behind(other, ends[1]) if ends else None, self._received, self._ended
+        )
         wire.pass_to(link, frame_bytes_max=PAYLOAD_BYTES_MAX + 1)
         if link.peer in self._links:
             self._drop(self._links[link.peer], "has replaced the link")
@@ -256,6 +265,7 @@ class Links:
         self._lost.discard(link.peer)
         self._refusals.linked(link.peer)
         self._book.learn(link.peer, other.endpoints)
+        self._book.see(link.peer, link.seen_at)
         logger.info("broker connected", broker=link.peer, tls=wire.certificate() is not None)
         self._send_news()
         for call in list(self._on_connected):
@@ -283,11 +293,15 @@ class Links:
 
     def _send_news(self) -> None:
         known = {voter: self._links[voter].hello.endpoints for voter in self.voters if voter in self._links}
-        frame = frame_of(News(self._hello.cluster_id, dict(known.items())))
+        seen: dict[int, Address] = {peer: link.seen_at for peer, link in self._links.items() if link.seen_at}
+        frame = frame_of(News(self._hello.cluster_id, dict(known.items()), seen))
         for link in self._links.values():
             link.wire.send(frame)
 
     def _learn(self, news: News) -> None:
+        for broker, address in news.seen_at.items():
+            if broker != self.node_id and broker not in self._links and self._book.see(broker, address):
+                self._dialer.moved(BrokerId(broker), address)
         for voter in self.voters:
             missing = voter != self.node_id and voter not in self._links
             if missing and voter in news.voters:

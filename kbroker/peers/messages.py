@@ -58,6 +58,8 @@ class Hello(msgspec.Struct, frozen=True, tag=1):
     version_max: int = VERSION_MAX
     to: _Id | None = None  # the broker that the opener wants; None: any
     link: bool = True  # False: a further connection, for Kafka's frames
+    socket: tuple[str, int] | None = None  # the sender's end of this connection, as the sender sees it
+    listener_host: str = ""  # to which its inter-broker listener is bound
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=2):
@@ -78,10 +80,11 @@ class Ping(msgspec.Struct, frozen=True, tag=4):
 
 
 class News(msgspec.Struct, frozen=True, tag=5):
-    """The sender's cluster id, and the endpoints of the voters that it has links to."""
+    """The sender's cluster id, and the addresses of the brokers that it has links to."""
 
     cluster_id: _ClusterId | None
     voters: dict[_Id, Sequence[Endpoint]]
+    seen_at: dict[_Id, tuple[str, int]] = {}  # see `AddressBook.seen_at`
 
 
 LinkMessage = Hello | Refusal | Begin | Ping | News

@@ -16,6 +16,7 @@ from kbroker.errors import ProtocolError
 from kbroker.net.streams import AGAIN, Plain, Stream
 from kbroker.net.tls_stream import TlsStream
 from kbroker.peers.accepted import Step
+from kbroker.peers.addresses import Address
 from kbroker.peers.messages import HEADER, HELLO_BYTES_MAX
 from kbroker.seams import Buffer, Net
 from kbroker.turn import Turn
@@ -69,6 +70,13 @@ class Wire:
     def certificate(self) -> dict[str, Any] | None:
         """Return the peer's verified certificate, once a frame has arrived. None: the wire has no TLS."""
         return (self._sock.getpeercert() or {}) if self._tls else None
+
+    def ends(self) -> tuple[Address, Address] | None:
+        """Return the local and the remote address of the socket. None: the connection is broken."""
+        try:
+            return _address_of(self._sock.getsockname()), _address_of(self._sock.getpeername())
+        except OSError:
+            return None
 
     def was_heard(self) -> bool:
         """Return whether bytes have arrived since the last call."""
@@ -194,3 +202,7 @@ class Wire:
             payload = bytes(received[HEADER.size : end])
             del received[:end]
             self._owner.on_frame(channel, payload)
+
+
+def _address_of(name: tuple[Any, ...]) -> Address:
+    return name[0].removeprefix("::ffff:"), name[1]  # an IPv6 listener shows IPv4 peers with this prefix
