@@ -33,12 +33,19 @@ class Controller:
         self._ticked_at = now
         self._silence: dict[int, float] = {}  # seconds since the last heartbeat, by broker epoch
         self._ready: set[int] = set()  # broker epochs whose last heartbeat asked to serve
+        self._behind: set[int] = (
+            set()
+        )  # broker epochs whose last heartbeat said that they cannot apply the log
 
-    def heard(self, broker_id: int, epoch: int, *, ready: bool) -> bool:
+    def heard(self, broker_id: int, epoch: int, *, ready: bool, current: bool = True) -> bool:
         """Take a heartbeat. Return whether it renews the broker's lease."""
         broker = self._state.brokers.get(broker_id)
         if broker is None or broker.epoch != epoch:
             return False
+        if not current:
+            self._behind.add(epoch)
+            return False
+        self._behind.discard(epoch)
         self._silence[epoch] = 0.0
         if ready:
             self._ready.add(epoch)
@@ -54,6 +61,7 @@ class Controller:
         epochs = [broker.epoch for broker in self._state.brokers.values()]
         self._silence = {epoch: self._silence.get(epoch, 0.0) + listened for epoch in epochs}
         self._ready.intersection_update(epochs)
+        self._behind.intersection_update(epochs)
 
     def decide(self, ended: Mapping[int, int]) -> Decision | None:
         """Return the next command, if one is due. `ended` has the epochs of brokers whose process is known to be gone."""
@@ -73,5 +81,7 @@ class Controller:
             return "its process has ended"
         # one tick more: the first after a heartbeat also counts time from before it
         if self._silence.get(broker.epoch, 0.0) > self._session_seconds + self._tick_seconds:
+            if broker.epoch in self._behind:
+                return "it cannot apply the cluster's log: check its disk"
             return f"no heartbeat for {self._session_seconds:g} s"
         return None

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from math import inf
+from math import ceil, inf
 from typing import Any
 
 import msgspec
 
 from kbroker.cluster.controller import Controller, Decision
-from kbroker.cluster.log import ReplicatedLog
+from kbroker.cluster.lease import Lease
 from kbroker.cluster.peers import Channel, Peers
+from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Change
 from kbroker.cluster.upkeep import Upkeep
+from kbroker.cluster.witnesses import Witnesses
 from kbroker.config import Settings
 from kbroker.errors import ProtocolError
 from kbroker.model import NO_BROKER, BrokerId
@@ -24,6 +26,8 @@ logger = logs.get_logger("cluster")
 
 TICK_SECONDS_MAX = 0.5  # by so much a silent broker is fenced later than its session ends
 BEATS_PER_SESSION_MIN = 4
+# The controller believes what another broker sees only if that broker has answered it within this time.
+WITNESS_MS_MAX = 1000
 
 
 class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -33,15 +37,17 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=1):
     ready: bool  # it has recovered its logs, and wants to be unfenced
     sent_at: float  # by the sender's clock
     writable: bool = True  # False: its disk is full
+    current: bool = True  # False: it cannot apply the cluster's log
 
 
-class Lease(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class Grant(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """The controller's answer: it will not fence the broker for silence before this time."""
 
     until: float  # by the receiver's clock
+    log_index: int = 0  # the grant counts once the receiver has applied this entry
 
 
-_decoder: msgspec.msgpack.Decoder[Heartbeat | Lease] = msgspec.msgpack.Decoder(Heartbeat | Lease)
+_decoder: msgspec.msgpack.Decoder[Heartbeat | Grant] = msgspec.msgpack.Decoder(Heartbeat | Grant)
 
 
 class Heartbeats:
@@ -49,7 +55,7 @@ class Heartbeats:
 
     def __init__(
         self,
-        log: ReplicatedLog,
+        log: RaftLog,
         peers: Peers,
         *,
         settings: Settings,
@@ -71,7 +77,9 @@ class Heartbeats:
         self._epoch: int | None = None  # of this broker's registration
         self._ready = False
         self._beat_at = -inf
-        self._leased_until = -inf
+        self._lease = Lease(behind_ticks=ceil(self._session_seconds / 2 / self._tick_seconds))
+        # Before `_connected` is registered: on a new link, the view goes ahead of the first heartbeat.
+        self.witnesses = Witnesses(peers, self._decide)
         # Kept on every broker: the one that ended may have been the controller, and its successor must know.
         self._ended: dict[int, int] = {}
         self._controller: Controller | None = None
@@ -79,14 +87,15 @@ class Heartbeats:
         self._proposing = False
         self._timer: Timer = clock.call_at(clock.monotonic() + self._tick_seconds, self._tick)
         log.on_change(self._changed)
+        log.on_applied(self._applied)
         peers.on_message(Channel.CONTROL, self._received)
         peers.on_connected(self._connected)
         peers.on_gone(self._gone)
 
     @property
     def leased(self) -> bool:
-        """Whether the controller has heard of this broker within the last session."""
-        return self._clock.monotonic() < self._leased_until
+        """Whether the controller has heard of this broker within the last session, and the broker follows its log."""
+        return self._clock.monotonic() < self._lease.until and not self._log.is_stuck
 
     def registered(self, epoch: int, *, ready: bool) -> None:
         """Send the heartbeats of this registration from now on, the first at once."""
@@ -119,6 +128,8 @@ class Heartbeats:
         self._timer = self._clock.call_at(now + self._tick_seconds, self._tick)
         if self._controller is not None:
             self._controller.tick(now)
+        self._lease.tick()
+        self.witnesses.set_has_controller(self.leased and self._log.leader != NO_BROKER)
         if now >= self._beat_at or not self.leased or not self._writable():
             self._beat()
         self._decide()
@@ -131,9 +142,17 @@ class Heartbeats:
         if self._epoch is not None and self._log.leader != NO_BROKER:
             now = self._clock.monotonic()
             self._beat_at = now + self._beat_seconds
-            self._send(self._log.leader, Heartbeat(self._epoch, self._ready, now, self._writable()))
+            stuck = self._log.is_stuck
+            heartbeat = Heartbeat(
+                self._epoch,
+                self._ready,
+                now,
+                writable=self._writable() and not stuck,
+                current=not (stuck or self._lease.is_behind),
+            )
+            self._send(self._log.leader, heartbeat)
 
-    def _send(self, to: BrokerId, message: Heartbeat | Lease) -> None:
+    def _send(self, to: BrokerId, message: Heartbeat | Grant) -> None:
         if to == self._peers.node_id:
             self._handle(to, message)
         else:
@@ -146,25 +165,23 @@ class Heartbeats:
             raise ProtocolError(f"not a heartbeat: {error}") from None
         self._handle(sender, message)
 
-    def _handle(self, sender: BrokerId, message: Heartbeat | Lease) -> None:
-        if isinstance(message, Lease):
-            self._leased_until = max(self._leased_until, message.until)
-            self._on_lease()
+    def _handle(self, sender: BrokerId, message: Heartbeat | Grant) -> None:
+        if isinstance(message, Grant):
+            self._lease.granted(message.until, message.log_index)
+            self._applied()
         elif self._controller is not None and self._upkeep is not None:
             self._ended.pop(sender, None)
             self._upkeep.heard(sender, writable=message.writable)
-            if self._controller.heard(sender, message.epoch, ready=message.ready):
-                self._send(
-                    sender, Lease(message.sent_at + self._session_seconds - self._unconfirmed_seconds())
-                )
+            if self._controller.heard(sender, message.epoch, ready=message.ready, current=message.current):
+                # A successor may count silence since a majority last confirmed this controller.
+                seconds = self._session_seconds - (self._clock.monotonic() - self._log.confirmed_at)
+                self._send(sender, Grant(message.sent_at + seconds, self._log.applied_index))
             else:
                 self._decide()
 
-    def _unconfirmed_seconds(self) -> float:
-        """Return the time since a majority last answered this controller. A successor may count silence since then."""
-        others = (voter.heard_ms_ago for voter in self._log.status.voters if voter.id != self._peers.node_id)
-        ages = sorted(inf if age_ms < 0 else age_ms / 1000 for age_ms in others)
-        return ages[self._peers.voters.majority - 2]  # the controller is one of the majority
+    def _applied(self) -> None:
+        if self._lease.applied(self._log.applied_index):
+            self._on_lease()
 
     def _connected(self, peer: BrokerId) -> None:
         broker = self._log.state.brokers.get(peer)
@@ -188,7 +205,26 @@ class Heartbeats:
     def _decide(self) -> None:
         """Propose the controller's next command. One at a time: each is decided on the result of the one before."""
         if self._controller is not None and not self._proposing:
-            self._carry_out(self._controller.decide(self._ended))
+            self._carry_out(self._controller.decide(self._surely_ended()))
+
+    def _surely_ended(self) -> dict[int, int]:
+        """Return `_ended` without brokers that may run behind a firewall. These keep their session, and their lease."""
+        peers, unfenced = self._peers, self._log.state.unfenced
+        suspects = [
+            unfenced[id]
+            for id, epoch in self._ended.items()
+            if id in unfenced and unfenced[id].epoch == epoch
+        ]
+        if suspects and peers.voters.is_majority([peers.node_id, *peers.connected]):
+            status = self._log.status
+            awake = [
+                each.id
+                for each in status.voters + status.observers
+                if 0 <= each.heard_ms_ago <= WITNESS_MS_MAX
+            ]
+            suspects = [each for each in suspects if self.witnesses.see_running(each, awake)]
+        spared = {each.id for each in suspects}
+        return {id: epoch for id, epoch in self._ended.items() if id not in spared}
 
     def _carry_out(self, decision: Decision | None) -> None:
         if decision is None:

@@ -27,12 +27,14 @@ class Isolation:
         clock: Clock,
         *,
         leased: Callable[[], bool],
+        others_have_controller: Callable[[], bool],
         has_ended: Callable[[BrokerId], bool],
         on_change: Callable[[bool], None],
     ) -> None:
         self._peers = peers
         self._clock = clock
         self._leased = leased
+        self._others_have_controller = others_have_controller
         self._has_ended = has_ended
         self._on_change = on_change
         self._checks = 0
@@ -48,7 +50,7 @@ class Isolation:
         if self._checks == CHECKS_MIN:
             logger.warning(
                 "cut off from the controller: clients are disconnected, so that they ask other brokers",
-                cure="check the other voters, and the network to them",
+                cure="check this broker's disk, the other voters, and the network to them",
             )
             self._on_change(True)
         elif before >= CHECKS_MIN and not self._checks:
@@ -59,6 +61,8 @@ class Isolation:
         """Tell whether the lease is over while a majority may run out of sight. Without one, clients do best to stay."""
         if self._leased():
             return False
+        if self._others_have_controller():
+            return True
         peers = self._peers
         others = [voter for voter in peers.voters.without(peers.node_id) if not self._has_ended(voter)]
         return peers.voters.is_majority(others) and any(voter not in peers.connected for voter in others)

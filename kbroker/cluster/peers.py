@@ -32,6 +32,7 @@ class Channel(IntEnum):
     RAFT = 1
     FORMING = 2
     CONTROL = 3
+    VIEWS = 4
 
 
 class Peers(Protocol):

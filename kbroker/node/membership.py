@@ -115,7 +115,7 @@ class Membership:
         return broker if broker is not None and broker.incarnation == self._incarnation else None
 
     def leased(self) -> bool:
-        """Tell whether the controller has heard of this broker within the last session."""
+        """Tell whether the controller has heard of this broker within the last session, and the broker follows its log."""
         return self._heartbeats.leased
 
     def why_not_ready(self) -> str | None:
@@ -187,6 +187,7 @@ class Membership:
             settings=self._settings,
             turn=self._turn,
             clock=self._clock,
+            leased=self.leased,
         )
         await self._join(opened)
         # Rule 10: earlier changes are history. An old deletion would take the folders of a newer topic of its name.
@@ -269,7 +270,12 @@ class Membership:
     def watch_isolation(self, on_change: Callable[[bool], None]) -> None:
         """Call `on_change` when the broker is cut off from the cluster, and when that is over."""
         self._isolation = Isolation(
-            self.links, self._clock, leased=self.leased, has_ended=self.links.refuses, on_change=on_change
+            self.links,
+            self._clock,
+            leased=self.leased,
+            others_have_controller=self._heartbeats.witnesses.see_controller,
+            has_ended=self.links.refuses,
+            on_change=on_change,
         )
 
     def _is_restored(self, opened: Opened) -> bool:

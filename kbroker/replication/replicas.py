@@ -6,7 +6,7 @@ created, on first use: an unused partition costs nothing but its entry in the cl
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
@@ -37,6 +37,7 @@ class Replicating(Protocol):
     """The `Replicator` of a broker in a cluster."""
 
     counters: ReplicationCounters
+    leased: Callable[[], bool]
 
     def take_role(self, partition: Partition, topic: Topic) -> None: ...
 
@@ -77,6 +78,11 @@ class Replicas:
     def replicate_with(self, replicator: Replicating) -> None:
         """Let `replicator` give the partitions with several replicas their roles."""
         self.replicator = replicator
+
+    def check_lease(self, partition: Partition) -> None:
+        """Raise NOT_LEADER_OR_FOLLOWER if another leader may have records beyond this log's end (rule 24)."""
+        if partition.leading is not None and self.replicator is not None and not self.replicator.leased():
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
     # -- look up
 

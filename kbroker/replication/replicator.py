@@ -5,7 +5,7 @@ A broker that runs alone does not import this module.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from kbroker.cluster.log import ReplicatedLog
@@ -41,7 +41,9 @@ class Replicator:
         settings: Settings,
         turn: Turn,
         clock: Clock,
+        leased: Callable[[], bool],
     ) -> None:
+        self.leased = leased
         self.counters = ReplicationCounters()
         self._context = ReplicationContext(
             node_id=settings.node_id,

@@ -124,6 +124,8 @@ class SessionPartition:
             log = partition.log
             rack = self.session.rack
             partition.check_epoch(self.epoch, or_follower=bool(rack))
+            if self.offset > log.end or self.last_fetched_epoch > partition.leader_epoch:
+                partitions.check_lease(partition)
             if self.last_fetched_epoch >= 0 and partition.is_leader:
                 diverging = self._diverging_epoch(partition)
                 if diverging is not None:

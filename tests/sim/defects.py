@@ -29,6 +29,7 @@ from kbroker.replication.leader.in_sync import InSyncSet
 from kbroker.replication.leader.reviews import Reviews
 from kbroker.replication.leader.role import Leading
 from kbroker.replication.partition import Partition
+from kbroker.replication.replicas import Replicas
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
 from kbroker.storage.log import PartitionLog
@@ -233,3 +234,4 @@ _returns("18", Partition, "_fail_waiters", None)
 _returns("20", Partition, "is_watermark_current", True)
 _returns("21", Reviews, "_ended", None)
 _returns("22", Region, "stale", False)
+_returns("24", Replicas, "check_lease", None)

@@ -7,6 +7,7 @@ PySyncObj's handler cuts off entries that match, and commits entries that it has
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft.elections import Elections
@@ -55,11 +56,17 @@ class Core:
         self._handing_over = False
         self._applied_index = journal.commit_index
         self._verified = (0, 0)  # a term, and the index up to which the journal equals that of its leader
+        self._append_sent_at: float | None = None  # of that leader's last Append
 
     @property
     def due(self) -> float:
         """The time of the next `tick`, if no message arrives."""
         return self._elections.due if self._followers is None else self._followers.heartbeat_at
+
+    @property
+    def confirmed_at(self) -> float:
+        """The real time up to which this broker is known to have been the only leader."""
+        return -inf if self._followers is None else self._followers.confirmed_at
 
     @property
     def takes_proposals(self) -> bool:
@@ -79,7 +86,7 @@ class Core:
             return
         if self._followers is None or self._followers.term != self.engine.term:
             self._followers = Followers(
-                self._node_id, self._voters, self._journal, self.connected, self._send
+                self._node_id, self._voters, self._journal, self.connected, self._send, self._time.real
             )
         now = self._time.now()
         self._followers.send(now, self._applied_index)
@@ -181,6 +188,7 @@ class Core:
                     journal.truncate_from(index)
                 journal.add(data, index, term)
         self._verified = max(self._verified, (message.term, previous + len(message.entries)))
+        self._append_sent_at = message.sent_at
         self.engine.commit_to(min(message.commit_index, self._verified[1]))
         self._acknowledge()
 
@@ -194,7 +202,8 @@ class Core:
     def _acknowledge(self) -> None:
         term, index = self._verified
         self._send(
-            self.engine.leader, m.Appended(term, index, self._applied_index, self._journal.ballot.learning)
+            self.engine.leader,
+            m.Appended(term, index, self._applied_index, self._journal.ballot.learning, self._append_sent_at),
         )
 
     def _note_progress(

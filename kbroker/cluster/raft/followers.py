@@ -6,7 +6,7 @@ find the last entry that both logs share. So one batch is in flight per follower
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Callable, Set
 from dataclasses import dataclass
 from math import inf
 
@@ -43,7 +43,13 @@ class Followers:
     """The followers of one leader, with or without a vote. `connected` is the live set of peers with the same log."""
 
     def __init__(
-        self, node_id: int, voters: Voters, journal: Journal, connected: Set[int], send: Send
+        self,
+        node_id: int,
+        voters: Voters,
+        journal: Journal,
+        connected: Set[int],
+        send: Send,
+        real_time: Callable[[], float],
     ) -> None:
         self.term = journal.ballot.term
         self.heartbeat_at = -inf
@@ -53,8 +59,16 @@ class Followers:
         self._journal = journal
         self._connected = connected
         self._send = send
+        self._real_time = real_time
+        self._confirmed_at: dict[int, float] = {}  # by follower, in real time
         self._followers: dict[int, _Follower] = {}
         self._seen: dict[int, _Seen] = {}
+
+    @property
+    def confirmed_at(self) -> float:
+        """The real time before which no other leader was elected: a majority has answered Appends sent since."""
+        others = (self._confirmed_at.get(voter, -inf) for voter in self._voters.without(self._node_id))
+        return sorted([self._real_time(), *others])[-self._voters.majority]
 
     def send(self, now: float, applied_index: int) -> None:
         """Send each follower what is new for it, or a heartbeat if one is due."""
@@ -87,6 +101,7 @@ class Followers:
             journal.base_index,
             self.settled_index,
             self.members(now),
+            self._real_time(),
         )
 
     def _settle(self, now: float, applied_index: int) -> None:
@@ -108,6 +123,9 @@ class Followers:
             seen.index, seen.heard_at = follower.match_index, now
             if follower.match_index == self._journal.last_index:
                 seen.caught_up_at = now
+            if not answer.learning:
+                # An answer may have waited in the socket during a pause. Only older versions name no time.
+                self._confirmed_at[peer] = self._real_time() if answer.sent_at is None else answer.sent_at
         elif answer.previous_index == follower.sent_index:
             index = max(answer.try_index, follower.match_index, self._journal.base_index)
             if index < follower.sent_index:  # else it is fetching the snapshot

@@ -79,6 +79,7 @@ class RaftLog:
         self._on_failure = on_failure
         self._change_listeners: list[Callable[[Change], None]] = []
         self._leader_listeners: list[Callable[[], None]] = []
+        self._applied_listeners: list[Callable[[], None]] = []
         self._refusal: KafkaError | None = None  # set when the log is closed
         self._timer: Timer | None = None
         self._step_at = inf
@@ -162,8 +163,25 @@ class RaftLog:
             repairs=self._store.repairs,
         )
 
+    @property
+    def applied_index(self) -> int:
+        """The last entry that the state has."""
+        return self._machine.index
+
+    @property
+    def confirmed_at(self) -> float:
+        """The monotonic time up to which this broker is known to have been the only leader."""
+        return -inf if self._core is None else self._core.confirmed_at
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether nothing can be applied, because the journal lacks space or a descriptor."""
+        return self._store.lacks_room
+
     def waiting_for(self) -> str:
         """Return why proposals are not applied yet, for a log line: who is missing and why, and the cure."""
+        if self.is_stuck:
+            return f"{self._store.path} cannot be written: free some space, or raise the limit of open files"
         if self.leader != NO_BROKER:
             return f"broker {self.leader} leads, and this broker has applied the log up to entry {self._machine.index}"
         return self._enrollment.waiting_for()
@@ -175,6 +193,10 @@ class RaftLog:
     def on_leader(self, call: Callable[[], None]) -> None:
         """Call `call` after each change of `leader`."""
         self._leader_listeners.append(call)
+
+    def on_applied(self, call: Callable[[], None]) -> None:
+        """Call `call` when `applied_index` has risen."""
+        self._applied_listeners.append(call)
 
     def propose(self, command: Command, done: Done) -> None:
         """Call `done(result, None)` once the command is durable on a majority and applied, or `done(None, KafkaError)`."""
@@ -398,6 +420,8 @@ class RaftLog:
             call_back(joined, self.state.cluster_id)
         if self._machine.index > before:
             core.applied(self._machine.index)
+            for call in self._applied_listeners:
+                call_back(call)
             snapshot = self._journal.snapshot
             full = self._store.appended_bytes > max(JOURNAL_BYTES_MAX, len(snapshot.data))
             if full and self._machine.index > snapshot.index:

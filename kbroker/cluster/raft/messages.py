@@ -6,10 +6,14 @@ A new field goes to the end with a default; older brokers skip it. A new message
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
 
 from kbroker.cluster.raft.format import UNDECODABLE, Count, Origin, Start
 from kbroker.errors import ProtocolError
+
+_Seconds = Annotated[float, msgspec.Meta(ge=-1e15, le=1e15)]  # the bounds refuse NaN
 
 
 class _Message(msgspec.Struct, frozen=True, array_like=True):
@@ -102,6 +106,7 @@ class Append(_Message, frozen=True, tag=9):
     base_index: Count = 0  # the leader has entries up to here only as a snapshot
     settled_index: Count = 0  # all responsive brokers have applied up to here
     members: list[tuple[int, int, int, int]] = []  # the fields of each MemberStatus
+    sent_at: _Seconds | None = None  # by the leader's real clock
 
 
 class Appended(_Message, frozen=True, tag=10):
@@ -111,6 +116,7 @@ class Appended(_Message, frozen=True, tag=10):
     index: Count
     applied_index: Count
     learning: bool
+    sent_at: _Seconds | None = None  # of the last Append that the sender has taken
 
 
 class Rejected(_Message, frozen=True, tag=11):

@@ -38,6 +38,10 @@ class RaftTime:
         self._read_at = real
         return self._now
 
+    def real(self) -> float:
+        """Return the monotonic time, pauses included."""
+        return self._clock.monotonic()
+
     def slack(self) -> float:
         """Return the seconds to add to a time-out: a request and its answer each wait for up to two writes."""
         return min(4 * self._write_seconds(), SLACK_SECONDS_MAX)

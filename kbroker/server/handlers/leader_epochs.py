@@ -52,6 +52,8 @@ def _answer(services: Services, call: Call, topic: str, asked: OffsetForLeaderPa
             raise denial(Resource.TOPIC)
         partition = services.partitions.hosted(topic, asked.partition)
         partition.check_epoch(asked.current_leader_epoch)
+        if asked.leader_epoch > partition.leader_epoch:  # the consumer may have read from a successor
+            services.partitions.check_lease(partition)
     except KafkaError as error:
         return EpochEndOffset(error_code=error.code, partition=asked.partition)
     epoch, end = partition.end_of_epoch(asked.leader_epoch)

@@ -109,6 +109,8 @@ def _answer(
             raise KafkaError(ErrorCode.INVALID_REQUEST)
         partition = services.partitions.hosted(topic, asked.partition_index)
         partition.check_epoch(asked.current_leader_epoch)
+        if asked.timestamp not in NOT_OF_THE_END:
+            services.partitions.check_lease(partition)
         found = _find(partition, asked.timestamp, call.version, decided=decided)
     except KafkaError as error:
         answer.error_code = error.code

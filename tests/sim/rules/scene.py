@@ -124,6 +124,14 @@ class Scene:
             self.sim.mend(source, target)
         self.settle()
 
+    def let_leases_end(self) -> None:
+        """Pause all brokers for a session."""
+        for broker in self.sim.brokers:
+            broker.pause()
+        self.sim.run(int(OPTIONS["broker.session.timeout.ms"]) / 1000)
+        for broker in self.sim.brokers:
+            broker.resume()
+
     def kill(self, *brokers: SimBroker) -> None:
         for broker in brokers:
             broker.kill()

@@ -64,6 +64,18 @@ def a_new_leader_is_asked_for_the_latest_offset(scene, a, b, c):
         scene.history.require(latest == scene.history.end, "latest offset went back", f"to {latest}")
 
 
+@aimed_at("24", "latest offset went back")
+def a_deposed_leader_is_asked_for_the_latest_offset_after_its_session(scene, a, b, c):
+    scene.cut(scene.controller, a)
+    scene.elect(b)
+    scene.take_out(a)
+    scene.send(b, b"x")
+    scene.let_leases_end()
+    with suppress(KafkaError):
+        latest = scene.sim.wait(scene.sim.client.list_offset(TOPIC, 0, at=a))
+        scene.history.require(latest == scene.history.end, "latest offset went back", f"to {latest}")
+
+
 @aimed_at("23", UNSYNCED)
 def the_leader_commits_while_the_fsync_of_a_follower_hangs(scene, a, b, c):
     scene.fsyncs(c).work.hold()

@@ -85,6 +85,11 @@ class Model:
         if available and leader.view.epoch == promise.consumer_epoch:
             promise.lists_latest(leader.high_watermark)
 
+    def list_latest_without_epoch(self, id: int) -> None:
+        """Ask a leader whose session has ended for the latest offset, as a consumer does that knows no epochs."""
+        if not self.keeps("24"):
+            self.promise.lists_latest(self.replicas[id].high_watermark)
+
     # -- a replica's log
 
     def flush(self, id: int) -> None:
@@ -138,6 +143,7 @@ class Model:
     def learn(self, id: int) -> None:
         """Apply the newest state, as from a snapshot."""
         self._apply(self.replicas[id], self.state)
+        self.replicas[id].leased = True  # a new lease counts only with the state in which it was granted
 
     def learn_next(self, id: int) -> None:
         self._apply(self.replicas[id], self.history[self.replicas[id].view.version + 1])
@@ -293,6 +299,11 @@ class Model:
         self._commit(leader=id, epoch=self.state.epoch + 1)
 
     fail_over = elect  # possible only when the leader is gone, so that walks do it often
+
+    def end_session(self, id: int) -> None:
+        """Depose a silent leader. Its lease has ended before."""
+        self.replicas[id].leased = False
+        self.elect(NO_LEADER)
 
     def fence(self, id: int) -> None:
         if self.is_large_enough(self._isr_without(id), self.state.isr):

@@ -33,6 +33,7 @@ RULES = {
     "21": "An undecided proposal is sent again, or withdrawn by proposing the unchanged set.",
     "22": "Records that are read after their response was made are sent only if the log was not truncated since.",
     "23": "A follower's high watermark is the lower of its leader's and its own flushed end.",
+    "24": "A leader whose lease is over says nothing about the end of its log.",
     "30a": "A follower learns where the epoch of each batch began, also if compaction removed its first records.",
     "30b": "A follower also learns the start of an epoch of which compaction has left no record.",
     "30c": "An epoch start that no batch shows is on disk before the records after it are.",

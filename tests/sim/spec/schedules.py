@@ -112,6 +112,11 @@ SCHEDULES = {
         f"{RESPONSE_WAITS_ON_A_DEPOSED_LEADER}; learn 0; exchange 0; exchange 0; deliver 0; recover_with 1 2",
     ),
     "23": ("lemma: a watermark is beyond the flushed end", f"{WITHOUT_2}; {ON_0_AND_1}; exchange 2"),
+    "24": (
+        "the latest offset went back",
+        f"end_session 0; elect 1; fence 0; learn 1; learn 2; produce 1; flush 1; {copies(2)}; list_latest 1;"
+        "list_latest_without_epoch 0",
+    ),
     "30a": (TWO_VALUES, diverges_in_a_gap()),
     "30b": (TWO_VALUES, diverges_in_a_gap(between_writes="elect 1; learn 1; learn 2;")),
     "30c": (TWO_VALUES, diverges_in_a_gap(after_copy="power_cut 2 3; restart 2;")),

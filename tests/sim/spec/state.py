@@ -93,6 +93,7 @@ class Replica:
     saved_watermark: int = 0  # in its checkpoint file
     leaders_watermark: int = 0  # as last heard
     # As a leader:
+    leased: bool = True
     epoch_start: int = 0
     positions: frozenset[tuple[Member, int]] = field(default_factory=frozenset)
     proposed: tuple[Members, ...] = ()

@@ -100,6 +100,8 @@ CHOICES: dict[str, Choices] = {
     "write": _replicas(_can_append),
     "produce": _replicas(_can_append, (), (1,), (2,)),
     "list_latest": _replicas(lambda _, replica: replica.leads),
+    "list_latest_without_epoch": _replicas(lambda _, replica: replica.leads and not replica.leased),
+    "end_session": _replicas(lambda model, replica: replica.id == model.state.leader),
     "flush": _replicas(_can_flush),
     "begin_flush": _replicas(_can_flush),
     "end_flush": _replicas(lambda _, replica: replica.up and replica.flushing),

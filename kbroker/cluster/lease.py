@@ -1,0 +1,51 @@
+"""`Lease`: the time until which the controller will not fence this broker for silence. Pure: knows no clock and no links.
+
+A grant counts only once the broker has applied the entries that the controller had applied. So a broker that cannot
+follow the cluster's log loses its lease, although its heartbeats arrive.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from math import inf
+from typing import NamedTuple
+
+# Grants that wait for their entries. Further ones are dropped, and the next heartbeat asks again.
+WAITING_MAX = 64
+
+
+class _Waiting(NamedTuple):
+    log_index: int
+    until: float
+    tick: int
+
+
+class Lease:
+    """One broker's lease. Delays are counted in ticks, so that a pause of the process is no fault of its disk."""
+
+    def __init__(self, *, behind_ticks: int) -> None:
+        self.until = -inf
+        self._behind_ticks = behind_ticks
+        self._ticks = 0
+        self._waiting: deque[_Waiting] = deque()
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether a grant has waited too long for its entries."""
+        return bool(self._waiting) and self._ticks - self._waiting[0].tick > self._behind_ticks
+
+    def tick(self) -> None:
+        """Count a tick."""
+        self._ticks += 1
+
+    def granted(self, until: float, log_index: int) -> None:
+        """Take a grant that counts from the entry `log_index` on."""
+        if len(self._waiting) < WAITING_MAX:
+            self._waiting.append(_Waiting(log_index, until, self._ticks))
+
+    def applied(self, log_index: int) -> bool:
+        """Let the grants up to an entry count. Return whether the lease has become longer."""
+        before = self.until
+        while self._waiting and self._waiting[0].log_index <= log_index:
+            self.until = max(self.until, self._waiting.popleft().until)
+        return self.until > before
