@@ -20,6 +20,10 @@ def refusal(sim, work):
     return raised.value.code
 
 
+def unregister(sim, id):
+    return ask(sim, sim[0], cluster.UnregisterBrokerRequest(broker_id=id))
+
+
 def lose(sim, broker):
     broker.kill()
     sim.until(lambda: all(broker.id not in each.state.unfenced for each in sim.others(broker)))
@@ -50,15 +54,50 @@ def test_a_fenced_broker_is_described_on_request_until_it_is_unregistered(sim):
         told = ask(sim, sim[0], cluster.DescribeClusterRequest(**fields))
         return {each.broker_id: each.is_fenced for each in told.brokers}
 
-    unregister = cluster.UnregisterBrokerRequest(broker_id=2)
-    assert ErrorCode.INVALID_REQUEST == ask(sim, sim[0], unregister).error_code
+    sim.start(sim.add_broker())
+    assert "is running" in unregister(sim, 3).error_message
+    lose(sim, sim[3])
+
+    voters = {0: False, 1: False, 2: False}
+    assert voters == listed()
+    assert voters | {3: True} == listed(include_fenced_brokers=True)
+    assert 0 == unregister(sim, 3).error_code
+    assert voters == listed(include_fenced_brokers=True)
+    assert ErrorCode.BROKER_ID_NOT_REGISTERED == unregister(sim, 3).error_code
+
+
+def test_a_voter_is_not_unregistered_and_can_be_replaced_as_the_refusal_says(sim):
+    sim.wait(sim.client.create_topic("t", 1, 3))
+    sim.wait(sim.client.produce("t", 0, b"a"))
     lose(sim, sim[2])
 
-    assert {0: False, 1: False} == listed()
-    assert {0: False, 1: False, 2: True} == listed(include_fenced_brokers=True)
-    assert 0 == ask(sim, sim[0], unregister).error_code
-    assert {0: False, 1: False} == listed(include_fenced_brokers=True)
-    assert ErrorCode.BROKER_ID_NOT_REGISTERED == ask(sim, sim[1], unregister).error_code
+    refused = unregister(sim, 2)
+
+    assert ErrorCode.INVALID_REQUEST == refused.error_code
+    assert "node.id=2 on an empty data directory" in refused.error_message
+    assert 2 in sim[0].state.brokers
+    sim[2].wipe()
+    sim.start()
+    sim.until(lambda: 2 in sim[0].state.topics["t"].partitions[0].isr)
+
+
+def test_a_broker_with_an_only_replica_is_unregistered_once_that_is_moved_or_deleted(sim):
+    sim.start(sim.add_broker())
+    for name, replicas in {"moved": [3], "deleted": [3], "shared": [3, 0, 1]}.items():
+        sim.wait(sim.client.create_topic(name, replicas=[replicas]))
+    sim.wait(sim.client.produce("moved", 0, b"a"))
+    lose(sim, sim[3])
+    assert "only in-sync replica of moved-0 and 1 more" in unregister(sim, 3).error_message
+
+    sim.wait(sim.client.delete_topic("deleted"))
+    sim.wait(sim.client.reassign("moved", 0, [0]))
+    assert "only in-sync replica of moved-0." in unregister(sim, 3).error_message
+    sim.start()
+    sim.until(lambda: sim.leader_of("moved") is sim[0])
+    lose(sim, sim[3])
+
+    assert 0 == unregister(sim, 3).error_code
+    assert [b"a"] == sim.wait(sim.client.values("moved"))
 
 
 def test_no_new_partition_is_placed_on_a_fenced_broker_alone(sim):

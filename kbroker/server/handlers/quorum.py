@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Generator
 
+from kbroker.cluster import unregistering
 from kbroker.cluster.commands import UnregisterBroker
 from kbroker.cluster.log import MemberStatus
 from kbroker.cooperative import Pace, Work
@@ -22,9 +23,9 @@ from kbroker.protocol.messages.cluster import (
 )
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.call import Call
-from kbroker.server.handlers.proposals import outcome_of
+from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason
-from kbroker.server.large_requests import Answer, in_slices
+from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.services import Services
 
 
@@ -136,14 +137,23 @@ def _replica(services: Services, member: MemberStatus, version: int) -> ReplicaS
     )
 
 
-async def handle_unregister_broker(
+def handle_unregister_broker(
     services: Services, call: Call, request: UnregisterBrokerRequest
-) -> UnregisterBrokerResponse:
+) -> Answer[UnregisterBrokerResponse]:
     """UnregisterBroker: v0.
 
-    Forgets a broker that has stopped. Its replicas stay assigned to its id, and a voter stays a voter.
+    Forgets a broker that has stopped. Its replicas stay assigned to its id. INVALID_REQUEST for a broker that runs, a
+    voter, and a broker with a partition's only in-sync replica.
     """
-    error = await outcome_of(services, UnregisterBroker(request.broker_id))
+    return in_slices(call, _unregistering(services, request.broker_id))
+
+
+def _unregistering(services: Services, broker: int) -> Work[UnregisterBrokerResponse]:
+    refusal = yield from catch_up(services)
+    if refusal is None and services.settings.cluster is not None:
+        voters = [voter.id for voter in services.cluster.status.voters]
+        refusal = unregistering.refusal(services.cluster.state, voters, broker)
+    error = refusal or (yield from result_of(outcome_of(services, UnregisterBroker(broker))))
     if error is not None:
         return UnregisterBrokerResponse(error_code=error.code, error_message=reason(error))
     return UnregisterBrokerResponse(error_message=None)
