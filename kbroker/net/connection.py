@@ -138,6 +138,10 @@ class Connection:
         """Return whether a frame arrives below the minimum rate. Called every FRAME_CHECK_SECONDS."""
         return self._receiver.is_too_slow()
 
+    def has_received(self) -> bool:
+        """Return whether bytes have arrived since the last call of this method or of `check_idle`."""
+        return self._receiver.was_active()
+
     def check_idle(self) -> int:
         """Return how many calls in a row, this one included, have found the connection idle.
 

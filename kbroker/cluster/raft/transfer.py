@@ -11,7 +11,7 @@ from kbroker.protocol.crc import crc32c
 from kbroker.seams import Clock
 
 PIECE_BYTES = 1 << 20
-# Time without a piece after which it is asked for again.
+# Time without a piece after which it is asked for again. It doubles: on a slow link, repeated pieces delay the next.
 RETRY_SECONDS = 2.0
 
 
@@ -34,13 +34,16 @@ class Download:
         self._index = 0
         self._data = bytearray()
         self._asked_at = 0.0
+        self._retry_seconds = RETRY_SECONDS
 
     def fetch_from(self, source: int) -> None:
         """Begin to fetch a peer's snapshot, or go on with it."""
         if source != self._source:
             self._source, self._index, self._data = source, 0, bytearray()
+            self._retry_seconds = RETRY_SECONDS
             self._ask()
-        elif self._clock.monotonic() - self._asked_at > RETRY_SECONDS:
+        elif self._clock.monotonic() - self._asked_at > self._retry_seconds:
+            self._retry_seconds *= 2
             self._ask()
 
     def forget(self, peer: int) -> None:

@@ -15,7 +15,7 @@ from kbroker.seams import Clock, Timer
 logger = logs.get_logger("replication")
 
 TICK_SECONDS = 1.0
-# Ticks without a whole frame of the leader, after which the connection is given up and opened anew.
+# Ticks without a byte of the leader, after which the connection is given up and opened anew.
 SILENT_TICKS_MAX = 10
 # The pause before a new connection doubles between these bounds. The broker's log names the cause at the upper one.
 BACKOFF_SECONDS_MIN = 0.02
@@ -77,6 +77,8 @@ class LeaderLink:
 
     def _tick(self) -> None:
         assert self._connection is not None
+        if self._connection.has_received():  # on a slow link, one frame takes many ticks
+            self._silent_ticks = 0
         if not self._silent_ticks:
             self._backoff, self._logged = BACKOFF_SECONDS_MIN, False
         self._silent_ticks += 1
