@@ -19,6 +19,7 @@ def cluster_metrics(services: Services) -> Iterator[bytes]:
     yield render(m.CLUSTER_REPAIRS, status.repairs)
     replicator = services.partitions.replicator
     counters = ReplicationCounters() if replicator is None else replicator.counters
+    yield render(m.UNREACHED, 0 if replicator is None else len(replicator.unreached()))
     yield render_labelled(m.ISR_CHANGES, {"shrink": counters.shrinks, "expand": counters.expansions})
     yield render_labelled(m.REPLICATED_BYTES, {"in": counters.bytes_in, "out": counters.bytes_out})
     yield render(m.TRUNCATIONS, counters.truncations)

@@ -228,6 +228,21 @@ class MoveLeaders(msgspec.Struct, frozen=True, array_like=True, tag="move-leader
     brokers: Sequence[int]
 
 
+class Successor(msgspec.Struct, frozen=True, array_like=True):
+    """The broker that is to lead a partition after `leader_epoch`."""
+
+    topic_id: UUID
+    partition: int
+    leader_epoch: int
+    broker: int
+
+
+class HandOver(msgspec.Struct, frozen=True, array_like=True, tag="hand-over"):
+    """Give partitions to named in-sync replicas. Result: None or a KafkaError each."""
+
+    successors: Sequence[Successor]
+
+
 class NewReplicas(msgspec.Struct, frozen=True, array_like=True):
     """The brokers that a partition is to move to; None cancels its move."""
 
@@ -259,6 +274,7 @@ Command = (
     | ElectLeaders
     | Reassign
     | MoveLeaders
+    | HandOver
     | FenceBroker
     | UnfenceBroker
     | UnregisterBroker

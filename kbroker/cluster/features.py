@@ -15,8 +15,9 @@ CLUSTER = 1  # several brokers; each partition has one replica
 REPLICATION = 2  # followers, in-sync sets, reassignments
 MOVE_LEADERS = 3  # leaders leave a full disk
 DAMAGED_LOGS = 4  # a registration tells damaged logs from lost ones
+REPAIR = 5  # the cluster works around damaged disks and broken paths
 
-LEVEL = DAMAGED_LOGS  # the highest that this version knows
+LEVEL = REPAIR  # the highest that this version knows
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
 _LEVELS: dict[type, int] = {
@@ -24,6 +25,7 @@ _LEVELS: dict[type, int] = {
     c.ElectLeaders: REPLICATION,
     c.Reassign: REPLICATION,
     c.MoveLeaders: MOVE_LEADERS,
+    c.HandOver: REPAIR,
 }
 
 

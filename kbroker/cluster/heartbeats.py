@@ -38,6 +38,7 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=1):
     sent_at: float  # by the sender's clock
     writable: bool = True  # False: its disk is full
     current: bool = True  # False: it cannot apply the cluster's log
+    unreached: list[int] = []  # brokers that it cannot fetch from
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -62,12 +63,15 @@ class Heartbeats:
         clock: Clock,
         on_lease: Callable[[], None],
         writable: Callable[[], bool],
+        unreached: Callable[[], list[int]],
     ) -> None:
         self._log = log
         self._peers = peers
         self._settings = settings
         self._clock = clock
         self._writable = writable
+        self._unreached = unreached
+        self._told_unreached: list[int] = []
         self._on_lease = on_lease
         self._session_seconds = settings.broker_session_timeout_ms / 1000
         self._beat_seconds = min(
@@ -130,7 +134,12 @@ class Heartbeats:
             self._controller.tick(now)
         self._lease.tick()
         self.witnesses.set_has_controller(self.leased and self._log.leader != NO_BROKER)
-        if now >= self._beat_at or not self.leased or not self._writable():
+        if (
+            now >= self._beat_at
+            or not self.leased
+            or not self._writable()
+            or self._unreached() != self._told_unreached
+        ):
             self._beat()
         self._decide()
         if self._upkeep is not None and self._ready and not self._proposing:
@@ -143,12 +152,14 @@ class Heartbeats:
             now = self._clock.monotonic()
             self._beat_at = now + self._beat_seconds
             stuck = self._log.is_stuck
+            self._told_unreached = self._unreached()
             heartbeat = Heartbeat(
                 self._epoch,
                 self._ready,
                 now,
                 writable=self._writable() and not stuck,
                 current=not (stuck or self._lease.is_behind),
+                unreached=self._told_unreached,
             )
             self._send(self._log.leader, heartbeat)
 
@@ -171,7 +182,9 @@ class Heartbeats:
             self._applied()
         elif self._controller is not None and self._upkeep is not None:
             self._ended.pop(sender, None)
-            self._upkeep.heard(sender, writable=message.writable)
+            self._upkeep.heard(
+                sender, self._clock.monotonic(), writable=message.writable, unreached=message.unreached
+            )
             if self._controller.heard(sender, message.epoch, ready=message.ready, current=message.current):
                 # A successor may count silence since a majority last confirmed this controller.
                 seconds = self._session_seconds - (self._clock.monotonic() - self._log.confirmed_at)

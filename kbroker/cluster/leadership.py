@@ -125,6 +125,16 @@ class Leadership:
                     _begin_epoch(partition, others[0])
                     self._changed(topic, index)
 
+    def hand_over(self, successor: c.Successor) -> None:
+        """Elect a named member of the set (rule 8), or raise KafkaError."""
+        topic, partition = self._find(successor.topic_id, successor.partition)
+        if partition.leader_epoch != successor.leader_epoch:
+            raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH)
+        if successor.broker not in self._state.shown_isr(partition):
+            raise KafkaError(ErrorCode.INELIGIBLE_REPLICA)
+        _begin_epoch(partition, successor.broker)
+        self._changed(topic, successor.partition)
+
     # -- reassignments
 
     def reassign(self, wanted: c.NewReplicas) -> None:

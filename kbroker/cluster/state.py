@@ -194,6 +194,9 @@ class ClusterState:
     def _move_leaders(self, command: c.MoveLeaders, change: Change) -> None:
         Leadership(self, change).move_leaders(command.brokers)
 
+    def _hand_over(self, command: c.HandOver, change: Change) -> list[KafkaError | None]:
+        return _outcomes(Leadership(self, change).hand_over, command.successors)
+
     def _reassign(self, command: c.Reassign, change: Change) -> list[KafkaError | None]:
         return _outcomes(Leadership(self, change).reassign, command.moves)
 
@@ -485,6 +488,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.AlterInSync: ClusterState._alter_in_sync,
     c.ElectLeaders: ClusterState._elect_leaders,
     c.MoveLeaders: ClusterState._move_leaders,
+    c.HandOver: ClusterState._hand_over,
     c.Reassign: ClusterState._reassign,
     c.FenceBroker: ClusterState._fence_broker,
     c.UnfenceBroker: ClusterState._unfence_broker,

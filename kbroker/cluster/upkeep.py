@@ -10,8 +10,10 @@ from collections.abc import Sequence
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.controller import Decision
+from kbroker.cluster.entities import PartitionState, Topic
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS
 from kbroker.cluster.placement import extended
+from kbroker.cluster.reachability import Reachability
 from kbroker.cluster.state import ClusterState
 from kbroker.cluster.voters import Voters
 from kbroker.config import Settings
@@ -30,6 +32,7 @@ class Upkeep:
         self._rebalanced_at = now
         self._stale = True
         self._full: set[int] = set()  # brokers whose disks take no writes
+        self._paths = Reachability()
         self._told_of_single_replicas = False
         self._weak_topics: set[str] = set()  # that a warning has named
 
@@ -37,8 +40,10 @@ class Upkeep:
         """Look at the partitions again."""
         self._stale = True
 
-    def heard(self, broker: int, *, writable: bool) -> None:
-        """Take note of what a heartbeat says of its broker's disk."""
+    def heard(self, broker: int, now: float, *, writable: bool, unreached: Sequence[int]) -> None:
+        """Take note of what a heartbeat says of its broker's disk, and of the brokers that it cannot fetch from."""
+        if self._paths.heard(broker, unreached, now):
+            self._stale = True
         if writable == (broker in self._full):
             self._full ^= {broker}
             self._stale = True
@@ -51,6 +56,7 @@ class Upkeep:
             decision = (
                 self._unclean_elections()
                 or self._leaders_on_full_disks()
+                or self._unreached_leaders()
                 or self._replicas_for_groups()
                 or self._single_replicas()
                 or self._weakened_topics()
@@ -72,6 +78,7 @@ class Upkeep:
             if each.leader != each.replicas[0]
             and each.replicas[0] in state.shown_isr(each)
             and each.replicas[0] not in self._full
+            and self._paths.can_lead(each.replicas[0], *self._copies(topic, each))
         ]
         if not found:
             return None
@@ -95,6 +102,40 @@ class Upkeep:
         return Decision(
             c.MoveLeaders(sorted(full)), "leaders moved away from a full or hanging disk", facts, warning=True
         )
+
+    def _unreached_leaders(self) -> Decision | None:
+        """Replace each leader that too few replicas reach by a member that enough of them reach."""
+        state, paths = self._state, self._paths
+        if not paths.has_broken_paths or state.feature_level < features.REPAIR:
+            return None
+        successors, leaders = [], set()
+        for topic, index, each in state.partitions():
+            copies = self._copies(topic, each)
+            if not paths.is_cut_off(each.leader, *copies):
+                continue
+            able = [
+                member
+                for member in state.shown_isr(each)
+                if member not in self._full and paths.can_lead(member, *copies)
+            ]
+            if able:
+                successors.append(c.Successor(topic.id, index, each.leader_epoch, able[index % len(able)]))
+                leaders.add(each.leader)
+        if not successors:
+            return None
+        facts = {
+            "brokers": ",".join(map(str, sorted(leaders))),
+            "partitions": len(successors),
+            "cure": "check its inter-broker address, DNS and firewalls",
+        }
+        event = "leaders moved away from a broker that its followers cannot reach"
+        return Decision(c.HandOver(successors), event, facts, warning=True)
+
+    def _copies(self, topic: Topic, partition: PartitionState) -> tuple[list[int], int]:
+        """Return a partition's unfenced replicas, and how many of them a leader needs."""
+        serving = [replica for replica in partition.replicas if replica in self._state.unfenced]
+        needed = max(partition.majority, self._state.min_insync_replicas(topic.name, partition))
+        return serving, min(needed, len(serving))
 
     def _unclean_elections(self) -> Decision | None:
         state = self._state

@@ -18,6 +18,7 @@ from kbroker.cluster.heartbeats import Heartbeats
 from kbroker.cluster.isolation import Isolation
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.log import Done
+from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Broker, Change
 from kbroker.config import Settings
@@ -47,6 +48,8 @@ LEASE_SECONDS = 1.0  # longest wait for the first lease, without which groups ar
 LEAVE_SECONDS = 3.0
 # Time that appended records get to be committed before their partitions move: a producer may send them twice otherwise.
 COMMIT_SECONDS = 2.0
+# Longest time that the first readiness waits for other brokers to connect. Caches of DNS keep an old address for 30 s.
+REACHED_SECONDS = 40.0
 
 
 class Membership:
@@ -90,6 +93,7 @@ class Membership:
         self._closed = False
         # It was in all its in-sync sets once. Until then a rolling restart must not take the next broker away.
         self._caught_up = False
+        self._unfenced_at = 0.0
         self._refusal: BaseException | None = None  # ends the start
         self._event = asyncio.Event()  # something that a start or a stop may wait for has happened
         self.links = Links(
@@ -130,8 +134,15 @@ class Membership:
             return "the broker is fenced"
         if not self._caught_up and (behind := self._partitions_behind()):
             return f"the broker catches up with the leaders of {behind} partitions"
+        if not self._caught_up and (awaited := self._awaited_peers()):
+            return f"{brokers(awaited)} cannot connect to this broker yet: check its inter-broker address and DNS"
         self._caught_up = True
         return None
+
+    def _awaited_peers(self) -> list[int]:
+        if self._replicator is None or self._clock.monotonic() > self._unfenced_at + REACHED_SECONDS:
+            return []
+        return self._replicator.not_reached_by()
 
     def _partitions_behind(self) -> int:
         own = self._settings.node_id
@@ -170,6 +181,7 @@ class Membership:
             clock=self._clock,
             on_lease=self._event.set,
             writable=self._is_writable,
+            unreached=lambda: [] if self._replicator is None else self._replicator.unreached(),
         )
         self.log.on_leader(self._heartbeats.leader_changed)
         self.log.on_change(self._changed)
@@ -254,7 +266,7 @@ class Membership:
         if self._replicator is not None:
             self._replicator.start(epoch)
         await self._propose(c.UnfenceBroker(self._settings.node_id, epoch))
-        self._ready = True
+        self._ready, self._unfenced_at = True, self._clock.monotonic()
         self._heartbeats.registered(epoch, ready=True)
         await self._until(self.leased, LEASE_SECONDS)
         state, links = self.log.state, self.links

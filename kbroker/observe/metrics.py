@@ -137,6 +137,10 @@ ISR_CHANGES = _cluster.add(
     Counter, "kbroker_isr_changes_total", "change",
     help="Times that the in-sync set of a partition led by this broker has shrunk or expanded.",
 )
+UNREACHED = _cluster.add(
+    Gauge, "kbroker_unreached_brokers",
+    help="Unfenced brokers that share partitions with this one, and that it cannot fetch from.",
+)
 FOLLOWER_LAG = _cluster.add(
     Gauge, "kbroker_follower_lag_max",
     help="Largest number of committed records that a follower on this broker is known to lack.",

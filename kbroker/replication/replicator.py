@@ -1,5 +1,6 @@
-"""`Replicator`: gives partitions with several replicas their roles, and keeps a fetcher for each of their leaders.
+"""`Replicator`: gives partitions with several replicas their roles, and keeps a fetcher for each of their other brokers.
 
+A fetcher also stays connected to a broker that leads nothing, so that a broken path is known before it is needed.
 A broker that runs alone does not import this module.
 """
 
@@ -8,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from kbroker.cluster import features
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.peers import PeerConnections
 from kbroker.cluster.state import Change, PartitionState, Topic
@@ -27,6 +29,9 @@ from kbroker.seams import Clock
 from kbroker.turn import Turn
 
 logger = logs.get_logger("replication")
+
+# A broker counts as unreached after half a session of silence, and at least this. An idle one is asked every two seconds.
+UNREACHED_SECONDS_MIN = 4.0
 
 
 class Replicator:
@@ -73,7 +78,7 @@ class Replicator:
         self._connections.serve_connections(self._followers.on_frame, self._followers.on_close)
         for fetcher in self._fetchers.values():
             fetcher.start(broker_epoch)
-        self._connect_to_leaders(view for _, _, view in self._context.state.partitions())
+        self._connect_to_partners(view for _, _, view in self._context.state.partitions())
 
     def stop(self) -> None:
         """Close all connections, and change no log any more."""
@@ -105,18 +110,43 @@ class Replicator:
         self._followers.apply(change)
         for leader in [each for each in self._fetchers if each not in self._context.state.unfenced]:
             self._fetchers.pop(leader).stop()  # a fenced broker leads nothing
-        self._connect_to_leaders(view for topic in change.topics_created for view in topic.partitions)
-        self._connect_to_leaders(topic.partitions[index] for topic, index in change.partitions_changed)
+        if change.brokers_changed:
+            self._connect_to_partners(view for _, _, view in self._context.state.partitions())
+        self._connect_to_partners(view for topic in change.topics_created for view in topic.partitions)
+        self._connect_to_partners(topic.partitions[index] for topic, index in change.partitions_changed)
         for fetcher in self._fetchers.values():
             fetcher.open_invited()
             if change.configs_changed:
                 fetcher.throttle_changed()
 
-    def _connect_to_leaders(self, views: Iterable[PartitionState]) -> None:
-        node_id = self._context.node_id
-        for view in views:
-            if node_id in view.replicas and view.leader not in (node_id, NO_BROKER):
-                self._fetcher_of(view.leader)
+    def unreached(self) -> list[int]:
+        """Return the unfenced brokers that this one cannot fetch from."""
+        if self._broker_epoch is None:
+            return []
+        seconds = max(self._context.settings.broker_session_timeout_ms / 2000, UNREACHED_SECONDS_MIN)
+        return [broker for broker, fetcher in self._fetchers.items() if fetcher.silent_seconds > seconds]
+
+    def not_reached_by(self) -> list[int]:
+        """Return the partners that have not connected to this broker. Older versions connect only to leaders."""
+        state = self._context.state
+        return [
+            broker
+            for broker in self._partners(view for _, _, view in state.partitions())
+            if state.brokers[broker].feature_level >= features.REPAIR
+            and not self._followers.has_session(broker)
+        ]
+
+    def _connect_to_partners(self, views: Iterable[PartitionState]) -> None:
+        for broker in self._partners(views):
+            self._fetcher_of(BrokerId(broker))
+
+    def _partners(self, views: Iterable[PartitionState]) -> list[int]:
+        """Return the other unfenced brokers that share one of these partitions with this one."""
+        node_id, unfenced = self._context.node_id, self._context.state.unfenced
+        placements = {view.replicas for view in views if node_id in view.replicas}
+        return sorted(
+            {each for replicas in placements for each in replicas if each != node_id and each in unfenced}
+        )
 
     def _fetcher_of(self, leader: BrokerId) -> Fetcher:
         fetcher = self._fetchers.get(leader)

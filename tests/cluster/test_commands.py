@@ -20,6 +20,7 @@ EXAMPLES = [
     c.Reassign([c.NewReplicas(UUID(int=7), 0, (2, 3)), c.NewReplicas(UUID(int=7), 1, None)]),
     c.MoveLeaders([1]),
     c.UnregisterBroker(1),
+    c.HandOver([c.Successor(UUID(int=1), 0, 3, 2)]),
     c.FormCluster("MkU3OEVBNTcwNTJENDM2Qg"),
     c.RegisterBroker(
         1, ID, UUID(int=8), [Endpoint("SSL", "h", 9093, "SSL")], "rack", [c.EpochFloor(ID, 0, 4)]

@@ -67,6 +67,11 @@ class Fetcher:
         """Close the connection for good."""
         self._link.stop()
 
+    @property
+    def silent_seconds(self) -> float:
+        """The time since the leader last sent anything."""
+        return self._link.silent_seconds
+
     # -- calls from roles
 
     def fetch(self, following: Following) -> None:

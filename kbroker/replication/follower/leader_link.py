@@ -49,9 +49,19 @@ class LeaderLink:
         self._backoff = BACKOFF_SECONDS_MIN
         self._silent_ticks = 0
         self._stopped = self._logged = False
+        self._heard_at = clock.monotonic()  # to within a tick
+
+    @property
+    def silent_seconds(self) -> float:
+        """The time since the leader last sent anything, on any connection."""
+        return self._clock.monotonic() - self._heard_at
 
     def start(self) -> None:
-        """Try to connect."""
+        """Connect, and again whenever the connection ends."""
+        self._heard_at = self._clock.monotonic()
+        self._connect()
+
+    def _connect(self) -> None:
         self._connections.open_connection(self._leader, self._on_open, self._on_frame, self._on_close)
 
     def stop(self) -> None:
@@ -67,7 +77,8 @@ class LeaderLink:
             return self._try_again(why)
         if self._stopped:
             return connection.close()
-        self._connection, self._silent_ticks = connection, 0
+        self._connection, self._silent_ticks = connection, 1
+        connection.has_received()  # the handshake does not show that the leader serves
         self._call_in(TICK_SECONDS, self._tick)
         self._user.connected(connection)
 
@@ -81,6 +92,7 @@ class LeaderLink:
             self._silent_ticks = 0
         if not self._silent_ticks:
             self._backoff, self._logged = BACKOFF_SECONDS_MIN, False
+            self._heard_at = self._clock.monotonic()
         self._silent_ticks += 1
         if self._silent_ticks > SILENT_TICKS_MAX:
             return self._connection.close(TimeoutError("the leader does not answer"))
@@ -100,7 +112,7 @@ class LeaderLink:
         if self._backoff == BACKOFF_SECONDS_MAX and not self._logged:
             self._logged = True
             logger.warning("cannot fetch from a leader", leader=self._leader, why=why)
-        self._call_in(self._backoff, self.start)
+        self._call_in(self._backoff, self._connect)
         self._backoff = min(2 * self._backoff, BACKOFF_SECONDS_MAX)
 
     def _call_in(self, seconds: float, call: Callable[[], None]) -> None:

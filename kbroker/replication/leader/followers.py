@@ -33,6 +33,10 @@ class Followers:
         for session in list(self._sessions.values()):
             session.close()
 
+    def has_session(self, broker: int) -> bool:
+        """Tell whether a broker has connected, and could fetch here."""
+        return broker in self._sessions
+
     # -- the cluster state
 
     def role_for(self, partition: Partition, topic: Topic) -> Leading:
