@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple, NoReturn
 
 import msgspec
@@ -24,6 +25,7 @@ from kbroker.observe import logs
 from kbroker.seams import Disk, File, NotOpened, Threads
 from kbroker.storage.failures import passes
 from kbroker.storage.presence import is_missing
+from kbroker.storage.reserve import Reserve
 
 logger = logs.get_logger("cluster")
 
@@ -32,6 +34,8 @@ TERM = 1
 # Journal size beyond which the state is written as a snapshot and the journal starts anew: some ten thousand topics
 # created, or some tenths of a second of reading at a start.
 JOURNAL_BYTES_MAX = 8 << 20
+# Commands that may use the reserve: with them the broker starts on a full disk, and frees it.
+_FREEING = (commands.RegisterBroker, commands.AlterConfigs, commands.DeleteTopics)
 
 
 class _Pending(NamedTuple):
@@ -63,6 +67,7 @@ class LocalLog:
         on_failure: Callable[[str, BaseException], None] = lambda why, error: None,
         fsync: bool = True,
         journal_bytes_max: int = JOURNAL_BYTES_MAX,
+        reserve: Reserve | None = None,
     ) -> None:
         self.leader = node_id
         self.formed = False  # this opening formed the cluster: there was no state before
@@ -71,6 +76,7 @@ class LocalLog:
         self._threads = threads
         self._on_failure = on_failure  # called when the log begins to refuse commands, but for a `close`
         self._fsync = fsync
+        self._reserve = reserve
         self._journal_bytes_max = journal_bytes_max
         self._file: File
         self._listeners: list[Callable[[Change], None]] = []
@@ -143,7 +149,10 @@ class LocalLog:
             self._write(group, entries)
 
     def _write(self, group: list[_Pending], entries: list[journal.Entry]) -> None:
-        self._run(self._work_to_write(entries), lambda _, error: self._group_written(group, entries, error))
+        work = self._work_to_write(entries)
+        if self._reserve is not None and any(isinstance(each.command, _FREEING) for each in group):
+            work = partial(self._reserve.spend, work, after=_AppendUndone)
+        self._run(work, lambda _, error: self._group_written(group, entries, error))
 
     def _run(self, work: Callable[[], None], done: Done) -> None:
         if self._fsync:

@@ -44,6 +44,7 @@ class Standalone:
             threads=directory.threads,
             new_cluster_id=lambda: opened.identity.cluster_id,
             on_failure=directory.health.fail,
+            reserve=directory.health.reserve,
             fsync=settings.kbroker_fsync_before_ack,
         )
 

@@ -19,11 +19,13 @@ logger = logs.get_logger("replication")
 PARTITIONS_PER_SLICE = 50
 # Between two slices: a round over 10,000 partitions then takes two seconds and about one per cent of the loop.
 SLICE_PAUSE_SECONDS = 0.01
+# Between two rounds of retention while the disk is full.
+FULL_DISK_SECONDS = 2.0
 
 
 class LogMaintenance:
     """Applies retention to every open partition each `log.retention.check.interval.ms`, writes checkpoints,
-    checks that the log directory still has its files, and unmaps idle segments.
+    checks that the log directory still has its files, and unmaps idle segments. On a full disk it deletes without delays.
     """
 
     def __init__(
@@ -35,6 +37,8 @@ class LogMaintenance:
         self._clock = clock
         self._timers: dict[str, Timer] = {}
         self._round: Iterator[Partition] = iter(())
+        self._in_round = False
+        self._disk_full = False
 
     def start(self) -> None:
         """Start the timers."""
@@ -45,6 +49,7 @@ class LogMaintenance:
             "checkpoint", self._settings.log_flush_offset_checkpoint_interval_ms * 0.001, self._checkpoint
         )
         self._schedule("look", LOOK_SECONDS, self._check_files)
+        self._check_space()
 
     def stop(self) -> None:
         """Stop the timers."""
@@ -56,7 +61,7 @@ class LogMaintenance:
         self._timers[what] = self._clock.call_at(self._clock.monotonic() + seconds, call)
 
     def _begin_retention(self) -> None:
-        self._round = iter(self._partitions)
+        self._round, self._in_round = iter(self._partitions), True
         self._retain_some()
 
     def _retain_some(self) -> None:
@@ -64,6 +69,7 @@ class LogMaintenance:
         for _ in range(PARTITIONS_PER_SLICE):
             partition = next(self._round, None)
             if partition is None:
+                self._in_round = False
                 return self._schedule(
                     "retention", self._settings.log_retention_check_interval_ms * 0.001, self._begin_retention
                 )
@@ -73,7 +79,7 @@ class LogMaintenance:
 
     def _retain(self, partition: Partition, now_ms: int) -> None:
         try:
-            partition.retain(now_ms)
+            partition.retain(now_ms, disk_full=self._disk_full)
         except (KafkaError, OSError) as error:
             logger.warning("retention failed", partition=str(partition.tp), error=str(error))
         except Exception as error:  # a promise broken in one partition must not end the rounds of all
@@ -90,3 +96,17 @@ class LogMaintenance:
         self._schedule("look", LOOK_SECONDS, self._check_files)
         self._directory.look_for_files()
         self._directory.unmap_idle_segments()
+        if not self._disk_full:
+            self._check_space()
+
+    def _check_space(self) -> None:
+        """Keep the reserve. On a full disk, wait neither for the next retention check nor for `file.delete.delay.ms`."""
+        directory = self._directory
+        directory.keep_reserve()
+        self._disk_full = directory.health.lacks_space
+        if self._disk_full:
+            self._schedule("space", FULL_DISK_SECONDS, self._check_space)
+            directory.removals.hurry()
+            if not self._in_round:
+                self._timers["retention"].cancel()
+                self._begin_retention()

@@ -428,12 +428,15 @@ class Partition:
         if log.start != before:
             self.call_watchers()
 
-    def retain(self, now_ms: int) -> None:
+    def retain(self, now_ms: int, *, disk_full: bool = False) -> None:
         """Delete old segments as the topic's config says, and the state of producers that have expired.
 
         A follower deletes only what its leader has deleted: all replicas keep the same records, whatever their clocks say.
         """
-        if self.log.retain(now_ms, self.high_watermark if self.following is None else self.log.start):
+        log, start = self.log, self.log.start
+        urgent = disk_full or (self.leading is not None and self.leading.shortage is not None)
+        limit = self.high_watermark if self.following is None else start
+        if log.retain(now_ms, limit, urgent=urgent) or log.start != start:
             self.log_moved()
             self.call_watchers()
 

@@ -7,5 +7,6 @@
 - `unwritten` has the batches that are not in the file yet; `write_threads` write the large ones; `write_back` follows
 - `unsynced` knows which files the next fsync must cover; `flusher` has threads do it
 - `checkpointer` saves logs now and then, `saver` at a stop; `offset_checkpoints` are four files, each a `checkpoint_file`
+- `removal` removes deleted files after their delay; the `reserve` has the space that freeing a full disk needs
 - `disk` opens all data files
 """

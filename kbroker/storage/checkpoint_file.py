@@ -12,7 +12,7 @@ from functools import partial
 
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, NotOpened, Threads
-from kbroker.storage.checkpoints import encode_offsets, prepare_file, put_in_place, read_offsets
+from kbroker.storage.checkpoints import TEMPORARY, encode_offsets, prepare_file, put_in_place, read_offsets
 from kbroker.storage.health import DirectoryHealth
 
 Done = Callable[[BaseException | None], None]
@@ -131,9 +131,7 @@ class CheckpointFile:
         self._outdated = self._failed = True
         mark = self.deleted.begin()
         # a thread may be writing the other name
-        fresh = prepare_file(
-            self._disk, self._path, encode_offsets(self.offsets), fsync=self._fsync, suffix=".new"
-        )
+        fresh = self._write_beside(encode_offsets(self.offsets), ".new")
         self._disk.rename(fresh, self._path)
         if self._fsync:
             self._disk.sync_dir(self._folder)
@@ -157,8 +155,13 @@ class CheckpointFile:
         self._writing, self._outdated = True, False
         waiters, self._waiters = self._waiters, []
         mark = self.deleted.begin()
-        work = partial(prepare_file, self._disk, self._path, encode_offsets(self.offsets), fsync=self._fsync)
+        work = partial(self._write_beside, encode_offsets(self.offsets), TEMPORARY)
         self._threads.run(work, partial(self._prepared, waiters, mark))
+
+    def _write_beside(self, content: bytes, suffix: str) -> str:
+        """Write a temporary file, with the reserve if need be: nothing is deleted before the checkpoints say so."""
+        write = partial(prepare_file, self._disk, self._path, content, fsync=self._fsync, suffix=suffix)
+        return self._health.reserve.spend(write)
 
     def _prepared(self, waiters: list[Done], mark: int, _: str | None, error: BaseException | None) -> None:
         if self._released:

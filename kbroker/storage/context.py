@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from kbroker.storage.health import DirectoryHealth
     from kbroker.storage.indexes import IndexCache
     from kbroker.storage.offset_checkpoints import OffsetCheckpoints
+    from kbroker.storage.removal import Removals
     from kbroker.storage.roster import Roster
     from kbroker.storage.write_back import WriteBack
     from kbroker.storage.write_threads import WriteThreads
@@ -38,6 +39,7 @@ class LogContext:
     write_back: WriteBack
     write_threads: WriteThreads
     indexes: IndexCache
+    removals: Removals
     health: DirectoryHealth
     checkpoints: OffsetCheckpoints
     compacted: CompactedOffsets

@@ -18,7 +18,7 @@ from kbroker.errors import StartError
 from kbroker.model import TopicPartition, new_uuid
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Lock, Random, Threads
-from kbroker.storage import presence, recovery, removal
+from kbroker.storage import presence, recovery
 from kbroker.storage.checkpointer import Checkpointer
 from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, read_partition_metadata
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
@@ -39,6 +39,7 @@ from kbroker.storage.log import PartitionLog
 from kbroker.storage.missing_segments import first_missing
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.recovery_progress import RecoveryProgress
+from kbroker.storage.removal import Removals
 from kbroker.storage.roster import Roster
 from kbroker.storage.saver import Saver
 from kbroker.storage.segment import OFFSET_MAX
@@ -54,6 +55,10 @@ logger = logs.get_logger("storage")
 LOCK_FILE = ".lock"
 
 FOLDERS_PER_SLICE = 100  # looked at in one go when the directory is opened: some milliseconds
+
+# Size of the reserve file. Half of it holds a second copy of the checkpoints, which have a line for each log.
+RESERVE_BYTES = 512 << 10
+RESERVE_BYTES_PER_LOG = 1 << 10
 
 _NAME_MAX = 255  # bytes of a file's name
 _STRAYS_NAMED_MAX = 10  # folders named in one log line
@@ -102,7 +107,8 @@ class LogDirectory:
         self.fsync = fsync
         self.logs: dict[TopicPartition, PartitionLog] = {}
         self.indexes = IndexCache()
-        self.health = DirectoryHealth(path, disk=disk, clock=clock)
+        self.health = DirectoryHealth(path, disk=disk, clock=clock, fsync=fsync)
+        self.removals = Removals(disk=disk, clock=clock, threads=threads, reserve=self.health.reserve)
         self.flusher = Flusher(turn, threads, clock, self.health.fsync_failed, self.health.retry_flush)
         self.checkpoints = OffsetCheckpoints(
             path, disk=disk, clock=clock, threads=threads, health=self.health, fsync=fsync
@@ -122,6 +128,7 @@ class LogDirectory:
             write_back=WriteBack(disk, threads),
             write_threads=WriteThreads(threads),
             indexes=self.indexes,
+            removals=self.removals,
             health=self.health,
             checkpoints=self.checkpoints,
             compacted=self.checkpoints.compacted,
@@ -223,7 +230,7 @@ class LogDirectory:
             else:
                 self._lost.add(tp)
         for name in gone:
-            self._remove_folder(name)
+            self._remove_folder(name, None)
         _tell_of_strays(path, [name for name in names if name.endswith("-stray")])
         missing = set() if self.context.roster is None else self.context.roster.open()
         missing.difference_update((topic_id, tp.partition) for tp, topic_id in partitions.items())
@@ -511,6 +518,8 @@ class LogDirectory:
     def abandon(self) -> None:
         """Release the directory and leave its files as they are, as a crash would."""
         self.checkpoints.release()
+        self.removals.release()
+        self.health.reserve.resize(0)
         for each in self.logs.values():
             each.release()
         if self._lock is not None:
@@ -538,30 +547,34 @@ class LogDirectory:
     def _delete_folder(self, tp: TopicPartition, delay_ms: int = 0, gone: PartitionLog | None = None) -> None:
         self._seen.pop(tp, None)
         name = self._name_beside(tp, "-delete")
-        self.disk.rename(f"{self.path}/{tp}", f"{self.path}/{name}")
+        self.health.reserve.spend(partial(self.disk.rename, f"{self.path}/{tp}", f"{self.path}/{name}"))
         self._doomed.discard(tp)
         if gone is not None:
             gone.moved(f"{self.path}/{name}")
-        self.clock.call_at(self.clock.monotonic() + delay_ms / 1000, partial(self._remove_folder, name, gone))
+        self._remove_folder(name, delay_ms, gone)
 
     def _name_beside(self, tp: TopicPartition, kind: str) -> str:
         suffix = f".{new_uuid(self.random).hex}{kind}"
         return f"{tp.topic[: _NAME_MAX - len(suffix) - len(str(tp.partition)) - 1]}-{tp.partition}{suffix}"
 
-    def _remove_folder(self, name: str, gone: PartitionLog | None = None) -> None:
+    def _remove_folder(self, name: str, delay_ms: int | None, gone: PartitionLog | None = None) -> None:
+        self.removals.add_folder(f"{self.path}/{name}", delay_ms, partial(self._prepare_removal, gone))
+
+    def _prepare_removal(self, gone: PartitionLog | None) -> None:
         if gone is not None:
             gone.release()
-        try:
-            # a partition that is named, and has no folder of any kind, is taken for lost
-            self.checkpoints.write_without_deleted()
-        except OSError as error:
-            removal.log_failure(name, None, error)
-            return
-        self.threads.run(
-            partial(_remove_tree, self.disk, f"{self.path}/{name}"), partial(removal.log_failure, name)
-        )
+        # a partition that is named, and has no folder of any kind, is taken for lost
+        self.checkpoints.write_without_deleted()
 
     # -- state
+
+    def keep_reserve(self) -> None:
+        """Have a thread write what the reserve file lacks. Call it now and then."""
+        reserve = self.health.reserve
+        if self.health.failed is None and self._lock is not None:
+            reserve.resize(RESERVE_BYTES + RESERVE_BYTES_PER_LOG * len(self.logs))
+            if reserve.missing:
+                self.threads.run(reserve.refill, lambda result, error: None)
 
     def unmap_idle_segments(self) -> None:
         """Give back the mapped pages of segments that were not read since the last call. They stay in the page cache."""
@@ -606,9 +619,3 @@ def _tell_of_strays(path: str, names: Sequence[str]) -> None:
             number=len(names),
             cure="look into them with kbroker dump-log, then remove them",
         )
-
-
-def _remove_tree(disk: Disk, folder: str) -> None:
-    for name in disk.list(folder):
-        disk.remove(f"{folder}/{name}")
-    disk.remove(folder)

@@ -15,6 +15,7 @@ from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, NotOpened
 from kbroker.storage.checkpoints import replace_file
 from kbroker.storage.failures import SCARCE, cure_of, passes
+from kbroker.storage.reserve import Reserve
 
 logger = logs.get_logger("storage")
 
@@ -23,6 +24,7 @@ FREE_BYTES_AGAIN = 16 * 1024 * 1024
 FREE_SHARE_AGAIN = 100  # or that fraction of a small disk
 CHECK_S = 1.0  # how often a directory that refuses writes is checked
 
+RESERVE_FILE = "disk.reserve"
 FSYNC_FAILED_FILE = ".fsync_failed"  # written, if it can be, when an fsync failed; see `recovery.recover`
 
 
@@ -40,9 +42,11 @@ class DirectoryHealth:
         "_unreadable",
         "failed",
         "refusing",
+        "reserve",
     )
 
-    def __init__(self, path: str, *, disk: Disk, clock: Clock) -> None:
+    def __init__(self, path: str, *, disk: Disk, clock: Clock, fsync: bool = True) -> None:
+        self.reserve = Reserve(disk, f"{path}/{RESERVE_FILE}", fsync=fsync)
         self._path = path
         self._disk = disk
         self._clock = clock
@@ -88,6 +92,18 @@ class DirectoryHealth:
         logger.info(what, path=self._path)
         self.refusing, self._shortage = False, None
         return True
+
+    @property
+    def lacks_space(self) -> bool:
+        """Whether the disk is full or nearly so, even if no write has failed yet."""
+        if self.failed is not None:
+            return False
+        try:
+            return (
+                self.refusing and self._shortage is None and not self._has_recovered()
+            ) or not self._has_space()
+        except OSError:  # the directory is gone, which fails it soon
+            return False
 
     def _has_space(self) -> bool:
         again = min(FREE_BYTES_AGAIN, self._disk.total_bytes(self._path) // FREE_SHARE_AGAIN)

@@ -354,22 +354,28 @@ class PartitionLog:
         self.unsynced.cut_synced(by_flush=False)
         self.observer.log_moved()
 
-    def roll(self) -> None:
-        """Go on in a new segment, unless the last one is empty."""
+    def roll(self, *, to_delete: bool = False) -> None:
+        """Go on in a new segment, unless the last one is empty. A roll `to_delete` that one works on a full disk too."""
         try:
             segment = self._active or self.activate()
-            if segment is not None and segment.size:
+            if segment is None or not segment.size:
+                return
+            if to_delete:
+                self._write(segment)
+                # the other half is for the checkpoint that follows, however many logs roll
+                self.health.reserve.spend(partial(self._roll_at, self.end, to_delete=True), keep=0.5)
+            else:
                 self._roll_at(self.end)
         except (OSError, scan.Damaged) as error:
             raise self._take_back(error) from error
 
-    def _roll_at(self, base: int) -> Segment:
+    def _roll_at(self, base: int, *, to_delete: bool = False) -> Segment:
         """Close the last segment and make one that begins at `base`."""
         old = self._active
         if old is not None:
             self._write(old)
             if old.size:
-                self._save_closed(old, base)
+                self._save_closed(old, base, to_delete=to_delete)
         elif not self.segments:
             self.unsynced.add_files([self._folder.make()])
             # it may have been made right before a crash: then the page cache may be all that has it
@@ -381,12 +387,12 @@ class PartitionLog:
         self.unsynced.add_names()
         return segment
 
-    def _save_closed(self, old: Segment, end: int) -> None:
+    def _save_closed(self, old: Segment, end: int, *, to_delete: bool) -> None:
         """Save the indexes, transactions and producers when a segment is closed: recovery need not read it for them."""
-        self.unsynced.add_files(old.save(closing=True))
+        self.unsynced.files_went()  # older snapshots, or indexes without room
+        self.unsynced.add_files(old.save_if_room(closing=True) if to_delete else old.save(closing=True))
         self._save_transactions()
         self.unsynced.add_files(self.derived.save_producers(end, flushed=self.flushed))
-        self.unsynced.files_went()  # older snapshots
 
     # -- writing
 
@@ -682,25 +688,41 @@ class PartitionLog:
         self._start.raise_to(offset)
         self._save_start(done)
 
-    def retain(self, now_ms: int, high_watermark: int) -> int:
-        """Delete the oldest segments as the topic's retention settings say. Returns how many are to be deleted."""
+    def retain(self, now_ms: int, high_watermark: int, *, urgent: bool = False) -> int:
+        """Delete the oldest segments as the topic's retention settings say. Returns how many are to be deleted.
+
+        `urgent`: a replica's disk may be full. Then the last segment goes too if all its records are deleted, and the log
+        start moves into an expired segment whose end is not committed: full followers make room to copy that end.
+        """
         self.derived.expire_producers(now_ms)
-        if self.broken is not None or self.health.failed is not None:
+        if self.broken is not None or self.health.failed is not None or not self.segments:
             return 0
-        limit = min(high_watermark, self.flushed)
+        limit, start = min(high_watermark, self.flushed), self.start
         try:
-            count = retention.deletable(
-                self._segments, self.config, now_ms, start=self.start, end=self.end, limit=limit
-            )
-            if count and count == len(self.segments):
-                self.roll()  # never all: the end must stay known
+            count = self._deletable(now_ms, limit)
+            if urgent and start == self.end and self.segments[-1].size:
+                count = len(self.segments)
+            elif urgent and limit < self.flushed and self._deletable(now_ms, self.flushed) > count:
+                start = limit
         except scan.Damaged as error:
             self.damaged(error)
             return 0
-        if count:
-            self._start.raise_to(self.segments[count].base)
+        if count == len(self.segments):
+            try:
+                self.roll(to_delete=True)  # never all: the end must stay known
+            except KafkaError:  # the older segments make room for the next try
+                count -= 1
+                if not count or self.health.failed is not None:
+                    raise
+        if count or start > self.start:
+            self._start.raise_to(max(start, self.segments[count].base))
             self._save_start()
         return count
+
+    def _deletable(self, now_ms: int, limit: int) -> int:
+        return retention.deletable(
+            self._segments, self.config, now_ms, start=self.start, end=self.end, limit=limit
+        )
 
     def save_found_start(self) -> None:
         """Save the log start offset if the checkpoint has a lower one.

@@ -141,7 +141,7 @@ def recover(
         if rewrite:
             segment.rewrite()
         if segment.index is not None:  # it is, of a damaged one
-            found.written += segment.save(closing=segment is not segments[-1])
+            found.written += segment.save_if_room(closing=segment is not segments[-1])
             segment.unload()
             segment.release()
     if fsync and taken_out:

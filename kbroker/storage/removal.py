@@ -1,31 +1,99 @@
-"""Removing files that readers may still need for a while."""
+"""`Removals`: removes files that readers may still need for a while, and earlier when the disk is full."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from kbroker.observe import logs
+from kbroker.storage.failures import passes
 
 if TYPE_CHECKING:
-    from kbroker.seams import Disk
-    from kbroker.storage.context import LogContext
+    from kbroker.seams import Clock, Disk, Threads, Timer
+    from kbroker.storage.reserve import Reserve
     from kbroker.storage.segment import Segment
 
 logger = logs.get_logger("storage")
 
-
-def remove_later(context: LogContext, paths: list[str], delay_ms: int, segments: Sequence[Segment]) -> None:
-    """Remove files, those of `segments`, in a thread after `delay_ms`."""
-    when = context.clock.monotonic() + delay_ms / 1000
-    context.clock.call_at(when, partial(_remove, context, paths, segments))
+# A removal that lacked space or descriptors is tried again after this time.
+RETRY_MS = 5000
 
 
-def _remove(context: LogContext, paths: list[str], segments: Sequence[Segment]) -> None:
+class _Removal:
+    """One removal: `prepare` runs on the loop, and then `remove` in a thread."""
+
+    __slots__ = ("prepare", "remove", "what")
+
+    def __init__(self, what: object, prepare: Callable[[], None], remove: Callable[[], None]) -> None:
+        self.what = what
+        self.prepare = prepare
+        self.remove = remove
+
+
+class Removals:
+    """The removals of one log directory that wait for their time."""
+
+    def __init__(self, *, disk: Disk, clock: Clock, threads: Threads, reserve: Reserve) -> None:
+        self._disk = disk
+        self._clock = clock
+        self._threads = threads
+        self._reserve = reserve
+        self._waiting: dict[_Removal, Timer] = {}
+        self._released = False
+
+    def add_files(self, paths: list[str], delay_ms: int, segments: Sequence[Segment]) -> None:
+        """Remove files, those of `segments`, after `delay_ms`."""
+        remove = partial(_remove_files, self._disk, paths)
+        self._wait(_Removal(paths, partial(_close, segments), remove), delay_ms)
+
+    def add_folder(self, path: str, delay_ms: int | None, prepare: Callable[[], None]) -> None:
+        """Remove a folder after `delay_ms` (None: now), once `prepare` has raised no OSError."""
+        removal = _Removal(path, prepare, partial(_remove_tree, self._disk, path))
+        if delay_ms is None:
+            self._begin(removal)
+        else:
+            self._wait(removal, delay_ms)
+
+    def hurry(self) -> None:
+        """Begin all removals now."""
+        for removal, timer in list(self._waiting.items()):
+            timer.cancel()
+            self._begin(removal)
+
+    def release(self) -> None:
+        """Try no failed removal again: another broker may have the directory now."""
+        self._released = True
+
+    def _wait(self, removal: _Removal, delay_ms: int) -> None:
+        when = self._clock.monotonic() + delay_ms / 1000
+        self._waiting[removal] = self._clock.call_at(when, partial(self._begin, removal))
+
+    def _begin(self, removal: _Removal) -> None:
+        self._waiting.pop(removal, None)
+        try:
+            removal.prepare()
+        except OSError as error:
+            return self._ended(removal, None, error)
+        self._threads.run(partial(self._remove, removal), partial(self._ended, removal))
+
+    def _remove(self, removal: _Removal) -> None:
+        self._reserve.spend(removal.remove)
+        self._reserve.refill()  # before records take the space
+
+    def _ended(self, removal: _Removal, _: None, error: BaseException | None) -> None:
+        if error is None:
+            return
+        if passes(error) and not self._released:
+            logger.warning("not removed yet", what=removal.what, error=str(error))
+            self._wait(removal, RETRY_MS)
+        else:
+            logger.warning("not removed; the next start tries again", what=removal.what, error=str(error))
+
+
+def _close(segments: Sequence[Segment]) -> None:
     for segment in segments:
         segment.release()  # an open descriptor would keep a removed file's bytes on the disk
-    context.threads.run(partial(_remove_files, context.disk, paths), partial(log_failure, paths))
 
 
 def _remove_files(disk: Disk, paths: list[str]) -> None:
@@ -34,7 +102,7 @@ def _remove_files(disk: Disk, paths: list[str]) -> None:
             disk.remove(path)
 
 
-def log_failure(what: object, _: object, error: BaseException | None) -> None:
-    """Log that files stay until the next start, where a removal failed."""
-    if error is not None:
-        logger.warning("not removed; the next start tries again", what=what, error=str(error))
+def _remove_tree(disk: Disk, folder: str) -> None:
+    for name in disk.list(folder):
+        disk.remove(f"{folder}/{name}")
+    disk.remove(folder)

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from kbroker.storage import scan
+from kbroker.storage.failures import FULL
 from kbroker.storage.index import OFFSET_ENTRY_SIZE, TIME_ENTRY_SIZE, OffsetIndex, TimeIndex
 
 if TYPE_CHECKING:
     from kbroker.seams import Buffer, Disk, File
+    from kbroker.storage.reserve import Reserve
 
 INT32_MAX = 2**31 - 1
 # Offsets that may be missing between the base of a new segment and its first batch. The rest of the index is for records.
@@ -364,6 +367,19 @@ class Segment:
             self._times_saved = len(self.times)
         return written
 
+    def save_if_room(self, *, closing: bool) -> list[File]:
+        """Save the indexes as `save` does. On a full disk their files are removed instead, and rebuilt when needed."""
+        try:
+            return self.save(closing=closing)
+        except OSError as error:
+            if error.errno not in FULL:
+                raise
+        self._index_saved = self._times_saved = 0
+        for path in self.paths[1:3]:
+            if self._disk.exists(path):
+                self._disk.remove(path)
+        return []
+
     def encode_closed(self) -> tuple[bytes, bytes]:
         """Return the whole content of both index files of a segment that takes no more batches."""
         assert self.index is not None
@@ -374,7 +390,7 @@ class Segment:
         if self.max_timestamp > self.times.last(self.base)[0]:
             self.times.add(self.max_timestamp, self.max_timestamp_offset - self.base)
 
-    def mark_deleted(self) -> list[str]:
+    def mark_deleted(self, reserve: Reserve) -> list[str]:
         """Rename the segment's files to `.deleted`; reads in progress go on. Returns the new names."""
         disk, file, renamed = self._disk, self._file, []
         for path in self.paths:
@@ -384,7 +400,7 @@ class Segment:
             while disk.exists(gone):  # an older one of the name, still read by somebody
                 number += 1
                 gone = f"{path}.{number}{DELETED}"
-            disk.rename(path, gone)
+            reserve.spend(partial(disk.rename, path, gone))  # a longer name may need a block
             renamed.append(gone)
             if file is not None and path == file.path:
                 file.renamed(gone)

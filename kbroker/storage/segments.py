@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from kbroker.observe import logs
-from kbroker.storage.removal import remove_later
 from kbroker.storage.segment import INT32_MAX, Segment
 
 if TYPE_CHECKING:
@@ -109,9 +108,9 @@ class Segments:
     def remove_first(self, count: int, delay_ms: int) -> None:
         """Remove the oldest segments; their files go after `delay_ms`, since some may still be read."""
         gone = self.all[:count]
-        paths = [path for segment in gone for path in segment.mark_deleted()]
+        paths = [path for segment in gone for path in segment.mark_deleted(self._context.health.reserve)]
         self._take_out(0, count)
-        remove_later(self._context, paths, delay_ms, gone)
+        self._context.removals.add_files(paths, delay_ms, gone)
 
     def replace(self, old: list[Segment], new: Segment) -> None:
         """Put one segment in the place of closed ones that follow each other. Their files are the caller's."""

@@ -116,28 +116,45 @@ def test_a_disk_that_is_full_at_the_start_and_at_the_stop_loses_nothing(broker, 
     assert "Traceback" not in broker.log_text()
 
 
-def test_a_start_on_a_full_disk_is_refused_with_the_cure(broker, disk, tmp_path):
+def test_a_first_start_on_a_full_disk_is_refused_with_the_fix(disk, tmp_path):
+    disk.fill()
+    broker = BrokerProcess(tmp_path, data=disk.path / "new")
+
+    broker.spawn()
+
+    assert 1 == broker.wait()
+    assert "Traceback" not in broker.log_text()
+    sentence = broker.log_text().splitlines()[-1]
+    assert sentence.startswith(f"kbroker cannot start: the data directory {broker.data} cannot be used (")
+    assert "free some space" in sentence
+
+
+def test_a_broker_starts_on_a_full_disk_and_frees_it_by_deleting_a_topic(broker, disk):
     with broker.admin() as admin:
         admin.create_topic("t")
         wire, acked = broker.wire(), []
-        disk.fill(leave=200_000)
+        disk.fill(leave=3_000_000)
         send_until_refused(wire, acked)
         wire.close()
-    disk.fill()
+        disk.fill()
+        create_until_refused(admin)
     broker.kill()
 
-    for one in (broker, BrokerProcess(tmp_path, data=disk.path / "new")):
-        one.spawn()
-        assert 1 == one.wait()
-        assert "Traceback" not in one.log_text()
-        sentence = one.log_text().splitlines()[-1]
-        assert sentence.startswith(f"kbroker cannot start: the data directory {one.data} cannot be used (")
-        assert "free some space" in sentence
-
-    disk.free()
     broker.start()
     with broker.admin() as admin:
         assert acked == [each.value for each in admin.records("t")]
+        disk.fill()
+        admin.delete_topic("t")
+        deadline = time.monotonic() + AGAIN_S
+        while disk.free_bytes() < 1_000_000 and time.monotonic() < deadline:
+            time.sleep(0.05)
+        admin.create_topic("t")
+    wire = broker.wire()
+    while (got := sent(wire, b"after"))[0] and time.monotonic() < deadline:
+        time.sleep(0.05)
+    wire.close()
+    assert (ErrorCode.NONE, 0) == got
+    assert "Traceback" not in broker.log_text()
 
 
 def test_topics_are_refused_while_the_disk_is_full_and_made_afterwards(broker, disk):

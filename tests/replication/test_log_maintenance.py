@@ -41,7 +41,7 @@ def fill(hosted: HostedReplicas, partition: Partition, segments: int) -> None:
 def looks(hosted: HostedReplicas, monkeypatch) -> list[str]:
     """Return a list that names the partitions of a round as it comes to them."""
     seen: list[str] = []
-    monkeypatch.setattr(Partition, "retain", lambda self, now_ms: seen.append(str(self.tp)))
+    monkeypatch.setattr(Partition, "retain", lambda self, now_ms, **_: seen.append(str(self.tp)))
     return seen
 
 
@@ -131,7 +131,7 @@ def test_a_partition_that_fails_does_not_stop_the_round_nor_the_next(hosted, mon
         hosted.get("orders", index)
     seen: list[int] = []
 
-    def retain(self: Partition, now_ms: int) -> None:
+    def retain(self: Partition, now_ms: int, **_) -> None:
         seen.append(self.tp.partition)
         if self.tp.partition == 1:
             raise error

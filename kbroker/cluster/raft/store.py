@@ -19,15 +19,15 @@ from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.mark import Synced, SyncMark
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, NotOpened, Threads
-from kbroker.storage.failures import FULL, cure_of, passes
+from kbroker.storage.failures import cure_of, passes
+from kbroker.storage.reserve import Reserve
 
 logger = logs.get_logger("cluster")
 
 RETRY_SECONDS = 0.5
-# A file of this size is removed when the disk is full. That makes room for some thousand small commands, among them
-# those that delete a topic or shorten its retention. It is written again once the disk has RESERVE_FREE_BYTES.
+# Size of the journal's reserve file. On a full disk it makes room for some thousand small commands, among them those
+# that delete a topic or shorten its retention.
 RESERVE_BYTES = 256 << 10
-RESERVE_FREE_BYTES = 4 << 20
 # Time for which the duration of the last write counts as the speed of the disk.
 SPEED_KNOWN_SECONDS = 10.0
 # Time between two checks of the file. Damage that waits for the next start could meet that of another voter.
@@ -67,7 +67,8 @@ class Store:
         self.appended_bytes = 0  # since the last snapshot
         self.synced_version = 0  # of the journal
         self._folder = folder
-        self._reserve = f"{folder}/raft.reserve"
+        self._reserve = Reserve(disk, f"{folder}/raft.reserve")
+        self._reserve.resize(RESERVE_BYTES)
         self._disk = disk
         # Threads of their own: a vote must not wait behind the partitions' flushes, or behind the mark's.
         self._threads = threads.pool("raft", 1)
@@ -235,26 +236,10 @@ class Store:
     def _work(self, job: _Job) -> None:
         if self._closed:
             return
-        try:
-            self._write(job)
-        except _NoRoom as error:
-            if error.errno not in FULL or not self._disk.exists(self._reserve):
-                raise
-            self._disk.remove(self._reserve)
-            self._write(job)
-        else:
-            with suppress(OSError):  # tried again after the next write
-                self._keep_reserve()
+        self._reserve.spend(lambda: self._write(job), after=_NoRoom)
         with suppress(OSError):  # a mark may lag
             self._mark.move(self._synced)
-
-    def _keep_reserve(self) -> None:
-        disk, path = self._disk, self._reserve
-        missing = RESERVE_BYTES - (disk.size(path) if disk.exists(path) else 0)
-        if missing > 0 and disk.free_bytes(self._folder) >= RESERVE_FREE_BYTES:
-            with closing(disk.open(path, create=True)) as file:
-                file.append([bytes(missing)])
-                file.sync()
+        self._reserve.refill()
 
     def _write(self, job: _Job) -> None:
         if job.content is not None:

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Protocol
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
-from kbroker.storage.removal import remove_later
 from kbroker.storage.segment import ABORTED, CLEANED, Segment, segment_name
 
 if TYPE_CHECKING:
@@ -182,7 +181,7 @@ class Installation:
         fresh.put_at(path + SWAP, old[-1].created_ms)
         self._fresh, self._old = fresh, old
         for segment in old:
-            self._gone += segment.mark_deleted()
+            self._gone += segment.mark_deleted(self._folder.context.health.reserve)
         stem = path.removesuffix(".log")
         for suffix in (".index", ".timeindex", *([ABORTED] if cleaned.aborted else [])):
             disk.rename(f"{stem}{suffix}{CLEANED}", stem + suffix)
@@ -207,7 +206,9 @@ class Installation:
 
     def _remove_old(self) -> None:
         if self._gone:
-            remove_later(self._folder.context, self._gone, self._log.config.file_delete_delay_ms, self._old)
+            self._folder.context.removals.add_files(
+                self._gone, self._log.config.file_delete_delay_ms, self._old
+            )
 
     def _fail(self, error: OSError) -> None:
         """Stop the log: files could not be renamed half-way. The next start completes it."""

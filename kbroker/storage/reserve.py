@@ -1,0 +1,100 @@
+"""`Reserve`: a file that keeps some disk space for the writes without which a full disk cannot be freed.
+
+The file shrinks only by what such a write lacks, so that records cannot take the rest. Its content means nothing.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import TypeVar
+
+from kbroker.seams import Disk
+from kbroker.storage.failures import FULL
+
+T = TypeVar("T")
+
+# The first portion that a write gets: one block. Each further one is twice as large.
+PORTION_BYTES = 4096
+# Bytes written at once. No larger unit is compressed by btrfs, or by ZFS with its defaults.
+CHUNK_BYTES = 128 << 10
+
+
+class Reserve:
+    """One reserve file. Any thread may call the methods."""
+
+    __slots__ = ("_disk", "_fsync", "_mutex", "_path", "_size")
+
+    def __init__(self, disk: Disk, path: str, *, fsync: bool = True) -> None:
+        self._disk = disk
+        self._path = path
+        self._fsync = fsync
+        self._size = 0  # that `refill` aims at
+        self._mutex = threading.RLock()  # keeps a refill from taking a portion before its write does
+
+    def resize(self, size: int) -> None:
+        """Set the size up to which `refill` writes the file. 0 ends all refills."""
+        self._size = size
+
+    @property
+    def missing(self) -> int:
+        """Bytes that the file lacks."""
+        try:
+            return max(0, self._size - self._disk.size(self._path))
+        except OSError:
+            return self._size
+
+    def refill(self) -> None:
+        """Write what the file lacks, as far as the disk has room. Blocks; errors are left to the writes that matter."""
+        with suppress(OSError):
+            if not self._room():
+                return
+            from hashlib import shake_128
+
+            chunk = memoryview(
+                shake_128().digest(CHUNK_BYTES)
+            )  # zeros take no space where files are compressed
+            while size := self._room():
+                with self._mutex, closing(self._disk.open(self._path, create=True)) as file:
+                    file.append([chunk[:size]])
+            if self._fsync:
+                with closing(self._disk.open(self._path)) as file:
+                    file.sync()
+
+    def _room(self) -> int:
+        missing = self.missing
+        return missing and min(missing, self._disk.free_bytes(self._path.rpartition("/")[0]))
+
+    def spend(self, write: Callable[[], T], *, keep: float = 0.0, after: type[OSError] = OSError) -> T:
+        """Call `write`, and again with more of the reserve while it finds the disk full. Returns its result.
+
+        `keep` is the share of the reserve that this write may not take. `after` is the kind of error after which it may be
+        repeated: an append whose fsync has failed may not. Raises the last error of `write`.
+        """
+        try:
+            return write()
+        except after as error:
+            failure = error
+        portion = PORTION_BYTES
+        with self._mutex:
+            while failure.errno in FULL and self._shrink(portion, int(keep * self._size)):
+                try:
+                    return write()
+                except after as error:
+                    failure = error
+                portion *= 2
+        raise failure
+
+    def _shrink(self, by: int, at_least: int) -> bool:
+        try:
+            with closing(self._disk.open(self._path)) as file:
+                if file.size <= at_least:
+                    return False
+                try:
+                    file.truncate(max(at_least, file.size - by))
+                except OSError:  # a copy-on-write file system may need space even for that
+                    self._disk.remove(self._path)
+        except OSError:
+            return False
+        return True
