@@ -2,7 +2,7 @@
 
 A log takes any sequence number from a producer that it does not know, since its state may have expired. In a cluster a
 first batch may be refused a moment before this broker hears that it leads, or that a follower is back. Were the next
-batch taken then, the first one could never be appended.
+batch taken then, the first one could never be appended. `unknown_producers` covers a first batch that went elsewhere.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ KEPT_SECONDS = 30.0
 KEPT_MAX = 10_000
 
 _PASSING = (
+    ErrorCode.KAFKA_STORAGE_ERROR,
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ErrorCode.NOT_ENOUGH_REPLICAS,
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,

@@ -34,6 +34,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.replication.roles import FollowerRole, LeaderRole
+    from kbroker.replication.unknown_producers import UnknownProducers
     from kbroker.storage.derived.aborted import AbortedTxn
 
 # What an answer to Produce waits for: the leader's file, or the disks of the in-sync set.
@@ -101,6 +102,7 @@ class Partition:
         "_on_waiting",
         "_settle_requested",
         "_turn",
+        "_unknown_producers",
         "_wall_ms",
         "_watchers",
         "_written_waiters",
@@ -133,6 +135,7 @@ class Partition:
         on_waiting: Callable[[Partition], None],
         traffic: TopicTraffic,
         committed: int | None = None,  # an earlier high watermark; None: this is the only replica
+        unknown_producers: UnknownProducers | None = None,  # None: the broker runs alone
     ) -> None:
         self.tp = tp
         self.topic_id = topic_id
@@ -142,6 +145,7 @@ class Partition:
         self.config = config
         self._limits = limits
         self._turn = turn
+        self._unknown_producers = unknown_producers
         self._wall_ms = clock.wall_ms
         self._monotonic = clock.monotonic
         self._on_waiting = on_waiting  # called with the first waiter: its deadline must be watched
@@ -355,6 +359,13 @@ class Partition:
                 # as Kafka: the timestamp of the first one, whether the producer's or the log's
                 time_ms = log.producers.timestamp_of(batch.producer_id, original)
                 return Appended(self._history, original, original + batch.last_offset_delta + 1, time_ms)
+            if (
+                self._unknown_producers is not None
+                and self.leader_epoch  # the first leader has no former one
+                and batch.base_sequence
+                and batch.producer_id not in log.producers.producers
+            ):
+                self._unknown_producers.check(log, self.leader_epoch, batch)
         append_time_ms = -1
         if config.compression_type != "producer":
             batch = recompressed(batch, config, self._limits.decompressed_max)

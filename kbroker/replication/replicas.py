@@ -26,6 +26,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.replication.roles import ReplicationCounters
+    from kbroker.replication.unknown_producers import UnknownProducers
 
 logger = logs.get_logger("replication")
 
@@ -37,6 +38,7 @@ class Replicating(Protocol):
     """The `Replicator` of a broker in a cluster."""
 
     counters: ReplicationCounters
+    unknown_producers: UnknownProducers
     leased: Callable[[], bool]
 
     def unreached(self) -> list[int]: ...
@@ -183,6 +185,7 @@ class Replicas:
             on_waiting=self._watch_deadlines,
             traffic=self.traffic.setdefault(topic.name, TopicTraffic()),
             committed=self._directory.checkpoints.watermarks.get(tp, 0) if len(view.replicas) > 1 else None,
+            unknown_producers=None if self.replicator is None else self.replicator.unknown_producers,
         )
         self._by_name[tp] = self._by_id[topic.id.bytes, index] = partition
         self._take_role(partition, topic)

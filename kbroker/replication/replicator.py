@@ -25,6 +25,7 @@ from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.roles import ReplicationCounters
 from kbroker.replication.throttle import Throttle
+from kbroker.replication.unknown_producers import UnknownProducers
 from kbroker.seams import Clock
 from kbroker.turn import Turn
 
@@ -50,6 +51,7 @@ class Replicator:
     ) -> None:
         self.leased = leased
         self.counters = ReplicationCounters()
+        self.unknown_producers = UnknownProducers(clock)
         self._context = ReplicationContext(
             node_id=settings.node_id,
             state=log.state,
