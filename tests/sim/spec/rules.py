@@ -38,3 +38,12 @@ RULES = {
     "30b": "A follower also learns the start of an epoch of which compaction has left no record.",
     "30c": "An epoch start that no batch shows is on disk before the records after it are.",
 }
+
+# The rules of the model in tombstones.py. They hold for transaction markers too.
+TOMBSTONE_RULES = {
+    "31a": "A replica drops a tombstone only below the partition's tombstone bound in the cluster state.",
+    "31b": "The leader raises the bound only to what all replicas have flushed, but for those absent for too long.",
+    "31c": "A leader admits a follower whose log is empty or reaches the bound. Any other is copied anew.",
+    "31d": "A leader drops no tombstone that an admitted follower lacks.",
+    "31e": "An admission ends with the leader's epoch: the next leader may have dropped more.",
+}
