@@ -179,6 +179,21 @@ class RaiseEpochs(msgspec.Struct, frozen=True, array_like=True, tag="epochs"):
     floors: Sequence[EpochFloor]
 
 
+class TombstoneBound(NamedTuple):
+    """The offset below which a partition's replicas may drop tombstones and transaction markers."""
+
+    topic_id: UUID
+    partition: int
+    leader_epoch: int  # of the leader that set it
+    offset: int
+
+
+class RaiseTombstoneBounds(msgspec.Struct, frozen=True, array_like=True, tag="tombstones"):
+    """Record leaders' bounds. One of a past leader epoch, or a lower one in the same epoch, is ignored. Result: None."""
+
+    bounds: Sequence[TombstoneBound]
+
+
 class AdoptedTopic(msgspec.Struct, frozen=True, array_like=True):
     """A topic found in a log directory, with the next leader epoch of each partition."""
 
@@ -269,6 +284,7 @@ Command = (
     | AlterAcls
     | AllocateProducerIds
     | RaiseEpochs
+    | RaiseTombstoneBounds
     | AdoptTopics
     | AlterInSync
     | ElectLeaders

@@ -35,6 +35,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     scram_users: list[tuple[str, dict[int, ScramCredential]]] = []
     scram_salt_key: bytes = b""
     acls: list[Acl] = []
+    tombstone_bounds: list[c.TombstoneBound] = []
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

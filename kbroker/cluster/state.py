@@ -54,6 +54,7 @@ class ClusterState:
         self.scram_users: dict[str, dict[int, ScramCredential]] = {}  # by name and mechanism, none empty
         self.scram_salt_key = b""
         self.acls: dict[Acl, None] = {}  # in the order of their creation
+        self.tombstone_bounds: dict[tuple[UUID, int], c.TombstoneBound] = {}  # by topic id and partition
         self.next_producer_id = 0
         self.next_broker_epoch = 1
         # Partitions that the groups' topic was created with; 0 without it. Groups would move if later ones counted.
@@ -220,6 +221,12 @@ class ClusterState:
                 partition.version += 1
                 change.partitions_changed.append((topic, floor.partition))
 
+    def _raise_tombstone_bounds(self, command: c.RaiseTombstoneBounds, change: Change) -> None:
+        for bound in command.bounds:
+            topic, key = self.topics_by_id.get(bound.topic_id), bound[:2]
+            if topic is not None and topic.partitions[bound.partition].leader_epoch == bound.leader_epoch:
+                self.tombstone_bounds[key] = max(bound, self.tombstone_bounds.get(key, bound))
+
     def _create_topics(self, command: c.CreateTopics, change: Change) -> list[TopicResult]:
         return [self._create(new, change) for new in command.topics]
 
@@ -294,6 +301,8 @@ class ClusterState:
         if topic.name == GROUPS_TOPIC:
             self.group_partitions = 0
         self.configs.pop((ResourceType.TOPIC, topic.name), None)
+        for index in range(len(topic.partitions)):
+            self.tombstone_bounds.pop((topic.id, index), None)
         self.deleted[topic.id] = None
         if len(self.deleted) > DELETED_MAX:
             del self.deleted[next(iter(self.deleted))]
@@ -409,6 +418,7 @@ class ClusterState:
                 scram_users=sorted(self.scram_users.items()),
                 scram_salt_key=self.scram_salt_key,
                 acls=list(self.acls),
+                tombstone_bounds=sorted(self.tombstone_bounds.values()),
             )
         )
 
@@ -435,6 +445,7 @@ class ClusterState:
         former_acls, self.acls = self.acls, dict.fromkeys(saved.acls)
         change.acls_added = [acl for acl in self.acls if acl not in former_acls]
         change.acls_removed = [acl for acl in former_acls if acl not in self.acls]
+        self.tombstone_bounds = {bound[:2]: bound for bound in saved.tombstone_bounds}
         self.next_producer_id = saved.next_producer_id
         self.next_broker_epoch = saved.next_broker_epoch
         self.deleted = dict.fromkeys(saved.deleted)
@@ -484,6 +495,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.AlterAcls: ClusterState._alter_acls,
     c.AllocateProducerIds: ClusterState._allocate_producer_ids,
     c.RaiseEpochs: ClusterState._raise_epochs,
+    c.RaiseTombstoneBounds: ClusterState._raise_tombstone_bounds,
     c.AdoptTopics: ClusterState._adopt_topics,
     c.AlterInSync: ClusterState._alter_in_sync,
     c.ElectLeaders: ClusterState._elect_leaders,

@@ -357,6 +357,10 @@ class BrokerOptions:
         "log.cleaner.backoff.ms", LONG, 15_000, at_least=0, dynamic=CLUSTER_WIDE,
         doc="Time between two looks for logs that should be compacted.",
     )  # fmt: skip
+    kbroker_replica_absence_max_ms: int = option(
+        "kbroker.replica.absence.max.ms", LONG, 86_400_000, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Time for which compaction keeps tombstones for a replica that copies nothing. It is then copied anew.",
+    )  # fmt: skip
     log_cleaner_dedupe_buffer_size: int = option(
         "log.cleaner.dedupe.buffer.size", LONG, 128 << 20, dynamic=CLUSTER_WIDE,
         doc="Memory for the keys of the logs that are being compacted; one with more of them takes several rounds.",

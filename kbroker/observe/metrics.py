@@ -183,6 +183,10 @@ UNCLEANABLE = _storage.add(
     Gauge, "kbroker_uncleanable_partitions",
     help="Partitions whose compaction was given up until the next start.",
 )
+TOMBSTONES_HELD = _storage.add(
+    Gauge, "kbroker_tombstone_holding_partitions",
+    help="Led partitions whose compaction keeps tombstones for a replica that is behind.",
+)
 
 _groups = Section("Consumer groups")
 GROUPS = _groups.add(

@@ -125,6 +125,8 @@ class Cleaner:
     def _check_logs(self) -> None:
         self._schedule_check()
         self._skipped_until_next_check.clear()
+        if self._partitions.replicator is not None:
+            self._partitions.replicator.tombstones.review()
         for cleaning in self._rounds.values():
             if not cleaning.wanted:
                 cleaning.stop()
@@ -188,16 +190,26 @@ class Cleaner:
     def _start_round(self, dirty: DirtyLog, now_ms: int) -> None:
         partition, settings = dirty.partition, self._settings
         try:
-            job = _job_for(dirty, settings, now_ms)
+            job = _job_for(dirty, settings, now_ms, self._tombstone_limit(partition))
         except (OSError, scan.Damaged, KafkaError) as error:
             logger.warning("log not compacted", partition=str(partition.tp), error=str(error))
             self._skipped_until_next_check.add(partition)
             return
         cleaning = _Cleaning(
-            partition, job, self._new_round(job), self._threads, self._clock, self._round_ended
+            partition,
+            job,
+            self._new_round(job),
+            self._threads,
+            self._clock,
+            self._tombstone_limit,
+            self._round_ended,
         )
         self._rounds[partition] = cleaning
         cleaning.go_on()
+
+    def _tombstone_limit(self, partition: Partition) -> int:
+        replicator = self._partitions.replicator
+        return LONG_MAX if replicator is None else replicator.tombstones.limit(partition)
 
     def _new_round(self, job: Job) -> Round:
         settings = self._settings
@@ -247,6 +259,7 @@ class _Cleaning:
         round_: Round,
         threads: Threads,
         clock: Clock,
+        tombstone_limit: Callable[[Partition], int],
         ended: Callable[[_Cleaning, int | None, BaseException | None], None],
     ) -> None:
         self.partition = partition
@@ -254,6 +267,7 @@ class _Cleaning:
         self._round = round_
         self._threads = threads
         self._clock = clock
+        self._tombstone_limit = tombstone_limit
         self._round_ended = ended
         self._truncations = partition.log.truncations
         self._began = clock.monotonic()
@@ -265,8 +279,13 @@ class _Cleaning:
 
     @property
     def wanted(self) -> bool:
-        """Whether the topic still exists and is still compacted."""
-        return self.partition.gone is None and self.partition.config.compacted
+        """Whether the topic still exists and is still compacted, and no follower needs what the round drops."""
+        partition = self.partition
+        return (
+            partition.gone is None
+            and partition.config.compacted
+            and self._tombstone_limit(partition) >= self.job.tombstones_below
+        )
 
     def stop(self) -> None:
         """End the round after its current step."""
@@ -394,7 +413,7 @@ def _batches_to_keep(partition: Partition) -> dict[int, tuple[int, int]]:
     }
 
 
-def _job_for(dirty: DirtyLog, settings: Settings, now_ms: int) -> Job:
+def _job_for(dirty: DirtyLog, settings: Settings, now_ms: int, tombstones_below: int) -> Job:
     from kbroker.storage.compaction.cleaner import Job
 
     plog, config = dirty.partition.log, dirty.partition.config
@@ -418,4 +437,5 @@ def _job_for(dirty: DirtyLog, settings: Settings, now_ms: int) -> Job:
         buffer_bytes=settings.log_cleaner_dedupe_buffer_size // max(settings.log_cleaner_threads, 1),
         decompressed_max=settings.kbroker_batch_decompressed_bytes_max,
         keeps_epochs=dirty.partition.is_replicated,
+        tombstones_below=tombstones_below,
     )

@@ -34,6 +34,16 @@ logger = logs.get_logger("replication")
 DEADLINES_SECONDS = 0.5
 
 
+class Tombstones(Protocol):
+    """The `TombstoneBounds` of a broker in a cluster."""
+
+    held: int
+
+    def limit(self, partition: Partition) -> int: ...
+
+    def review(self) -> None: ...
+
+
 class Replicating(Protocol):
     """The `Replicator` of a broker in a cluster."""
 
@@ -42,6 +52,9 @@ class Replicating(Protocol):
     leased: Callable[[], bool]
 
     def unreached(self) -> list[int]: ...
+
+    @property
+    def tombstones(self) -> Tombstones: ...
 
     def take_role(self, partition: Partition, topic: Topic) -> None: ...
 

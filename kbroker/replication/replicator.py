@@ -21,6 +21,7 @@ from kbroker.replication.context import ReplicationContext
 from kbroker.replication.follower.fetcher import Fetcher
 from kbroker.replication.follower.role import Following
 from kbroker.replication.leader.followers import Followers
+from kbroker.replication.leader.tombstones import TombstoneBounds
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.roles import ReplicationCounters
@@ -66,6 +67,7 @@ class Replicator:
         )
         self._connections = connections
         self._followers = Followers(self._context, log)
+        self.tombstones = TombstoneBounds(self._context, log)
         self._fetchers: dict[BrokerId, Fetcher] = {}
         self._broker_epoch: int | None = None  # None before the start and after the stop
         replicas.replicate_with(self)

@@ -73,6 +73,12 @@ class Led:
         return self.log.flushed
 
 
+class Hosted(list):
+    """The partitions of a broker that runs alone."""
+
+    replicator = None
+
+
 class Life:
     """A compacted log with its cleaner, and everything that was ever in it."""
 
@@ -102,7 +108,7 @@ class Life:
         self.broker.directory.open(0, "cluster")
         self.log = self.broker.directory.log(TP, UUID(int=self.topic_id), CONFIG)
         self.cleaner = Cleaner(
-            [Led(self.log)],  # type: ignore[arg-type]
+            Hosted([Led(self.log)]),  # type: ignore[arg-type]
             self.broker.directory,
             settings=self.settings,
             clock=self.clock,

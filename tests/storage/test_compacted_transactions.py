@@ -58,7 +58,7 @@ class Life:
         self.broker.settle()
         self.true |= committed | plain
 
-    def compact(self) -> None:
+    def compact(self, **more: int) -> None:
         self.log.roll()
         self.broker.settle()
         self.broker.directory.checkpoint()
@@ -74,6 +74,7 @@ class Life:
             now_ms=self.broker.clock.now_ms + self.rounds * HORIZON_MS,
             delete_retention_ms=HORIZON_MS,
             producers={},
+            **more,
         )
         self.rounds += 1
         self.broker.directory.checkpoints.compacted.move(TP, compact(self.broker, self.log, asked).end)
@@ -117,6 +118,20 @@ def test_read_committed_sees_exactly_the_committed_records_after_compaction():
     aborted = {each.marker for each in life.log.transactions.aborted}
     assert aborted <= {each.base_offset for each in batches(life.log) if each.is_control and each.count}
     assert len(aborted) < 7
+
+
+def test_markers_stay_from_the_tombstone_bound_on():
+    life = Life(MemoryDisk())
+    markers = []
+    for _ in range(3):
+        life.send(1, b"a")
+        markers.append(life.writer.abort(1))
+
+    for _ in range(4):
+        life.send(-1, b"b")
+        life.compact(tombstones_below=markers[1])
+
+    assert markers[1:] == [each.base_offset for each in batches(life.log) if each.is_control and each.count]
 
 
 def test_read_committed_sees_exactly_the_committed_records_after_any_power_cut():

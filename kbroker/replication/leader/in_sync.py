@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Container, Mapping
 from math import inf
 from typing import Final, NamedTuple
+from uuid import UUID
 
 NOTHING: Final = -1
 
@@ -57,6 +58,7 @@ class Position:
         "_near_at",
         "_near_offset",
         "_slow_offset",
+        "admitted",
         "broker",
         "broker_epoch",
         "flushed",
@@ -68,6 +70,9 @@ class Position:
 
     def __init__(self, broker: int) -> None:
         self.broker = broker
+        self.admitted: UUID | None = (
+            None  # its directory id, while the leader keeps tombstones for it (rule 31e)
+        )
         self.broker_epoch = NOTHING  # of its fetch; NOTHING without one whose log agrees with the leader's
         self.flushed = 0
         self.lags = False  # unfenced, and behind the leader for replica.lag.time.max.ms
@@ -83,6 +88,10 @@ class Position:
         self.flushed = flushed
         self.start = start
         self.lags = self.lags and flushed < self._lag_offset
+
+    def admit(self, directory: UUID | None) -> None:
+        """Keep the tombstones that the follower's log in this directory lacks; None: no longer."""
+        self.admitted = directory
 
     def fetch_ended(self) -> None:
         """Take note that the follower does not fetch any more. Its flushed records stay on its disk."""

@@ -34,6 +34,7 @@ from kbroker.replication.frames import (
 )
 from kbroker.replication.leader.divergence import Fetch, correction
 from kbroker.replication.leader.role import Feed, Leading, role_of
+from kbroker.replication.leader.tombstones import admit
 from kbroker.storage.region import Region
 
 logger = logs.get_logger("replication")
@@ -148,6 +149,8 @@ class FollowerSession:
                 return
             position = leading.in_sync.positions[self.broker]
             mend = correction(leading.partition, fetch, in_sync=position in leading.in_sync.counted)
+            if mend is None and not admit(self._context.state, leading, position, fetch):
+                mend = RESTART, -1, leading.partition.log.first_batch_offset()
         except KafkaError:  # the log has said why
             self._early[fetch.number] = fetch
             return self._retry_later()

@@ -81,6 +81,8 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     decompressed_max: int
     # Rule 30: the first batch of each leader epoch stays, if only as a header. Followers learn the epochs from batches.
     keeps_epochs: bool = False
+    # Rule 31a: tombstones and transaction markers from this offset on stay, however old they are.
+    tombstones_below: int = OFFSET_MAX
 
 
 class Cleaned(msgspec.Struct, frozen=True, tag="cleaned"):
@@ -283,7 +285,7 @@ class _Round:
             batch.count,
             batch.base_offset,
             self._latest,
-            keep_tombstones=not horizon_set or self._job.now_ms < batch.base_timestamp,
+            keep_tombstones=not horizon_set or self._is_needed(batch),
         )
         if not kept.parts:
             return b""
@@ -303,7 +305,11 @@ class _Round:
         if not batch.attributes & DELETE_HORIZON:
             record = bytes(batch.records)
             return rebuild_batch(batch, pick_records(record, 0, [0]), self._horizon_ms)
-        return None if self._job.now_ms < batch.base_timestamp else b""
+        return None if self._is_needed(batch) else b""
+
+    def _is_needed(self, batch: RecordBatch) -> bool:
+        """Whether a consumer or a replica may still need the tombstones or the marker of a batch with a delete horizon."""
+        return self._job.now_ms < batch.base_timestamp or batch.last_offset >= self._job.tombstones_below
 
     @property
     def _horizon_ms(self) -> int:

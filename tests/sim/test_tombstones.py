@@ -1,0 +1,165 @@
+"""No replica misses a tombstone, however long it is away."""
+
+from __future__ import annotations
+
+from itertools import count
+
+import pytest
+
+from kbroker.cluster import features
+from kbroker.cluster.state import ClusterState
+from kbroker.replication.leader import session
+from tests.sim.cluster import SimCluster
+from tests.sim.test_replication import (
+    ALL,
+    create,
+    move,
+    replica,
+    set_for_brokers,
+    stored,
+    until_in_sync,
+    write,
+)
+
+ANEW = "may have missed tombstones"
+ABSENCE = "kbroker.replica.absence.max.ms"
+
+
+@pytest.fixture
+def sim():
+    """Three brokers with a compacted topic that holds one key."""
+    with SimCluster(3, options={"log.cleaner.backoff.ms": "300"}) as sim:
+        sim.start()
+        create(
+            sim,
+            cleanup_policy="compact",
+            segment_ms=100,
+            min_cleanable_dirty_ratio=0,
+            delete_retention_ms=100,
+        )
+        write(sim, b"doomed", key=b"key")
+        yield sim
+        print(sim.log)
+
+
+def compact(sim):
+    """Write for long enough that compaction drops every tombstone that it may."""
+    for _ in range(8):
+        write(sim, b"filler", key=b"filler")
+        sim.run(0.7)
+
+
+def delete_key(sim):
+    write(sim, None, key=b"key")
+    compact(sim)
+
+
+def must_rejoin_without_the_key(sim):
+    sim.start()
+    until_in_sync(sim)
+    compact(sim)
+    assert [set()] * 3 == [{b"doomed", None} & set(stored(each)) for each in sim.brokers]
+
+
+def begin_slow_copy(sim, monkeypatch):
+    """Let broker 2 copy the first batch to a new disk, and no more."""
+    sim[2].wipe()
+    monkeypatch.setattr(session, "ANSWER_BYTES_MAX", 1)
+    portions = count(1, -1)
+    monkeypatch.setattr(
+        session.FollowerSession, "_portion", lambda self, *_: next(portions) if self.broker == 2 else 1
+    )
+    sim.start()
+    sim.run(2)
+    assert [b"doomed"] == stored(sim[2])
+
+
+def test_all_replicas_keep_a_tombstone_until_an_absent_one_has_it(sim):
+    sim.stop(sim[2])
+
+    delete_key(sim)
+
+    assert [None, None] == [stored(each)[0] for each in sim.others(sim[2])]
+    assert 1 == sim[0].node.partitions.replicator.tombstones.held
+    must_rejoin_without_the_key(sim)
+    assert [] == sim[0].lines(ANEW)
+
+
+@pytest.mark.parametrize("power_cut", [False, True])
+def test_a_replica_that_was_absent_for_too_long_is_copied_anew(sim, power_cut):
+    set_for_brokers(sim, ABSENCE, 500)
+    sim.stop(sim[2])
+
+    delete_key(sim)
+
+    assert {b"filler"} == {*stored(sim[0]), *stored(sim[1])}
+    for broker in sim.others(sim[2]) if power_cut else ():
+        broker.power_cut("none")
+    must_rejoin_without_the_key(sim)
+    assert sim[0].lines(ANEW) + sim[1].lines(ANEW)
+
+
+def test_a_replica_that_was_removed_and_added_while_it_was_absent_is_copied_anew(sim):
+    sim.stop(sim[2])
+    move(sim, 0)
+    delete_key(sim)
+    assert {b"filler"} == set(stored(sim[0]))
+
+    move(sim, *ALL)
+
+    must_rejoin_without_the_key(sim)
+
+
+@pytest.mark.parametrize("event", ["reconnection", "election", "stall"])
+def test_a_copy_below_the_bound_goes_on_only_while_its_leader_keeps_tombstones_for_it(
+    sim, monkeypatch, event
+):
+    compact(sim)
+    sim.stop(sim[2])
+    begin_slow_copy(sim, monkeypatch)
+    if event == "stall":
+        set_for_brokers(sim, ABSENCE, 500)
+    delete_key(sim)
+
+    if event == "election":
+        sim.stop(sim[0])
+    sim.break_connections(sim[2])
+    monkeypatch.undo()
+
+    must_rejoin_without_the_key(sim)
+    assert (event != "reconnection") == any(each.lines(ANEW) for each in sim.brokers)
+
+
+def test_a_leader_keeps_tombstones_below_the_bound_for_a_copy(sim, monkeypatch):
+    compact(sim)
+    sim.stop(sim[2])
+
+    begin_slow_copy(sim, monkeypatch)
+
+    leader, follower = (
+        each.node.partitions.replicator.tombstones.limit(replica(each)) for each in sim.brokers[:2]
+    )
+    assert 1 == leader < follower
+
+
+def test_tombstones_stay_until_all_brokers_are_upgraded(sim, monkeypatch):
+    sim.stop(sim[2])
+    with monkeypatch.context() as older:
+        older.setattr(features, "LEVEL", features.REPAIR - 1)
+        sim.start()
+
+    delete_key(sim)
+
+    assert None in stored(sim[0])
+    assert {} == sim[0].state.tombstone_bounds
+    sim.stop(sim[2])
+    must_rejoin_without_the_key(sim)
+
+
+def test_bounds_are_in_snapshots_and_go_with_their_topic(sim):
+    compact(sim)
+    state = sim[0].state
+
+    assert {} != state.tombstone_bounds == ClusterState.restore(state.snapshot()).tombstone_bounds
+    sim.wait(sim.client.delete_topic("t", at=sim[0]))
+    assert {} == state.tombstone_bounds
