@@ -101,6 +101,9 @@ class Disk(Protocol):
     def read(self, path: str) -> bytes:
         """Return the content of a small file."""
 
+    def read_uncached(self, path: str, at: int, size: int) -> bytes:
+        """Read from the device itself, where the file system can, and leave the page cache alone. Short at the end."""
+
     def mkdir(self, folder: str) -> None:
         """Create a folder in one that exists. FileExistsError if it is there."""
 

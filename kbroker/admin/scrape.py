@@ -105,6 +105,7 @@ def _storage(sources: Sources) -> Iterator[bytes]:
     yield render(m.UNCLEANABLE, sources.cleaner.uncleanable)
     replicator = sources.services.partitions.replicator
     yield render(m.TOMBSTONES_HELD, 0 if replicator is None else replicator.tombstones.held)
+    yield render(m.SCRUBBED, sources.scrubber.bytes) + render(m.SCRUB_PASSES, sources.scrubber.passes)
     try:
         free, size = directory.disk.free_bytes(directory.path), directory.disk.total_bytes(directory.path)
     except OSError:  # the directory is gone, and the broker is about to end

@@ -10,6 +10,7 @@ from kbroker.server.connections import Connections
 from kbroker.server.listeners import Listeners
 from kbroker.server.request_meters import RequestMeters
 from kbroker.server.services import Services
+from kbroker.storage.scrubber import Scrubber
 
 
 class Sources(NamedTuple):
@@ -19,5 +20,6 @@ class Sources(NamedTuple):
     connections: Connections
     listeners: Listeners
     cleaner: Cleaner
+    scrubber: Scrubber
     requests: RequestMeters
     flushes: FlushMeter

@@ -387,6 +387,14 @@ class BrokerOptions:
     )  # fmt: skip
 
     # Log: maintenance
+    kbroker_scrub_bytes_per_second: int = option(
+        "kbroker.scrub.bytes.per.second", LONG, 512 << 10, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Rate at which segments are read and checked for damage. 0 turns the scrubber off.",
+    )  # fmt: skip
+    kbroker_scrub_interval_ms: int = option(
+        "kbroker.scrub.interval.ms", LONG, 600_000, at_least=100, dynamic=CLUSTER_WIDE,
+        doc="Shortest time between the starts of two passes of the scrubber.",
+    )  # fmt: skip
     log_retention_check_interval_ms: int = option(
         "log.retention.check.interval.ms", LONG, 5 * MINUTE_MS, at_least=1,
         doc="Time between two rounds that look for segments to delete.",

@@ -18,6 +18,7 @@ from kbroker.server.connections import Connections
 from kbroker.server.listeners import Listeners
 from kbroker.server.request_meters import RequestMeters
 from kbroker.server.services import Services
+from kbroker.storage.scrubber import Scrubber
 
 if TYPE_CHECKING:
     from kbroker.admin.admin import Admin
@@ -84,7 +85,12 @@ class Monitoring:
         self.tracer = RequestTracer(self._export.tracer, ratio, clock=self._clock, random=self._random)
 
     def watch(
-        self, services: Services, connections: Connections, listeners: Listeners, cleaner: Cleaner
+        self,
+        services: Services,
+        connections: Connections,
+        listeners: Listeners,
+        cleaner: Cleaner,
+        scrubber: Scrubber,
     ) -> None:
         """Measure flushes, and show these parts in the metrics."""
         if self.requests is None:
@@ -94,7 +100,9 @@ class Monitoring:
         if self.admin is not None:
             from kbroker.admin.sources import Sources
 
-            self.admin.show(Sources(services, connections, listeners, cleaner, self.requests, flushes))
+            self.admin.show(
+                Sources(services, connections, listeners, cleaner, scrubber, self.requests, flushes)
+            )
 
     def unwatch(self) -> None:
         """Show only the process in the metrics: partitions that are being closed are not offline."""

@@ -42,6 +42,7 @@ from kbroker.server.quotas.limits import Quotas, Windows
 from kbroker.server.services import Services
 from kbroker.server.unsupported_clients import UnsupportedClients
 from kbroker.storage.directory import LogDirectory
+from kbroker.storage.scrubber import Scrubber
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
@@ -68,6 +69,7 @@ class _Parts:
     dispatcher: Dispatcher
     log_maintenance: LogMaintenance
     cleaner: Cleaner
+    scrubber: Scrubber
 
 
 class Node:
@@ -235,10 +237,12 @@ class Node:
 
     def _serve(self, parts: _Parts) -> None:
         """Start the background work, and accept clients."""
-        for background in (parts.log_maintenance, parts.cleaner):
+        for background in (parts.log_maintenance, parts.cleaner, parts.scrubber):
             background.start()
             self._before_flush.callback(background.stop)
-        self.monitoring.watch(parts.services, self.connections, self._listeners, parts.cleaner)
+        self.monitoring.watch(
+            parts.services, self.connections, self._listeners, parts.cleaner, parts.scrubber
+        )
         self._after_flush.callback(self.monitoring.unwatch)
         self._listeners.serve(self.connections, parts.dispatcher)
         self.health.serve()
@@ -320,6 +324,7 @@ class Node:
                 tracer=self.monitoring.tracer,
             ),
             log_maintenance=LogMaintenance(partitions, self.directory, settings=settings, clock=clock),
+            scrubber=Scrubber(self.directory, settings),
             cleaner=Cleaner(
                 partitions,
                 self.directory,

@@ -187,6 +187,14 @@ TOMBSTONES_HELD = _storage.add(
     Gauge, "kbroker_tombstone_holding_partitions",
     help="Led partitions whose compaction keeps tombstones for a replica that is behind.",
 )
+SCRUBBED = _storage.add(
+    Counter, "kbroker_scrubbed_bytes_total",
+    help="Bytes of segments that the scrubber has found whole.",
+)
+SCRUB_PASSES = _storage.add(
+    Counter, "kbroker_scrub_passes_total",
+    help="Completed passes of the scrubber over all logs.",
+)
 
 _groups = Section("Consumer groups")
 GROUPS = _groups.add(

@@ -13,7 +13,7 @@ from importlib.util import module_from_spec
 from kbroker.seams import Buffer
 
 
-def _load() -> Callable[[Buffer], int]:
+def _load() -> Callable[..., int]:
     package = PathFinder.find_spec("crc32c")
     spec = package and PathFinder.find_spec("_crc32c", package.submodule_search_locations)
     if spec is None or spec.loader is None:  # a build that is laid out otherwise
@@ -22,8 +22,10 @@ def _load() -> Callable[[Buffer], int]:
         return whole
     module = module_from_spec(spec)
     spec.loader.exec_module(module)
-    found: Callable[[Buffer], int] = module.crc32c
+    found: Callable[..., int] = module.crc32c
     return found
 
 
-crc32c = _load()
+_crc32c = _load()
+crc32c: Callable[[Buffer], int] = _crc32c
+crc32c_from: Callable[[Buffer, int], int] = _crc32c  # goes on from the CRC of the bytes before

@@ -8,5 +8,6 @@
 - `unsynced` knows which files the next fsync must cover; `flusher` has threads do it
 - `checkpointer` saves logs now and then, `saver` at a stop; `offset_checkpoints` are four files, each a `checkpoint_file`
 - `removal` removes deleted files after their delay; the `reserve` has the space that freeing a full disk needs
+- `scrubber` looks for damage in the background, by `verification` of one stretch after another
 - `disk` opens all data files
 """

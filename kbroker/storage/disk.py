@@ -33,6 +33,8 @@ MAPS_MAX = 2048
 PARTS_PER_WRITE_MAX = 1024
 
 _NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
+_DIRECT: int = getattr(os, "O_DIRECT", 0)
+_NOCACHE: int | None = getattr(fcntl, "F_NOCACHE", None)  # macOS
 _SYNC_FILE_RANGE_WRITE = 2
 _NO_NOWAIT = frozenset({errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL})
 
@@ -251,6 +253,20 @@ def _write_rest(fd: int, parts: Sequence[Buffer], at: int, done: int) -> int:
         skip += wrote
 
 
+def _read_pages(path: str, at: int, size: int, flags: int) -> bytes:
+    """Read whole pages into aligned memory, as direct I/O needs it, and return the wanted bytes."""
+    before = at % mmap.PAGESIZE
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC | flags)
+    try:
+        if _NOCACHE is not None:
+            fcntl.fcntl(fd, _NOCACHE, 1)
+        with mmap.mmap(-1, -(-(before + size) // mmap.PAGESIZE) * mmap.PAGESIZE) as pages:
+            done = os.preadv(fd, [pages], at - before)
+            return pages[before : min(done, before + size)]
+    finally:
+        os.close(fd)
+
+
 def open_files_of(descriptors: int) -> int:
     """Return the number of data files to keep open in a process that may have `descriptors` descriptors."""
     return max(1, min(OPEN_FILES_MAX, descriptors // OPEN_FILES_SHARE))
@@ -290,6 +306,15 @@ class RealDisk:
     def read(self, path: str) -> bytes:
         with open(path, "rb", buffering=0) as file:
             return file.readall()
+
+    def read_uncached(self, path: str, at: int, size: int) -> bytes:
+        """Read past the page cache. See `seams.Disk`."""
+        try:
+            return _read_pages(path, at, size, _DIRECT)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+        return _read_pages(path, at, size, 0)  # a file system without direct I/O
 
     def mkdir(self, folder: str) -> None:
         os.mkdir(folder, 0o755)

@@ -202,6 +202,10 @@ class MemoryDisk:
             raise IsADirectoryError(errno.EISDIR, "is a directory", path)
         return bytes(node.data)
 
+    def read_uncached(self, path: str, at: int, size: int) -> bytes:
+        view = memoryview(bytearray(size))
+        return bytes(view[: self.open(path).read_into(view, at)])
+
     def mkdir(self, folder: str) -> None:
         parent, name = self._parent(folder)
         if name in parent.names:
