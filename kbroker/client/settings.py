@@ -49,28 +49,14 @@ class ClientSettings:
 
     def own_certificate(self) -> Validity | None:
         """From when to when our own is valid; None where there is none."""
-        from kbroker.security.certificates import validity_of
+        from kbroker.security.certificates import validity
+        from kbroker.security.stores import read_keystore
 
-        return validity_of(self.tls_options())
+        options = self.tls_options()
+        return validity(read_keystore(options).chain[0]) if self.tls and options.has_keystore else None
 
     def tls_options(self) -> TlsOptions:
         """Kafka's options as a listener has them too."""
         from kbroker.config.tls import TlsOptions
 
-        get = self.ssl_options.get
-        protocols = get("ssl.enabled.protocols", "TLSv1.2,TLSv1.3")
-        return TlsOptions(
-            client_auth="none",
-            enabled_protocols=tuple(word.strip() for word in protocols.split(",") if word.strip()),
-            cipher_suites=tuple(word for word in get("ssl.cipher.suites", "").split(",") if word),
-            keystore_type=get("ssl.keystore.type", "JKS"),
-            keystore_location=get("ssl.keystore.location"),
-            truststore_type=get("ssl.truststore.type", "JKS"),
-            truststore_location=get("ssl.truststore.location"),
-            truststore_certificates=get("ssl.truststore.certificates"),
-            keystore_password=get("ssl.keystore.password"),
-            keystore_key=get("ssl.keystore.key"),
-            keystore_certificate_chain=get("ssl.keystore.certificate.chain"),
-            key_password=get("ssl.key.password"),
-            truststore_password=get("ssl.truststore.password"),
-        )
+        return TlsOptions.of_client(self.ssl_options)

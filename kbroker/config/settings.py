@@ -170,6 +170,11 @@ class Settings(BrokerOptions):
             if any(name.startswith(("ssl.", f"{lst.PREFIX}{listener.lower()}.ssl.")) for name in given)
         ]
 
+    def links_brokers(self, listener: str) -> bool:
+        """Tell whether other brokers connect to a listener."""
+        names = (self.inter_broker_listener, *map(str.upper, self.kbroker_cluster_listeners))
+        return self.cluster is not None and listener in names
+
     def check_exposure(self, insecure: bool) -> None:
         """StartError where another machine could reach a listener without TLS and authentication, unless `insecure`."""
         for endpoint in self.listeners:

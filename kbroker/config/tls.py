@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+
+# Java takes these names in ssl.enabled.protocols, and does not speak them either.
+OLD_PROTOCOLS = ("SSLv2Hello", "SSLv3", "TLSv1", "TLSv1.1")
 
 
 @dataclass(frozen=True, slots=True)
 class TlsOptions:
-    """The ssl.* options of one listener: PEM files, or PEM texts in the configuration itself."""
+    """The ssl.* options of a listener or a client: files of stores, or PEM texts in the configuration itself."""
 
     client_auth: str  # required | requested | none
     enabled_protocols: tuple[str, ...]
@@ -22,3 +26,29 @@ class TlsOptions:
     keystore_certificate_chain: str | None = field(repr=False)
     key_password: str | None = field(repr=False)
     truststore_password: str | None = field(repr=False)
+
+    @property
+    def has_keystore(self) -> bool:
+        """Whether any option names a key or its certificate."""
+        return bool(self.keystore_location or self.keystore_key or self.keystore_certificate_chain)
+
+    @classmethod
+    def of_client(cls, options: Mapping[str, str], *, store_type: str = "JKS") -> TlsOptions:
+        """Return the ssl.* options of a client's properties or of a JAAS entry. `store_type` is the default type."""
+        get = options.get
+        protocols = get("ssl.enabled.protocols", "TLSv1.2,TLSv1.3")
+        return cls(
+            client_auth="none",
+            enabled_protocols=tuple(word.strip() for word in protocols.split(",") if word.strip()),
+            cipher_suites=tuple(word.strip() for word in get("ssl.cipher.suites", "").split(",") if word),
+            keystore_type=get("ssl.keystore.type", store_type),
+            keystore_location=get("ssl.keystore.location"),
+            truststore_type=get("ssl.truststore.type", store_type),
+            truststore_location=get("ssl.truststore.location"),
+            truststore_certificates=get("ssl.truststore.certificates"),
+            keystore_password=get("ssl.keystore.password"),
+            keystore_key=get("ssl.keystore.key"),
+            keystore_certificate_chain=get("ssl.keystore.certificate.chain"),
+            key_password=get("ssl.key.password"),
+            truststore_password=get("ssl.truststore.password"),
+        )

@@ -8,7 +8,7 @@ from typing import Any
 from uuid import UUID
 
 from kbroker.peers.messages import Hello, Refusal
-from kbroker.security.broker_uri import BROKER_URI, admits, uri_with_id
+from kbroker.security.broker_uri import BROKER_URI, common_names_of, is_of_broker, uri_with_id, uris_of
 
 
 class Kind(StrEnum):
@@ -85,21 +85,16 @@ def check_certificate(certificate: Mapping[str, Any], node_id: int, names: Colle
 
     `certificate` is as `SSLSocket.getpeercert` gives it; `names` is kbroker.cluster.certificate.names.
     """
-    alternatives = certificate.get("subjectAltName", ())
-    uris = [value for kind, value in alternatives if kind == "URI"]
-    if admits(uris, node_id):
+    if is_of_broker(certificate, node_id, names):
         return None
-    common = [value for part in certificate.get("subject", ()) for key, value in part if key == "commonName"]
+    common = common_names_of(certificate)
     shown = f"the certificate{f' CN={common[0]:.64}' if common else ''} that was shown for broker {node_id}"
-    if other := uri_with_id(uris):
+    if other := uri_with_id(uris_of(certificate)):
         return Refusal(
             Kind.CERTIFICATE,
             f"{shown} is for {other:.64}",
             "give each broker the certificate of its node.id",
         )
-    held = {name.lower() for name in common + [value for kind, value in alternatives if kind == "DNS"]}
-    if any(name.lower() in held for name in names):
-        return None
     return Refusal(
         Kind.CERTIFICATE,
         f"{shown} is not a broker's",

@@ -56,6 +56,11 @@ class LinkTls:
         context = self._accepting[listener].context()
         return context.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
 
+    def look(self) -> None:
+        """Follow the files while no link opens: a revocation must not be lost behind a later, unusable file."""
+        for watched in filter(None, (*self._accepting.values(), self._opening)):
+            watched.look()
+
     def _reload(self) -> None:
         for watched in filter(None, (*self._accepting.values(), self._opening)):
             with suppress(StartError):  # the listener logs it, and the former context stays
@@ -78,5 +83,5 @@ def _check(settings: Settings, name: str, protocols: dict[str, str]) -> None:
         if not (options.truststore_location or options.truststore_certificates):
             raise StartError(
                 f"listener {name} connects the brokers by mutual TLS and has no certificates to trust: "
-                "set ssl.truststore.type=PEM and ssl.truststore.location"
+                "set ssl.truststore.location, and ssl.truststore.type=PEM for a PEM file"
             )

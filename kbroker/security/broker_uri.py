@@ -2,15 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from typing import Any
 
 # Admits the holder to the cluster: under any node id, or under the one that follows a colon.
 BROKER_URI = "urn:kbroker:broker"
 
 
-def admits(uris: Collection[str], node_id: int) -> bool:
-    """Tell whether a certificate's URIs admit its holder as this broker."""
-    return BROKER_URI in uris or f"{BROKER_URI}:{node_id}" in uris
+def is_of_broker(certificate: Mapping[str, Any], node_id: int, names: Collection[str]) -> bool:
+    """Tell whether a certificate admits its holder as this broker.
+
+    `certificate` is as `SSLSocket.getpeercert` gives it; `names` is kbroker.cluster.certificate.names.
+    """
+    uris = uris_of(certificate)
+    if BROKER_URI in uris or f"{BROKER_URI}:{node_id}" in uris:
+        return True
+    hosts = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS"]
+    held = {name.lower() for name in common_names_of(certificate) + hosts}
+    return not uri_with_id(uris) and any(name.lower() in held for name in names)
+
+
+def uris_of(certificate: Mapping[str, Any]) -> list[str]:
+    """Return the URIs in a certificate's subjectAltName."""
+    return [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]
+
+
+def common_names_of(certificate: Mapping[str, Any]) -> list[str]:
+    """Return the common names in a certificate's subject."""
+    return [value for part in certificate.get("subject", ()) for key, value in part if key == "commonName"]
 
 
 def uri_with_id(uris: Collection[str]) -> str | None:

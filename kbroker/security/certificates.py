@@ -1,4 +1,4 @@
-"""Fields of X.509 certificates: their validity, their URIs, and whether they may sign others. Knows no clock.
+"""Fields of X.509 certificates: their validity, their names, and whether they may sign others. Knows no clock.
 
 Python's ssl module shows the fields of the peer's certificate only, not of a keystore's or a truststore's: these are read
 from their DER here.
@@ -6,17 +6,16 @@ from their DER here.
 
 from __future__ import annotations
 
-import os
 import re
 import ssl
+from binascii import a2b_base64
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import NamedTuple
 
-from kbroker.config import TlsOptions
-from kbroker.security.der import Element, certificate_fields, element_at, elements
+from kbroker.security.der import Element, certificate_fields, element_at, elements, integer_at
+from kbroker.security.principals import name_at
 
 DAY_SECONDS = 86_400
 # Days before its end from which a certificate is reported.
@@ -24,24 +23,11 @@ SOON_DAYS = 30
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 # DER's tags: X.690, and RFC 5280 4.1 for where they stand.
-_SEQUENCE, _UTC_TIME, _EXTENSIONS, _URI = 0x30, 0x17, 0xA3, 0x86
+_SEQUENCE, _UTC_TIME, _EXTENSIONS = 0x30, 0x17, 0xA3
 _BASIC_CONSTRAINTS, _KEY_USAGE = b"\x55\x1d\x13", b"\x55\x1d\x0f"
-_ALTERNATIVE_NAMES = b"\x55\x1d\x11"
 _NETSCAPE_TYPE = b"\x60\x86\x48\x01\x86\xf8\x42\x01\x01"
 # Bits by which OpenSSL takes a certificate for an authority's that has no basicConstraints.
 _SIGNS = {_KEY_USAGE: 0x04, _NETSCAPE_TYPE: 0x07}
-
-
-def files_of_store(location: str) -> list[Path]:
-    """Return the files of a PEM store: the named file, or the two in the folder of a Kubernetes TLS secret."""
-    path = Path(location)
-    # Path.is_dir raises for a path in a folder without permission.
-    return [path / "tls.key", path / "tls.crt"] if os.path.isdir(path) else [path]
-
-
-def read_store(location: str) -> bytes:
-    """Return the content of a store's files. Raises OSError where one cannot be read."""
-    return b"\n".join(plain_pem(path.read_bytes()) for path in files_of_store(location))
 
 
 def plain_pem(content: bytes) -> bytes:
@@ -76,42 +62,51 @@ class Validity(NamedTuple):
         return self.begins <= now <= self.ends
 
 
-def validity_of(options: TlsOptions) -> Validity | None:
-    """Return the validity of the certificate in the keystore; None if it cannot be read."""
-    return validity(_own_pem(options))
+class Names(NamedTuple):
+    """The fields by which certificates and revocation lists refer to a certificate. Names are in lower case."""
+
+    serial: int
+    issuer: str
+    subject: str
+    public_key: bytes
 
 
-def uris_of(options: TlsOptions) -> list[str] | None:
-    """Return the URIs in subjectAltName of the certificate in the keystore; None if it cannot be read."""
+def names_of(der: bytes) -> Names:
+    """Return the names of a certificate. ValueError if it cannot be read."""
     try:
-        der = ssl.PEM_cert_to_DER_cert(_CERTIFICATE.findall(_own_pem(options))[0])
-        names = dict(_extensions(der, certificate_fields(der))).get(_ALTERNATIVE_NAMES)
-        if names is None:
-            return []
-        _, begin, end = element_at(names, 0)
-        return [names[at:after].decode() for tag, at, after in elements(names, begin, end) if tag == _URI]
-    except (ValueError, IndexError):
-        return None  # building the context names the cause
+        serial, _, issuer, _, subject, key, *_ = certificate_fields(der)
+        return Names(
+            integer_at(der, serial),
+            comparable_name(der, issuer),
+            comparable_name(der, subject),
+            der[key[1] : key[2]],
+        )
+    except IndexError:
+        raise ValueError("the certificate ends too early") from None
 
 
-def _own_pem(options: TlsOptions) -> str:
-    if not options.keystore_location:
-        return options.keystore_certificate_chain or ""
+def comparable_name(der: bytes, name: Element) -> str:
+    """Return a distinguished name in a form that does not depend on its case, spaces and string types (RFC 5280 7.1)."""
     try:
-        return read_store(options.keystore_location).decode("ascii", "replace")
-    except OSError:
-        return ""  # building the context names the cause
+        return " ".join(name_at(der, name).lower().split())
+    except UnicodeDecodeError:
+        return der[name[1] : name[2]].hex()
 
 
-def trusted_validities(options: TlsOptions) -> list[Validity]:
-    """Return the validity of each certificate in the truststore that can be read."""
-    text = options.truststore_certificates or ""
-    if options.truststore_location:
-        try:
-            text = read_store(options.truststore_location).decode("ascii", "replace")
-        except OSError:
-            return []  # whoever loads it says why
-    return [found for pem in _CERTIFICATE.findall(text) if (found := validity(pem)) is not None]
+def der_of(pem: str) -> bytes:
+    """Return the content of one PEM block."""
+    return a2b_base64(pem.split("-----")[2])
+
+
+def leaf_first(chain: list[str]) -> list[str]:
+    """Move the first certificate that has issued none of the others to the front. Converted stores may begin with a CA."""
+    try:
+        names = {pem: names_of(der_of(pem)) for pem in chain}
+    except ValueError:
+        return chain  # loading it names the cause
+    issuers = {each.issuer for each in names.values() if each.issuer != each.subject}
+    leaf = next((pem for pem in names if names[pem].subject not in issuers), chain[0])
+    return [leaf, *(pem for pem in names if pem != leaf)]
 
 
 def validity(pem: str) -> Validity | None:
@@ -148,8 +143,8 @@ def _validity(der: bytes) -> Validity:
     tag, at, _ = certificate_fields(der)[3]
     if tag != _SEQUENCE:
         raise ValueError("no validity where it should be")
-    begins, at = _time(der, at)
-    ends, _ = _time(der, at)
+    begins, at = time_at(der, at)
+    ends, _ = time_at(der, at)
     return Validity(begins, ends)
 
 
@@ -163,7 +158,8 @@ def _extensions(der: bytes, fields: list[Element]) -> Iterator[tuple[bytes, byte
                 yield der[parts[0][1] : parts[0][2]], der[parts[-1][1] : parts[-1][2]]
 
 
-def _time(der: bytes, at: int) -> tuple[float, int]:
+def time_at(der: bytes, at: int) -> tuple[float, int]:
+    """Return the time at a position, in seconds since 1970, and the position behind it."""
     tag, begin, end = element_at(der, at)
     text = der[begin:end].decode("ascii")
     if tag == _UTC_TIME:  # two digits of the year: from 1950 to 2049

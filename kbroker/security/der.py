@@ -33,3 +33,8 @@ def element_at(der: bytes, at: int) -> Element:
         count = size & 0x7F
         size, begin = int.from_bytes(der[begin : begin + count], "big"), begin + count
     return der[at], begin, begin + size
+
+
+def integer_at(der: bytes, element: Element) -> int:
+    """Return the value of an INTEGER."""
+    return int.from_bytes(der[element[1] : element[2]], signed=True)

@@ -9,7 +9,7 @@ import re
 import warnings
 from typing import NamedTuple
 
-from kbroker.security.der import certificate_fields, elements
+from kbroker.security.der import Element, certificate_fields, elements
 
 _KEYWORDS = {
     "2.5.4.3": "CN",
@@ -34,13 +34,17 @@ _NAMED_GROUP = re.compile(r"(?<!\\)\(\?<(?=[A-Za-z])")
 def subject_of(der: bytes) -> str:
     """Return a certificate's subject in the form of RFC 2253. ValueError if it cannot be read."""
     try:
-        _, begin, end = certificate_fields(der)[4]
-        parts = [
-            "+".join(_attribute(der, at, after) for _, at, after in elements(der, first, last))
-            for _, first, last in elements(der, begin, end)
-        ]
+        return name_at(der, certificate_fields(der)[4])
     except IndexError:
         raise ValueError("the certificate ends too early") from None
+
+
+def name_at(der: bytes, name: Element) -> str:
+    """Return a distinguished name in the form of RFC 2253."""
+    parts = [
+        "+".join(_attribute(der, at, after) for _, at, after in elements(der, first, last))
+        for _, first, last in elements(der, name[1], name[2])
+    ]
     return ",".join(reversed(parts))
 
 

@@ -1,9 +1,7 @@
 """TLS contexts for listeners and for clients, from Kafka's `ssl.*` options. The only place that builds them; knows no
 sockets.
 
-Reads PEM only: a key and its certificate chain in one file (or in a folder's tls.key and tls.crt, or in the configuration
-itself), trusted certificates and revocation lists in another. Every refusal is a StartError whose sentence names the
-option, the file and the cure.
+Every refusal is a StartError whose sentence names the option, the file and the fix.
 """
 
 from __future__ import annotations
@@ -11,20 +9,16 @@ from __future__ import annotations
 import os
 import re
 import ssl
-import tempfile
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from kbroker.config import TlsOptions
+from kbroker.config.tls import OLD_PROTOCOLS
 from kbroker.errors import StartError
-from kbroker.security.certificates import read_store, signs_without_being_an_authority
+from kbroker.security.stores import Keystore, Truststore, read_keystore, read_truststore
 
 Context = ssl.SSLContext
-
-_KEY = re.compile(r"-----BEGIN ((?:[A-Z]+ )*PRIVATE KEY)-----(.*?)-----END \1-----", re.DOTALL)
-_CERTIFICATE = re.compile(r"-----BEGIN ((?:[A-Z]+ )?CERTIFICATE)-----(.*?)-----END \1-----", re.DOTALL)
-_CRL = re.compile(r"-----BEGIN (X509 CRL)-----(.*?)-----END \1-----", re.DOTALL)
-_BASE64 = re.compile(r"[A-Za-z0-9+/=\s]*")
 
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _CLIENT_AUTH = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
@@ -34,26 +28,39 @@ _SUITES_13 = ("TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256", "TLS_AES
 
 def build_server_context(options: TlsOptions) -> ssl.SSLContext:
     """Return the context of a listener. StartError names the option that is wrong."""
+    return server_context(options, read_keystore(options), read_truststore(options))
+
+
+def build_client_context(options: TlsOptions, *, check_host: bool = True) -> ssl.SSLContext:
+    """Return the context of a client. Without a truststore it trusts the system's authorities."""
+    keystore = read_keystore(options) if options.has_keystore else None
+    return client_context(options, keystore, read_truststore(options), check_host=check_host)
+
+
+def server_context(options: TlsOptions, keystore: Keystore, truststore: Truststore | None) -> ssl.SSLContext:
+    """Return the context of a listener whose stores have been read."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_COMPRESSION
     context.num_tickets = 1  # OpenSSL parses the client's certificate again for each session ticket
     _choose_versions(context, options.enabled_protocols)
     _choose_suites(context, options.cipher_suites)
-    _load_identity(context, options)
-    _load_trust(context, options)
+    _load_keystore(context, keystore)
+    _load_trust(context, options, truststore)
     return context
 
 
-def build_client_context(options: TlsOptions, *, check_host: bool = True) -> ssl.SSLContext:
-    """Return the context of a client. Without a truststore it trusts the system's authorities."""
+def client_context(
+    options: TlsOptions, keystore: Keystore | None, truststore: Truststore | None, *, check_host: bool
+) -> ssl.SSLContext:
+    """Return the context of a client whose stores have been read."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = check_host
     _choose_versions(context, options.enabled_protocols)
     _choose_suites(context, options.cipher_suites)
-    if options.keystore_location or options.keystore_key or options.keystore_certificate_chain:
-        _load_identity(context, options)
-    if options.truststore_location or options.truststore_certificates:
-        _load_certificates(context, options)
+    if keystore is not None:
+        _load_keystore(context, keystore)
+    if truststore is not None:
+        _load_certificates(context, truststore)
     else:
         context.load_default_certs()
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -61,12 +68,12 @@ def build_client_context(options: TlsOptions, *, check_host: bool = True) -> ssl
 
 
 def _choose_versions(context: ssl.SSLContext, names: tuple[str, ...]) -> None:
-    unknown = [name for name in names if name not in _VERSIONS]
-    if unknown or not names:
+    unknown = [name for name in names if name not in _VERSIONS and name not in OLD_PROTOCOLS]
+    versions = sorted(_VERSIONS[name] for name in names if name in _VERSIONS)
+    if unknown or not versions:
         raise StartError(
             f"ssl.enabled.protocols={','.join(names)}: kbroker speaks TLSv1.2 and TLSv1.3; name one of them or both."
         )
-    versions = sorted(_VERSIONS[name] for name in names)
     context.minimum_version, context.maximum_version = versions[0], versions[-1]
 
 
@@ -131,41 +138,18 @@ def openssl_suite(name: str) -> str:
     return exchange + cipher
 
 
-def _load_identity(context: ssl.SSLContext, options: TlsOptions) -> None:
-    if options.keystore_location:
-        where = f"ssl.keystore.location={options.keystore_location}"
-        text = _pem_file(where, options.keystore_location, "keystore", options.keystore_type)
-        if options.keystore_password and not options.key_password:
-            raise StartError(
-                "ssl.keystore.password has no meaning for PEM; give the key's password as ssl.key.password."
-            )
-        key, chain = text, text
-    elif options.keystore_key and options.keystore_certificate_chain:
-        where = "ssl.keystore.key and ssl.keystore.certificate.chain"
-        _must_be_pem("keystore", options.keystore_type)
-        key, chain = options.keystore_key, options.keystore_certificate_chain
-    else:
-        raise StartError(
-            "a listener speaks TLS but has no certificate; set ssl.keystore.type=PEM and "
-            "ssl.keystore.location to a file that holds its key and certificate chain."
-        )
-    keys, certificates = _blocks(_KEY, key), _blocks(_CERTIFICATE, chain)
-    if not keys or not certificates:
-        lacking = "private key" if not keys else "certificate"
-        raise StartError(
-            f"{where} holds no {lacking} in PEM; the file needs the key and its certificate chain."
-        )
-    _load_chain(context, where, keys[0], certificates, options.key_password)
-
-
-def _load_chain(
-    context: ssl.SSLContext, where: str, key: str, certificates: list[str], password: str | None
-) -> None:
+def _load_keystore(context: ssl.SSLContext, keystore: Keystore) -> None:
+    where, key, password = keystore.where, keystore.key, keystore.password
     encrypted = "ENCRYPTED" in key  # in the block's name or, for older formats, in its header
     if encrypted and not password:
         raise StartError(f"the private key of {where} is encrypted; set ssl.key.password.")
     try:
-        with _private_file(key + "".join(certificates)) as path:
+        if keystore.decrypted and not _has_memory_files():
+            from kbroker.security.java_stores import encrypt_key
+
+            password = os.urandom(32).hex()
+            key = encrypt_key(key, password)
+        with _private_file(key + "".join(keystore.chain)) as path:
             # A password that is never asked for on the terminal, even if OpenSSL wants one.
             context.load_cert_chain(path, password=lambda: password or "")
     except (ssl.SSLError, ValueError) as error:
@@ -184,119 +168,72 @@ def _load_chain(
         ) from None
 
 
-def _load_trust(context: ssl.SSLContext, options: TlsOptions) -> None:
+def _load_trust(context: ssl.SSLContext, options: TlsOptions, truststore: Truststore | None) -> None:
     mode = _CLIENT_AUTH.get(options.client_auth.lower())
     if mode is None:
         raise StartError(f"ssl.client.auth={options.client_auth}: choose none, requested or required.")
-    if not options.truststore_location and not options.truststore_certificates:
+    if truststore is None:
         if mode is ssl.CERT_NONE:
             return
         # Java would trust every public authority here: a client of anybody's could come in.
         raise StartError(
             f"ssl.client.auth={options.client_auth} needs the certificates to trust; "
-            "set ssl.truststore.type=PEM and ssl.truststore.location."
+            "set ssl.truststore.location, and ssl.truststore.type=PEM for a PEM file."
         )
-    _load_certificates(context, options)
+    _load_certificates(context, truststore)
     context.verify_mode = mode
 
 
-def _load_certificates(context: ssl.SSLContext, options: TlsOptions) -> None:
+def _load_certificates(context: ssl.SSLContext, truststore: Truststore) -> None:
     """Trust each certificate of the truststore, and those that it has signed, as Java does.
 
     By default OpenSSL trusts roots only: a truststore with an intermediate authority or a client's own certificate would
     accept no client.
     """
-    if options.truststore_location:
-        where = f"ssl.truststore.location={options.truststore_location}"
-        text = _pem_file(where, options.truststore_location, "truststore", options.truststore_type)
-    else:
-        where, text = "ssl.truststore.certificates", options.truststore_certificates or ""
-        _must_be_pem("truststore", options.truststore_type)
-    certificates = _blocks(_CERTIFICATE, text)
-    if not certificates:
-        raise StartError(f"{where} holds no certificate in PEM; put the trusted certificates there.")
-    if any("BEGIN TRUSTED " in each for each in certificates):
-        raise StartError(
-            f"{where} holds a certificate in OpenSSL's own form (TRUSTED CERTIFICATE), which may say what it is not "
-            "trusted for; write it as a plain one with `openssl x509 -in FILE -out FILE.pem`."
-        )
-    trusted = [each for each in certificates if not signs_without_being_an_authority(each)]
-    if not trusted:
-        raise StartError(
-            f"{where} holds only certificates that may sign others (keyUsage) and are no authority's; "
-            "make an authority's anew with basicConstraints=critical,CA:TRUE, any other without keyCertSign."
-        )
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
-        context.load_verify_locations(cadata="".join(trusted))
+        context.load_verify_locations(cadata="".join(truststore.certificates))
     except (ssl.SSLError, TypeError) as error:  # TypeError: a block that is not ASCII
         reason = getattr(error, "reason", None) or "a damaged certificate"
-        raise StartError(f"{where} does not load ({reason}); check it with `openssl x509`.") from None
-    _load_revocations(context, where, _blocks(_CRL, text))
+        raise StartError(
+            f"{truststore.where} does not load ({reason}); check it with `openssl x509`."
+        ) from None
+    if truststore.crls or truststore.unusable_crls:
+        _load_revocations(context, truststore)
 
 
-def _load_revocations(context: ssl.SSLContext, where: str, lists: list[str]) -> None:
-    """Refuse the peers that the truststore's revocation lists name. OpenSSL then needs a list of every issuer."""
-    if not lists:
-        return
+def _load_revocations(context: ssl.SSLContext, truststore: Truststore) -> None:
+    """Refuse the peers that the truststore's revocation lists name. OpenSSL then needs a list of each peer's issuer."""
+    from kbroker.security.revocation import ChainCheck
+
     try:
-        with _private_file("".join(lists)) as path:
-            context.load_verify_locations(cafile=path)
+        if truststore.crls:
+            with _private_file("".join(truststore.crls)) as path:
+                context.load_verify_locations(cafile=path)
+            context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+        check = ChainCheck(truststore)
     except (OSError, ValueError) as error:
         raise StartError(
-            f"the revocation list in {where} does not load ({error}); check it with `openssl crl`, "
-            "and that TMPDIR is writable."
+            f"the revocation list in {truststore.where} does not load ({error}); check it with `openssl crl`."
         ) from None
-    context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+    context.sslsocket_class, context.sslobject_class = check.connection_classes()
 
 
-def _pem_file(where: str, location: str, store: str, store_type: str) -> str:
-    try:
-        content = read_store(location)
-    except OSError as error:
-        missing = f": {error.filename}" if str(error.filename) != location else ""
-        raise StartError(
-            f"{where} cannot be read: {error.strerror}{missing}; check the path and its permissions."
-        ) from None
-    if b"-----BEGIN " not in content and store_type.upper() != "PEM":
-        raise StartError(
-            f"{where} is a {store_type} store, and kbroker reads PEM; convert it "
-            f"({_conversion(location, store, store_type)}) and set ssl.{store}.type=PEM."
-        )
-    _must_be_pem(store, store_type)
-    return content.decode("ascii", "replace")
-
-
-def _conversion(location: str, store: str, store_type: str) -> str:
-    if store == "truststore":
-        return f"`keytool -list -rfc -keystore {location} > {location}.pem`"
-    if store_type.upper() == "PKCS12":
-        return f"`openssl pkcs12 -nodes -in {location} -out {location}.pem`"
-    return (
-        f"`keytool -importkeystore -srckeystore {location} -destkeystore {location}.p12 -deststoretype PKCS12`, "
-        f"then `openssl pkcs12 -nodes -in {location}.p12 -out {location}.pem`"
-    )
-
-
-def _must_be_pem(store: str, store_type: str) -> None:
-    if store_type.upper() != "PEM":
-        raise StartError(f"the {store} is PEM; set ssl.{store}.type=PEM (it is {store_type}).")
-
-
-def _blocks(pattern: re.Pattern[str], text: str) -> list[str]:
-    """Return the PEM blocks of a text with their usual line breaks, which a properties file may have lost."""
-    return [_block(match.group(1), match.group(2)) for match in pattern.finditer(text)]
-
-
-def _block(label: str, body: str) -> str:
-    if _BASE64.fullmatch(body):
-        body = "\n".join(re.findall(".{1,64}", "".join(body.split())))
-    return f"-----BEGIN {label}-----\n{body.strip()}\n-----END {label}-----\n"
+def _has_memory_files() -> bool:
+    return hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd")
 
 
 @contextmanager
 def _private_file(text: str) -> Iterator[str]:
-    """Write `text` into a temporary file that only this user can read: OpenSSL loads keys from files only."""
+    """Yield the path of a file with `text`: OpenSSL loads keys from files only. On Linux the file is in memory."""
+    if sys.platform == "linux" and _has_memory_files():
+        with os.fdopen(os.memfd_create("kbroker"), "w", encoding="ascii") as file:
+            file.write(text)
+            file.flush()
+            yield f"/proc/self/fd/{file.fileno()}"
+        return
+    import tempfile
+
     handle, path = tempfile.mkstemp(prefix="kbroker-", suffix=".pem")
     try:
         with os.fdopen(handle, "w", encoding="ascii") as file:

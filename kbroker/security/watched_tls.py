@@ -13,15 +13,9 @@ from kbroker.config import Settings, TlsOptions
 from kbroker.errors import StartError
 from kbroker.observe import logs
 from kbroker.seams import Clock
-from kbroker.security.broker_uri import admits, uri_with_id
-from kbroker.security.certificates import (
-    Validity,
-    files_of_store,
-    trusted_validities,
-    uris_of,
-    validity_of,
-)
-from kbroker.security.tls import Context, build_client_context, build_server_context
+from kbroker.security.certificates import Validity, validity
+from kbroker.security.stores import Keystore, Truststore, files_of_store, read_keystore, read_truststore
+from kbroker.security.tls import Context, client_context, server_context
 
 logger = logs.get_logger("server")
 
@@ -47,11 +41,12 @@ class WatchedTls:
         self._fields = {"listener": listener}
         if client or mutual:
             self._fields["links"] = "to brokers" if client else "from brokers"
-        self._next_look = 0.0
+        self._next_look = clock.monotonic() + LOOK_SECONDS
         self._logged_failure = ""
-        self.own: Validity | None = None
-        self.trusted: list[Validity] = []  # empty where the peer's certificate is not verified
-        self._load(settings.tls(listener))
+        options = settings.tls(listener)
+        # None: a part was held back, and is tried again. Stamps come first: a file that changes meanwhile is read again.
+        self._loaded: object = (options, _stamps(options))
+        self._use(options, read_keystore(options), read_truststore(options))
 
     def context(self) -> Context:
         """Return the context for a new connection."""
@@ -59,11 +54,23 @@ class WatchedTls:
         return self._context
 
     def reload(self) -> None:
-        """Read the options and their files again. StartError if they cannot be used: the former context stays."""
+        """Read the options and their files again. StartError names the parts that are held back; the others are taken."""
         options = self._settings.tls(self._listener)
-        self._check_replacement(options)
-        self._check_node_id(options)
-        self._load(options)
+        loaded, self._loaded = (options, _stamps(options)), None
+        try:
+            truststore, faults = self._next_truststore(options)
+        except StartError as error:
+            truststore, faults = self._truststore, [str(error)]
+        try:
+            keystore = self._next_keystore(options, truststore)
+        except StartError as error:
+            keystore, faults = self._keystore, [*faults, str(error)]
+        if (options, keystore, truststore) != (self._options, self._keystore, self._truststore):
+            self._use(options, keystore, truststore)
+            self._warn_if_links_fail()
+        if faults:
+            raise StartError(" ".join(dict.fromkeys(faults)))
+        self._loaded, self._logged_failure = loaded, ""
 
     def look(self) -> None:
         """Take changed options and replaced files, if a look is due. Unusable ones are tried again at the next look."""
@@ -86,55 +93,66 @@ class WatchedTls:
         else:
             logger.info("changed TLS files taken", **self._fields)
 
-    def _load(self, options: TlsOptions) -> None:
-        stamps = _stamps(options)  # before the files are read: one that changes meanwhile is read again
-        self._context = self._build(options)
-        self._loaded = (options, stamps)
-        self._next_look = self._clock.monotonic() + LOOK_SECONDS
-        self._logged_failure = ""
-        self.own = validity_of(options)
-        self.trusted = trusted_validities(options) if self._context.verify_mode != ssl.CERT_NONE else []
+    def _next_truststore(self, options: TlsOptions) -> tuple[Truststore | None, list[str]]:
+        new = read_truststore(options, whole=True)
+        if new == self._truststore:
+            return new, []
+        self._build(options, self._keystore, new)
+        if new is None or self._truststore is None:
+            return new, []
+        from kbroker.security.tls_trials import usable_truststore
 
-    def _build(self, options: TlsOptions) -> Context:
-        if self._client:
-            return build_client_context(options, check_host=False)
-        return build_server_context(replace(options, client_auth="required") if self._mutual else options)
+        return usable_truststore(new, self._truststore, self._clock.wall_ms() / 1000)
 
-    def _check_replacement(self, options: TlsOptions) -> None:
-        """Refuse files that would load and then lock clients out: half-written ones, and a certificate out of date."""
-        for path in _files(options):
-            try:
-                content = path.read_bytes()
-            except OSError:
-                continue  # building the context names the cause
-            if content.count(b"-----BEGIN ") != content.count(b"-----END "):
-                raise StartError(f"{path} ends inside a PEM block; write the whole file.")
-        now = self._clock.wall_ms() / 1000
-        new = validity_of(options)
-        if new is not None and not new.holds(now) and self.own is not None and self.own.holds(now):
+    def _next_keystore(self, options: TlsOptions, truststore: Truststore | None) -> Keystore:
+        new = read_keystore(options, whole=True)
+        if new == self._keystore:
+            return new
+        now, dates = self._clock.wall_ms() / 1000, validity(new.chain[0])
+        if dates is not None and not dates.holds(now) and self.own is not None and self.own.holds(now):
             raise StartError(
-                f"the new certificate {new.fault(now)}; supply a valid one, or set the clock right."
+                f"{new.where}: the new certificate {dates.fault(now)}; supply a valid one, or set the clock right."
             )
+        from kbroker.security.tls_trials import KeystoreTrials
 
-    def _check_node_id(self, options: TlsOptions) -> None:
-        """Refuse a certificate that the other brokers would refuse. Open links would hide that until they break."""
-        settings, node_id = self._settings, self._settings.node_id
-        if settings.cluster is None:
+        KeystoreTrials(self._settings, self._listener, options, truststore).check(new, self._keystore)
+        return new
+
+    def _use(self, options: TlsOptions, keystore: Keystore, truststore: Truststore | None) -> None:
+        self._context = self._build(options, keystore, truststore)
+        self._options, self._keystore, self._truststore = options, keystore, truststore
+        self.own = validity(keystore.chain[0])
+        self.chain = list(filter(None, map(validity, keystore.chain[1:])))
+        self.trusted: list[Validity] = []  # empty where no peer's certificate is verified
+        self.crls: dict[str, Validity] = {}  # by CA
+        self.issuers_without_crl: list[str] = []
+        verifies = self._context.verify_mode != ssl.CERT_NONE or self._settings.links_brokers(self._listener)
+        if truststore is None or not verifies:
             return
-        if self._listener not in (
-            settings.inter_broker_listener,
-            *map(str.upper, settings.kbroker_cluster_listeners),
-        ):
+        self.trusted = list(filter(None, map(validity, truststore.certificates)))
+        if truststore.crls:
+            from kbroker.security.revocation import issuers_without_crl, latest_validities
+
+            self.crls = latest_validities(truststore)
+            self.issuers_without_crl = issuers_without_crl(truststore)
+
+    def _build(self, options: TlsOptions, keystore: Keystore, truststore: Truststore | None) -> Context:
+        if self._client:
+            return client_context(options, keystore, truststore, check_host=False)
+        return server_context(
+            replace(options, client_auth="required") if self._mutual else options, keystore, truststore
+        )
+
+    def _warn_if_links_fail(self) -> None:
+        """Warn if this broker's own certificate is no longer trusted. Open links would hide that until they break."""
+        if self._client or self._mutual or not self._settings.links_brokers(self._listener):
             return
-        uris = uris_of(options)
-        if uris is None or admits(uris, node_id):
-            return
-        other = uri_with_id(uris)
-        if other or not settings.kbroker_cluster_certificate_names:
-            fault = f"is for {other:.64}" if other else "is not a broker's"
-            raise StartError(
-                f"the new certificate {fault}, and the other brokers would refuse it; "
-                f"use one from `kbroker certs broker HOST --node-id {node_id}`."
+        from kbroker.security.tls_trials import KeystoreTrials
+
+        trials = KeystoreTrials(self._settings, self._listener, self._options, self._truststore)
+        if fault := trials.on_a_link(self._keystore):
+            logger.warning(
+                "new links between brokers will fail", **self._fields, why=f"the certificate {fault}"
             )
 
 

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from kbroker.config import Settings
@@ -17,20 +18,21 @@ logger = logs.get_logger("server")
 
 # A broken file or a near expiry is logged after this time, even if no client connects.
 WATCH_SECONDS = 11
+# A revocation list often lasts only days. Its end is logged in the last quarter of its time, and at least so long before.
+CRL_WARNING_SECONDS_MIN = 6 * 3600
 
 
 class TlsListener:
     """Wraps the sockets of one listener in TLS: a `connections.Secure`."""
 
-    __slots__ = ("_clock", "_listener", "_timer", "_tls", "_warned", "_warned_of_trusted")
+    __slots__ = ("_clock", "_listener", "_timer", "_tls", "_warned")
 
     def __init__(self, settings: Settings, listener: str, clock: Clock) -> None:
         self._listener = listener
         self._clock = clock
         self._tls = WatchedTls(settings, listener, clock)
         self._timer: Timer | None = None
-        self._warned: str | None = None
-        self._warned_of_trusted: list[str] = []
+        self._warned: list[tuple[str, dict[str, Any]]] = []
         self._warn()
 
     def watch(self) -> None:
@@ -52,13 +54,16 @@ class TlsListener:
         self._warn()
 
     def expiries(self) -> dict[str, float]:
-        """Return when the certificates end that a new connection would meet, in seconds since 1970, by store."""
+        """Return the earliest end of each kind of certificate, and of the revocation lists, in seconds since 1970."""
         tls = self._tls
         tls.look()
-        found = {} if tls.own is None else {"keystore": tls.own.ends}
-        if tls.trusted:
-            found["truststore"] = min(each.ends for each in tls.trusted)
-        return found
+        kinds = {
+            "keystore": [tls.own] if tls.own else [],
+            "chain": tls.chain,
+            "truststore": tls.trusted,
+            "crl": list(tls.crls.values()),
+        }
+        return {kind: min(each.ends for each in found) for kind, found in kinds.items() if found}
 
     def __call__(self, sock: Any) -> tuple[Any, TlsStream]:
         """Return the socket to watch, and the stream that reads and writes it."""
@@ -66,24 +71,32 @@ class TlsListener:
         return wrapped, TlsStream(wrapped)
 
     def _warn(self) -> None:
-        """Warn of certificates that expire soon, once a day, and once when they have expired."""
-        now = self._clock.wall_ms() / 1000
-        fault = self._tls.own.fault(now) if self._tls.own is not None else None
-        if fault is not None and fault != self._warned:
-            logger.warning(
-                f"this broker's certificate {fault}",
-                listener=self._listener,
-                cure="put a new one into ssl.keystore.location (kbroker certs renew); clients refuse an expired one",
-            )
-        self._warned = fault
+        """Warn of certificates and revocation lists that expire soon, once a day, and once when they have expired."""
+        warnings = list(self._warnings(self._clock.wall_ms() / 1000))
+        for event, fields in warnings:
+            if (event, fields) not in self._warned:
+                logger.warning(event, listener=self._listener, **fields)
+        self._warned = warnings
 
-        trusted = sorted(set(self._tls.trusted), key=lambda each: each.ends)
-        faults = [fault for each in trusted if (fault := each.fault(now)) is not None]
-        if faults and faults != self._warned_of_trusted:
-            logger.warning(
-                f"a certificate in ssl.truststore.* {faults[0]}",
-                listener=self._listener,
-                **({"others": len(faults) - 1} if len(faults) > 1 else {}),
-                cure="put the renewed one there: clients whose certificates lead to an expired one are refused",
+    def _warnings(self, now: float) -> Iterator[tuple[str, dict[str, Any]]]:
+        tls = self._tls
+        if tls.own is not None and (fault := tls.own.fault(now)):
+            cure = "put a new one into ssl.keystore.location (kbroker certs renew); clients refuse an expired one"
+            yield f"this broker's certificate {fault}", {"cure": cure}
+        for where, found in (("the chain of ssl.keystore.*", tls.chain), ("ssl.truststore.*", tls.trusted)):
+            by_end = sorted(set(found), key=lambda each: each.ends)
+            if faults := [fault for each in by_end if (fault := each.fault(now))]:
+                others = {"others": len(faults) - 1} if len(faults) > 1 else {}
+                cure = "put the renewed one there: certificates that lead to an expired one are refused"
+                yield f"a certificate in {where} {faults[0]}", {**others, "cure": cure}
+        for issuer, dates in tls.crls.items():
+            is_near = dates.ends - now < max((dates.ends - dates.begins) / 4, CRL_WARNING_SECONDS_MIN)
+            if (is_near or now < dates.begins) and (fault := dates.fault(now)):
+                cure = "put a current one there: without it, all certificates that this CA has issued are refused"
+                yield f"a revocation list in ssl.truststore.* {fault}", {"ca": issuer, "cure": cure}
+        if missing := tls.issuers_without_crl:
+            cure = "add its list: without it, this CA's own clients are refused, and CAs below it are not checked"
+            yield (
+                "ssl.truststore.* has no revocation list of a CA",
+                {"ca": "; ".join(missing)[:500], "cure": cure},
             )
-        self._warned_of_trusted = faults

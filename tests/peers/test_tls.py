@@ -121,7 +121,7 @@ def test_a_listener_that_cannot_connect_brokers_stops_the_start(stage, protocol,
     [
         ("BROKERS", lambda certificates: certificates.of_broker(1), "", "is for urn:kbroker:broker:1"),
         ("BROKERS", BrokerCertificates.of_client, "", "is not a broker's"),
-        ("BROKERS", BrokerCertificates.of_client, "alice", None),
+        ("BROKERS", BrokerCertificates.of_client, "alice", "extendedKeyUsage=serverAuth,clientAuth"),
         ("BROKERS", BrokerCertificates.of_broker, "", None),
         ("BROKERS", lambda certificates: certificates.of_broker(2), "", None),
         ("APPS", lambda certificates: certificates.of_broker(1), "", None),

@@ -13,14 +13,20 @@ from kbroker.protocol.messages.security import (
     SaslAuthenticateRequest,
     SaslHandshakeRequest,
 )
+from kbroker.security import jks
+from kbroker.security.certificates import der_of, names_of
+from kbroker.security.java_stores import key_and_chain
 from kbroker.security.principals import MappingRules, subject_of
+from kbroker.security.revocation import parse_crl
 from kbroker.security.sasl.exchange import Accepted, Challenge, Refused
 from kbroker.security.sasl.jwks import parse_keys
+from tests.security import test_reloads as reloads
 from tests.security.sasl import test_passwords as passwords
 from tests.security.sasl import test_tokens as tokens
 from tests.security.test_principals import MAPPED, SUBJECTS, certificate_of
 from tests.support.fake_net import frame
 from tests.support.identity_provider import jwks_of, token_of
+from tests.support.java_stores import KEY_PASSWORD, STORE_PASSWORD, STORES
 from tests.support.logins import SaslListener, bearer, request_bytes
 
 ROUNDS = int(os.environ.get("KBROKER_FUZZ_ROUNDS", "400"))
@@ -107,14 +113,26 @@ def test_oauthbearer_accepts_only_the_signed_header_and_claims(chance):
         (parse_keys, jwks_of(tokens.KEY)),
         (lambda data: MappingRules(data.decode()).user_of("CN=Ann,OU=a/b"), MAPPED[3][0].encode()),
         (lambda data: jaas.parse_file(data.decode()), rb'KafkaServer { a.B required /* c */ d="e\"" f=g; };'),
+        (lambda data: key_and_chain(data, None, KEY_PASSWORD), (STORES / "broker.jks").read_bytes()),
+        (parse_crl, der_of(reloads.crl(reloads.ROOT, reloads.BOB))),
+        (names_of, certificate_of("CN=ann")),
     ],
-    ids=["certificate", "jwks", "rules", "jaas"],
+    ids=["certificate", "jwks", "rules", "jaas", "jks", "crl", "names"],
 )
 def test_a_parser_raises_nothing_but_value_error(chance, parse, sample):
     assert parse(sample)
     for _ in range(ROUNDS):
         with suppress(ValueError):
             parse(mutated(chance, sample))
+
+
+def test_a_jks_store_with_its_password_is_read_only_unchanged(chance):
+    right = (STORES / "ec.jks").read_bytes()
+    assert jks.parse(right, STORE_PASSWORD)
+    for _ in range(ROUNDS):
+        if not (data := mutated(chance, right)).startswith(right):
+            with pytest.raises(ValueError):
+                jks.parse(data, STORE_PASSWORD)
 
 
 def test_no_sequence_of_frames_is_served_without_the_password_or_leaves_anything_behind(

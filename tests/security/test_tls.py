@@ -12,7 +12,8 @@ import trustme
 
 from kbroker.config import Settings, TlsOptions
 from kbroker.errors import StartError
-from kbroker.security.certificates import validity_of
+from kbroker.security.certificates import validity
+from kbroker.security.stores import read_keystore
 from kbroker.security.tls import build_client_context, build_server_context, openssl_suite
 
 
@@ -106,7 +107,7 @@ def test_a_keystore_may_be_a_folder_as_kubernetes_mounts_a_secret(authority, ide
     options = pem(str(tmp_path))
 
     assert "TLSv1.3" == handshake(build_server_context(options), client_context(authority)).version()
-    assert validity_of(options).holds(time.time())
+    assert validity(read_keystore(options).chain[0]).holds(time.time())
 
 
 def test_a_folder_without_a_key_is_refused_by_the_missing_files_name(tmp_path):
@@ -215,16 +216,6 @@ def test_a_missing_file_is_named(tmp_path):
     assert refusal(pem(f"{tmp_path}/gone.pem")).startswith(expected)
 
 
-def test_a_jks_store_names_the_conversion(tmp_path):
-    store = tmp_path / "broker.jks"
-    store.write_bytes(b"\xfe\xed\xfe\xed\x00\x00\x00\x02")
-
-    sentence = refusal(replace(NOTHING_SET, keystore_location=str(store)))
-
-    assert "is a JKS store, and kbroker reads PEM; convert it (`keytool -importkeystore" in sentence
-    assert "openssl pkcs12" in sentence
-
-
 def test_a_pem_file_without_its_type_asks_for_the_type(keystore):
     assert "set ssl.keystore.type=PEM" in refusal(replace(NOTHING_SET, keystore_location=keystore))
 
@@ -274,9 +265,15 @@ def test_an_empty_truststore_is_refused(keystore, tmp_path):
     )
 
 
-@pytest.mark.parametrize("names", [("TLSv1.1",), ("SSLv3", "TLSv1.2"), ()])
+@pytest.mark.parametrize("names", [("TLSv1.1",), ("TLS1.3", "TLSv1.2"), ()])
 def test_old_protocols_are_refused(keystore, names):
     assert "kbroker speaks TLSv1.2 and TLSv1.3" in refusal(pem(keystore, enabled_protocols=names))
+
+
+def test_old_protocols_beside_a_newer_one_stay_off(keystore):
+    server = build_server_context(pem(keystore, enabled_protocols=("TLSv1.2", "TLSv1.1", "TLSv1")))
+
+    assert ssl.TLSVersion.TLSv1_2 == server.minimum_version == server.maximum_version
 
 
 def test_suites_of_no_enabled_version_are_refused(keystore):

@@ -34,6 +34,7 @@ USAGES = (
     "decipher_only",
 )
 SIGNS = ("digital_signature", "key_cert_sign")
+PURPOSES = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH)
 
 
 class Identity(NamedTuple):
@@ -50,9 +51,11 @@ class Identity(NamedTuple):
         return self.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
 
 
-def issue(name, issuer=None, *, ca=None, usages=(), ends_in_days=100):
+def issue(
+    name, issuer=None, *, ca=None, usages=(), ends_in_days=100, purposes=PURPOSES, host="localhost", key=None
+):
     """Issue a certificate for clients and for localhost, signed by `issuer` or itself. `ca` None: no basicConstraints."""
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = key or ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     now = datetime.datetime.now(datetime.UTC)
     builder = (
@@ -63,7 +66,7 @@ def issue(name, issuer=None, *, ca=None, usages=(), ends_in_days=100):
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - datetime.timedelta(days=10))
         .not_valid_after(now + datetime.timedelta(days=ends_in_days))
-        .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
     )
     if ca is not None:
         builder = builder.add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
@@ -71,7 +74,6 @@ def issue(name, issuer=None, *, ca=None, usages=(), ends_in_days=100):
         usage = x509.KeyUsage(**{each: each in usages for each in USAGES})
         builder = builder.add_extension(usage, critical=True)
     if not ca:
-        purposes = [ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH]
         builder = builder.add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
     return Identity(name, builder.sign(issuer.key if issuer else key, hashes.SHA256()), key)
 

@@ -263,6 +263,7 @@ def test_a_renewal_that_fails_for_a_while_is_logged_once_and_tried_again(
     authority, files = certificates
     with serving(files["one"]) as broker:
         with monkeypatch.context() as failing:
+            failing.setattr("kbroker.security.tls._has_memory_files", lambda: False)
             failing.setattr("tempfile.tempdir", str(tmp_path / "missing"))
             files["two"].replace(files["one"])
             assert ["one", "one"] == [shown(broker, authority) for _ in range(2)]

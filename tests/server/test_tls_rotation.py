@@ -142,12 +142,12 @@ def test_a_swapped_secret_serves_new_connections_and_drops_no_open_one(secret, c
     ],
     ids=["expired", "not yet valid", "another key", "half written", "damaged truststore", "damaged key"],
 )
-def test_an_unusable_update_leaves_the_old_certificate(secret, connect, caplog, issued, files, said):
+def test_an_unusable_store_leaves_the_former_one(secret, connect, caplog, issued, files, said):
     secret.update(broker_identity(2, now=issued), **files)
 
     for _ in range(2):
         with connect() as connection:
-            assert "broker-1" == answered_by(connection)
+            assert ("broker-2" if "trusted" in files else "broker-1") == answered_by(connection)
     assert 1 == caplog.text.count(said)
 
 

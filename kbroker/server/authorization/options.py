@@ -45,9 +45,8 @@ def super_users_of(settings: Settings) -> list[str]:
 
 def warn_of_open_links(settings: Settings) -> None:
     """Warn of each listener on which a stranger can act as a broker, to which no ACL applies."""
-    for_brokers = {settings.inter_broker_listener, *map(str.upper, settings.kbroker_cluster_listeners)}
-    for at in settings.listeners if settings.cluster else ():
-        if at.listener in for_brokers and at.protocol == "PLAINTEXT":
+    for at in settings.listeners:
+        if settings.links_brokers(at.listener) and at.protocol == "PLAINTEXT":
             logger.warning(
                 "anybody who reaches this listener can act as a broker, past all ACLs",
                 listener=at.listener,

@@ -417,11 +417,11 @@ def _check_tls(settings: Settings, touched: Iterable[str], after: Mapping[str, s
     concerned = settings.tls_listeners(touched)
     if not concerned:
         return
-    from kbroker.security.tls import build_server_context  # loaded where a listener has TLS
+    from kbroker.security.tls_trials import check_options  # loaded where a listener has TLS
 
     for listener in concerned:
         try:
-            build_server_context(settings.tls(listener, after))
+            check_options(settings, listener, settings.tls(listener, after))
         except StartError as error:
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST,

@@ -1,0 +1,139 @@
+"""Revocation lists (RFC 5280 5): their fields, and the check of a peer's whole chain. Imported where a truststore has one.
+
+OpenSSL checks the peer's own certificate. Its check of the chain would refuse every peer below a CA that has no list.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections import defaultdict
+from functools import lru_cache
+from hashlib import sha256
+from math import inf
+from typing import NamedTuple
+
+from kbroker.security.certificates import Names, Validity, comparable_name, der_of, names_of, time_at
+from kbroker.security.der import element_at, elements, integer_at
+from kbroker.security.stores import Truststore
+
+# Each listener, link and trial of a reload reads the same lists.
+CRLS_CACHED = 16
+
+_INTEGER, _SEQUENCE, _TIMES = 0x02, 0x30, (0x17, 0x18)  # DER's tags
+_CERTIFICATE_REVOKED = 23  # OpenSSL's code
+
+
+class Crl(NamedTuple):
+    """One revocation list."""
+
+    issuer: str
+    validity: Validity
+    serials: frozenset[int]
+
+
+@lru_cache(CRLS_CACHED)
+def crl_of(pem: str) -> Crl:
+    """Return the fields of a list in PEM. ValueError if it cannot be read."""
+    return parse_crl(der_of(pem))
+
+
+def parse_crl(der: bytes) -> Crl:
+    """Return the fields of a list in DER. ValueError if it cannot be read."""
+    try:
+        fields = list(elements(der, *element_at(der, element_at(der, 0)[1])[1:]))
+        _, issuer, _, *optional = fields[1:] if fields[0][0] == _INTEGER else fields
+        begins, at = time_at(der, issuer[2])
+        ends = time_at(der, at)[0] if optional and optional[0][0] in _TIMES else inf
+        serials = frozenset(
+            integer_at(der, element_at(der, entry))
+            for tag, begin, end in optional
+            if tag == _SEQUENCE
+            for _, entry, _ in elements(der, begin, end)
+        )
+        return Crl(comparable_name(der, issuer), Validity(begins, ends), serials)
+    except IndexError:
+        raise ValueError("the revocation list ends too early") from None
+
+
+def latest_validities(truststore: Truststore) -> dict[str, Validity]:
+    """Return the validity of the list that ends last, by CA. A list without an end is left out."""
+    crls = sorted(map(crl_of, truststore.crls), key=lambda each: each.validity.ends)
+    latest = {each.issuer: each.validity for each in crls}
+    return {issuer: validity for issuer, validity in latest.items() if validity.ends < inf}
+
+
+def issuers_without_crl(truststore: Truststore) -> list[str]:
+    """Return the names of the trusted certificates, and of their issuers, that have no list."""
+    trusted = [names_of(der_of(pem)) for pem in truststore.certificates]
+    names = {name for each in trusted for name in (each.subject, each.issuer)}
+    return sorted(names - {crl_of(pem).issuer for pem in truststore.crls})
+
+
+class ChainCheck:
+    """Refuses a peer if a list names any certificate of its chain. Belongs to one TLS context."""
+
+    def __init__(self, truststore: Truststore) -> None:
+        self._crls = [crl_of(pem) for pem in truststore.crls + truststore.unusable_crls]
+        self._trusted: dict[str, list[Names]] = defaultdict(list)  # by subject
+        for pem in truststore.certificates:
+            names = names_of(der_of(pem))
+            self._trusted[names.subject].append(names)
+        # Digests of the accepted certificates. A resumed session has no chain, and a refused peer has a ticket too.
+        self._accepted: set[bytes] = set()
+
+    def connection_classes(self) -> tuple[type[ssl.SSLSocket], type[ssl.SSLObject]]:
+        """Return classes of connections whose handshake ends with this check."""
+        check = self._check
+
+        class CheckedSocket(ssl.SSLSocket):
+            def do_handshake(self, block: bool = False) -> None:
+                super().do_handshake(block)
+                check(self)
+
+        class CheckedObject(ssl.SSLObject):
+            def do_handshake(self) -> None:
+                super().do_handshake()
+                check(self)
+
+        return CheckedSocket, CheckedObject
+
+    def _check(self, connection: ssl.SSLSocket | ssl.SSLObject) -> None:
+        certificate = connection.getpeercert(binary_form=True)
+        if certificate is None or (digest := sha256(certificate).digest()) in self._accepted:
+            return
+        # Python 3.13 is the first to have a public method for it.
+        verified = connection._sslobj.get_verified_chain()  # type: ignore[union-attr]
+        if not verified:
+            raise _refusal("the resumed session was not accepted before")
+        try:
+            chain = [names_of(der_of(each.public_bytes())) for each in verified]
+        except ValueError:
+            raise _refusal("a certificate of the chain is not in DER") from None
+        for names in self._with_higher_cas(chain):
+            if self._is_revoked(names):
+                raise _refusal(f"certificate revoked: {names.subject:.200}")
+        self._accepted.add(digest)
+
+    def _with_higher_cas(self, chain: list[Names]) -> list[Names]:
+        """Continue a chain through the truststore: OpenSSL ends it at the first trusted certificate."""
+        while issuers := self._trusted.get(chain[-1].issuer):
+            issuer = min(
+                issuers, key=self._is_revoked
+            )  # a CA may have a new certificate beside a revoked one
+            if issuer in chain:
+                break
+            chain = [*chain, issuer]
+        return chain
+
+    def _is_revoked(self, names: Names) -> bool:
+        return any(crl.issuer == names.issuer and names.serial in crl.serials for crl in self._crls)
+
+
+def _refusal(why: str) -> ssl.SSLCertVerificationError:
+    error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, why)
+    error.reason, error.verify_code, error.verify_message = (
+        "CERTIFICATE_VERIFY_FAILED",
+        _CERTIFICATE_REVOKED,
+        why,
+    )
+    return error

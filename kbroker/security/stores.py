@@ -1,0 +1,186 @@
+"""`Keystore` and `Truststore`: the keys, certificates and revocation lists that `ssl.*` options name, as PEM blocks.
+
+Reads PEM, JKS and PKCS12. Every refusal is a StartError that names the option, the file and the fix.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from binascii import b2a_base64
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+from kbroker.config import TlsOptions
+from kbroker.errors import StartError
+from kbroker.security.certificates import leaf_first, plain_pem, signs_without_being_an_authority
+
+# Room for revocation lists of a million entries. A larger file was named by mistake, and is refused.
+STORE_BYTES_MAX = 64 << 20
+
+_KEY = re.compile(r"-----BEGIN ((?:[A-Z]+ )*PRIVATE KEY)-----(.*?)-----END \1-----", re.DOTALL)
+_CERTIFICATE = re.compile(r"-----BEGIN ((?:[A-Z]+ )?CERTIFICATE)-----(.*?)-----END \1-----", re.DOTALL)
+_CRL = re.compile(r"-----BEGIN (X509 CRL)-----(.*?)-----END \1-----", re.DOTALL)
+_BASE64 = re.compile(r"[A-Za-z0-9+/=\s]*")
+
+
+@dataclass(frozen=True, slots=True)
+class Keystore:
+    """A private key and its certificate chain, the key's own certificate first."""
+
+    where: str  # the option and its file, for messages
+    chain: list[str]
+    key: str = field(repr=False)
+    password: str | None = field(default=None, repr=False)
+    decrypted: bool = False  # the key is encrypted in its store, and must not reach a disk as it is here
+
+
+class Truststore(NamedTuple):
+    """Trusted certificates and revocation lists."""
+
+    where: str
+    certificates: list[str]
+    crls: tuple[str, ...] = ()
+    # Lists with which OpenSSL would refuse every peer of their CA. The certificates that they name are refused anyway.
+    unusable_crls: tuple[str, ...] = ()
+
+
+def read_keystore(options: TlsOptions, *, whole: bool = False) -> Keystore:
+    """Return the keystore of the options. `whole` refuses a file that ends inside a PEM block."""
+    if options.keystore_location:
+        where = f"ssl.keystore.location={options.keystore_location}"
+        content = _read(where, options.keystore_location, whole=whole)
+        if not _is_pem(content, options.keystore_type):
+            return _java_keystore(where, content, options)
+        if options.keystore_password and not options.key_password:
+            raise StartError(
+                "ssl.keystore.password has no meaning for PEM; give the key's password as ssl.key.password."
+            )
+        key = chain = content.decode("ascii", "replace")
+    elif options.keystore_key and options.keystore_certificate_chain:
+        where = "ssl.keystore.key and ssl.keystore.certificate.chain"
+        key, chain = options.keystore_key, options.keystore_certificate_chain
+    else:
+        raise StartError(
+            "a listener speaks TLS but has no certificate; set ssl.keystore.location to a JKS or PKCS12 store, or, with "
+            "ssl.keystore.type=PEM, to a file that holds its key and certificate chain."
+        )
+    _must_be_pem("keystore", options.keystore_type)
+    keys, certificates = _blocks(_KEY, key), _blocks(_CERTIFICATE, chain)
+    if not keys or not certificates:
+        lacking = "private key" if not keys else "certificate"
+        raise StartError(
+            f"{where} holds no {lacking} in PEM; the file needs the key and its certificate chain."
+        )
+    return Keystore(where, leaf_first(certificates), keys[0], options.key_password)
+
+
+def read_truststore(options: TlsOptions, *, whole: bool = False) -> Truststore | None:
+    """Return the truststore of the options; None if they name none. `whole` is as for `read_keystore`."""
+    if options.truststore_location:
+        where = f"ssl.truststore.location={options.truststore_location}"
+        content = _read(where, options.truststore_location, whole=whole)
+        if not _is_pem(content, options.truststore_type):
+            return _java_truststore(where, content, options)
+        text = content.decode("ascii", "replace")
+    elif options.truststore_certificates:
+        where, text = "ssl.truststore.certificates", options.truststore_certificates
+    else:
+        return None
+    _must_be_pem("truststore", options.truststore_type)
+    crls = tuple(_blocks(_CRL, text))
+    if len(crls) < text.count("-----BEGIN X509 CRL"):
+        raise StartError(f"{where} holds a revocation list without its end; write the whole list.")
+    return Truststore(where, _trusted(where, _blocks(_CERTIFICATE, text)), crls)
+
+
+def files_of_store(location: str) -> list[Path]:
+    """Return the files of a store: the named file, or the two in the folder of a Kubernetes TLS secret."""
+    path = Path(location)
+    # Path.is_dir raises for a path in a folder without permission.
+    return [path / "tls.key", path / "tls.crt"] if os.path.isdir(path) else [path]
+
+
+def _read(where: str, location: str, *, whole: bool) -> bytes:
+    parts = []
+    for path in files_of_store(location):
+        try:
+            with path.open("rb") as file:
+                content = file.read(STORE_BYTES_MAX + 1)
+        except OSError as error:
+            missing = f": {path}" if path != Path(location) else ""
+            raise StartError(
+                f"{where} cannot be read: {error.strerror}{missing}; check the path and its permissions."
+            ) from None
+        if len(content) > STORE_BYTES_MAX:
+            raise StartError(f"{where} is larger than {STORE_BYTES_MAX >> 20} MiB; is it the right file?")
+        content = plain_pem(content)
+        if whole and content.count(b"-----BEGIN ") != content.count(b"-----END "):
+            raise StartError(f"{path} ends inside a PEM block; write the whole file.")
+        parts.append(content)
+    return b"\n".join(parts)
+
+
+def _is_pem(content: bytes, store_type: str) -> bool:
+    return b"-----BEGIN " in content or (store_type.upper() == "PEM" and content.isascii())
+
+
+def _java_keystore(where: str, content: bytes, options: TlsOptions) -> Keystore:
+    from kbroker.security.java_stores import key_and_chain
+
+    try:
+        key, chain = key_and_chain(content, options.keystore_password, options.key_password)
+    except ValueError as error:
+        raise StartError(f"{where} {error}.") from None
+    return Keystore(
+        where, [_pem("CERTIFICATE", each) for each in chain], _pem("PRIVATE KEY", key), decrypted=True
+    )
+
+
+def _java_truststore(where: str, content: bytes, options: TlsOptions) -> Truststore:
+    from kbroker.security.java_stores import trusted_certificates
+
+    try:
+        certificates = trusted_certificates(content, options.truststore_password)
+    except ValueError as error:
+        raise StartError(f"{where} {error}.") from None
+    return Truststore(where, _trusted(where, [_pem("CERTIFICATE", each) for each in certificates]))
+
+
+def _trusted(where: str, certificates: list[str]) -> list[str]:
+    """Return the certificates without those that OpenSSL would trust further than Java does."""
+    if not certificates:
+        raise StartError(f"{where} holds no certificate; put the trusted certificates there.")
+    if any("BEGIN TRUSTED " in each for each in certificates):
+        raise StartError(
+            f"{where} holds a certificate in OpenSSL's own form (TRUSTED CERTIFICATE), which may say what it is not "
+            "trusted for; write it as a plain one with `openssl x509 -in FILE -out FILE.pem`."
+        )
+    trusted = [each for each in certificates if not signs_without_being_an_authority(each)]
+    if not trusted:
+        raise StartError(
+            f"{where} holds only certificates that may sign others (keyUsage) and are no authority's; "
+            "make an authority's anew with basicConstraints=critical,CA:TRUE, any other without keyCertSign."
+        )
+    return trusted
+
+
+def _must_be_pem(store: str, store_type: str) -> None:
+    if store_type.upper() != "PEM":
+        raise StartError(f"the {store} is PEM; set ssl.{store}.type=PEM (it is {store_type}).")
+
+
+def _blocks(pattern: re.Pattern[str], text: str) -> list[str]:
+    """Return the PEM blocks of a text with their usual line breaks, which a properties file may have lost."""
+    return [_block(match.group(1), match.group(2)) for match in pattern.finditer(text)]
+
+
+def _block(label: str, body: str) -> str:
+    if _BASE64.fullmatch(body):
+        body = "\n".join(re.findall(".{1,64}", "".join(body.split())))
+    return f"-----BEGIN {label}-----\n{body.strip()}\n-----END {label}-----\n"
+
+
+def _pem(label: str, der: bytes) -> str:
+    return _block(label, b2a_base64(der).decode())
