@@ -55,15 +55,15 @@ def reach(
         raise ClientError(f"security.protocol={protocol}: choose among {', '.join(PROTOCOLS)}")
     protocols = (protocol, servers.protocol or "")
     has_sasl = sasl_user is not None or sasl_mechanism or any(each.startswith("SASL") for each in protocols)
+    has_tls = tls or any(each.endswith("SSL") for each in protocols) or any((ca, cert, key))
     options = {name: value for name, value in properties.items() if name.startswith("ssl.")}
     typed: dict[str, str] = {}
     if ca is not None:
         options.pop("ssl.truststore.location", None)
         options |= {"ssl.truststore.type": PEM, "ssl.truststore.certificates": _authorities(ca)}
         typed["ssl.truststore.certificates"] = f"--ca {ca}"
-    elif location := _librdkafka_authorities(options):
-        options |= {"ssl.truststore.type": PEM, "ssl.truststore.location": location}
-        typed["ssl.truststore.location"] = "ssl.ca.location"
+    elif has_tls:
+        options |= _librdkafka_truststore(options, typed)
     own = [(flag, path) for flag, path in (("--cert", cert), ("--key", key)) if path is not None]
     if own:
         options.pop("ssl.keystore.location", None)
@@ -72,14 +72,14 @@ def reach(
             f"{flag} {path}" for flag, path in own
         )
         typed["ssl.key.password"] = "ssl.key.password in a file for --command-config"
+    elif has_tls:
+        options |= _librdkafka_keystore(options, typed)
     identification = options.get("ssl.endpoint.identification.algorithm", "https")
     return ClientSettings(
         bootstrap=tuple(Address(*each) for each in servers.addresses),
         client_id=properties.get("client.id", CLIENT_ID),
-        tls=tls
-        or any(each.endswith("SSL") for each in protocols)
-        or any(path is not None for path in (ca, cert, key)),
-        check_host=bool(identification.strip()),
+        tls=has_tls,
+        check_host=identification.strip().lower() not in ("", "none"),
         ssl_options=options,
         typed=typed,
         sasl=_credentials(properties, sasl_user, sasl_mechanism, password) if has_sasl else None,
@@ -87,12 +87,44 @@ def reach(
     )
 
 
-def _librdkafka_authorities(options: Mapping[str, str]) -> str:
-    """Return the file in ssl.ca.location, unless there is a truststore. "probe" and a folder mean the system's."""
-    if options.get("ssl.truststore.location") or options.get("ssl.truststore.certificates"):
-        return ""
+def _librdkafka_truststore(options: Mapping[str, str], typed: dict[str, str]) -> dict[str, str]:
+    """Return Java's options for ssl.ca.* and ssl.crl.location. "probe" and a folder mean the system's CAs."""
     location = options.get("ssl.ca.location", "").strip()
-    return "" if location == "probe" or os.path.isdir(location) else location
+    if options.get("ssl.truststore.location") or options.get("ssl.truststore.certificates"):
+        return {}
+    if location == "probe" or os.path.isdir(location) or not (location or options.get("ssl.ca.pem")):
+        return {}
+    if location and not options.get("ssl.crl.location"):
+        typed["ssl.truststore.location"] = "ssl.ca.location"
+        return {"ssl.truststore.type": PEM, "ssl.truststore.location": location}
+    typed["ssl.truststore.certificates"] = "ssl.ca.*"
+    text = _librdkafka_pem(options, "ssl.ca") + _librdkafka_pem(options, "ssl.crl")
+    return {"ssl.truststore.type": PEM, "ssl.truststore.certificates": text}
+
+
+def _librdkafka_keystore(options: Mapping[str, str], typed: dict[str, str]) -> dict[str, str]:
+    """Return Java's options for ssl.certificate.* and ssl.key.*."""
+    if options.get("ssl.keystore.location") or options.get("ssl.keystore.key"):
+        return {}
+    chain, key = _librdkafka_pem(options, "ssl.certificate"), _librdkafka_pem(options, "ssl.key")
+    if not (chain or key):
+        return {}
+    typed["ssl.keystore.key and ssl.keystore.certificate.chain"] = "ssl.key.* and ssl.certificate.*"
+    return {
+        "ssl.keystore.type": PEM,
+        "ssl.keystore.certificate.chain": chain or key,
+        "ssl.keystore.key": key or chain,
+    }
+
+
+def _librdkafka_pem(options: Mapping[str, str], prefix: str) -> str:
+    option = f"{prefix}.location"
+    if not (location := options.get(option, "").strip()):
+        return options.get(f"{prefix}.pem", "")
+    text = _read(Path(location), option)
+    if "-----BEGIN " not in text:
+        raise ClientError(f"{option}={location} is not in PEM: convert it with openssl")
+    return text
 
 
 def _credentials(
@@ -177,6 +209,10 @@ def _notice(servers: Servers, properties: Mapping[str, str], file: Path | None) 
 
 def _short(name: str) -> str:
     """A name that may be anything: the file may be of another kind."""
+    from kbroker.config.properties import STRAY
+
+    if name.startswith(STRAY):
+        return f"line {name.removeprefix(STRAY)}"
     return repr(name if len(name) <= NAME_SHOWN_MAX else name[:NAME_SHOWN_MAX] + "...")
 
 
@@ -188,8 +224,8 @@ def _authorities(ca: Path) -> str:
     cure = "give the file of the authority's certificate"
     if "-----BEGIN " not in text:  # bytes, of one of the other two forms
         cure = (
-            f"`openssl x509 -in {ca} -out {ca}.pem` makes it from a certificate in DER, "
-            f"`keytool -list -rfc -keystore {ca} > {ca}.pem` from a store of Java's"
+            f"`openssl x509 -in {ca} -out {ca}.pem` makes it from a certificate in DER; "
+            "a store of Java's is ssl.truststore.location in a file for --command-config"
         )
     raise ClientError(f"--ca {ca} holds no certificate in PEM: {cure}")
 
@@ -221,13 +257,17 @@ def load_properties(path: Path | None, flag: str = "--command-config") -> dict[s
     """Return the options in a properties file that the user named with `flag`; none without a file."""
     if path is None:
         return {}
-    from kbroker.config.properties import parse_properties
+    from kbroker.config.properties import STRAY, may_be_secret, parse_lines
     from kbroker.errors import StartError
 
     try:
-        return parse_properties(read_file(path, flag), str(path))
+        entries = parse_lines(read_file(path, flag), str(path))
     except StartError as error:
         raise ClientError(str(error)) from None
+    return {
+        f"{STRAY}{line}" if may_be_secret(name, value) else name: value
+        for name, (value, line) in entries.items()
+    }
 
 
 def _read(path: Path, flag: str) -> str:

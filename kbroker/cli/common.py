@@ -87,7 +87,7 @@ _CONNECTION = (
     ),
     _file_option(
         "--command-config",
-        "A client.properties of Kafka's: bootstrap.servers, security.protocol, sasl.*, ssl.* with PEM files.",
+        "A client.properties of Kafka's: bootstrap.servers, security.protocol, sasl.*, ssl.*.",
     ),
     click.option("--tls", is_flag=True, is_eager=True, help="Speak TLS."),
     _file_option("--ca", "Trust the certificates in this PEM file [default: the system's]. Implies --tls."),

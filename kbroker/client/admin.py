@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import code_of, error_of, raise_error
+from kbroker.client.errors import error_about, error_of, raise_error
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.configs import (
     DescribeConfigsRequest,
@@ -167,6 +167,6 @@ async def _offsets_of(cluster: Cluster, node: int, wanted: Mapping[Place, int]) 
     for topic in answer.topics:
         for part in topic.partitions:
             if part.error_code:
-                raise KafkaError(code_of(part.error_code), f"offsets of {topic.name}-{part.partition_index}")
+                raise error_about(f"offsets of {topic.name}-{part.partition_index}", part.error_code)
             found[topic.name, part.partition_index] = OffsetAtTime(part.offset, part.timestamp)
     return found

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from kbroker.client.admin import EARLIEST, Place, offsets_at
 from kbroker.client.cluster import PAUSE_SECONDS_MAX, Cluster
-from kbroker.client.errors import ClientError, Disconnected, Unreachable, code_of, raise_error
+from kbroker.client.errors import ClientError, Disconnected, Unreachable, error_about, raise_error
 from kbroker.client.tasks import until_one_ends
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
@@ -170,7 +170,7 @@ class Consumer:
     def _queue_batches(self, place: Place, part: PartitionData, answer: _Answer) -> None:
         """Put the batches of one partition out."""
         if part.error_code:
-            raise KafkaError(code_of(part.error_code), name_of(place))
+            raise error_about(f"{name_of(place)} cannot be read", part.error_code)
         if not part.records:
             return
         try:

@@ -126,3 +126,9 @@ def raise_error(result: Any) -> None:
     error = error_of(result)
     if error is not None:
         raise error
+
+
+def error_about(subject: str, number: int) -> KafkaError:
+    """Return the error for a code that comes without a message, as "orders-0: you may not ..."."""
+    code = code_of(number)
+    return KafkaError(code, f"{subject}: {SENTENCES[code]}" if code in SENTENCES else subject)

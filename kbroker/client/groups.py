@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import code_of, error_of, raise_error
+from kbroker.client.errors import error_about, error_of, raise_error
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import (
     DeleteGroupsRequest,
@@ -123,7 +123,7 @@ async def committed(
         for topic in answer.topics:
             for part in topic.partitions:
                 if part.error_code:
-                    raise KafkaError(code_of(part.error_code), f"{topic.name}-{part.partition_index}")
+                    raise error_about(f"{topic.name}-{part.partition_index}", part.error_code)
                 if part.committed_offset >= 0:
                     found[topic.name, part.partition_index] = Committed(
                         part.committed_offset, part.metadata or "", part.committed_leader_epoch
@@ -156,7 +156,7 @@ async def commit(
         for topic in answer.topics:
             for part in topic.partitions:
                 if part.error_code:
-                    raise KafkaError(code_of(part.error_code), f"offsets of group {group} are not taken")
+                    raise error_about(f"offsets of group {group} are not taken", part.error_code)
 
     await cluster.retry(send)
 

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 from kbroker.client.errors import Cause, ClientError
 from kbroker.config.jaas import parse_line
-from kbroker.config.sasl import LOGIN_MODULES, MECHANISMS, OAUTHBEARER, PLAIN
+from kbroker.config.login_modules import LOGIN_MODULES, OAUTHBEARER, PLAIN
+from kbroker.config.sasl import MECHANISMS
 from kbroker.security.sasl import scram
 
 if TYPE_CHECKING:

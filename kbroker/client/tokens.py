@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import urllib.request
 from base64 import b64encode
@@ -10,10 +11,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from http.client import HTTPException
 from pathlib import Path
-from urllib.parse import unquote, urlencode
+from urllib.parse import quote_plus, unquote, urlencode
 
 from kbroker.client.errors import Cause, ClientError
 from kbroker.config.text import decode_text
+from kbroker.config.tls import TlsOptions
+from kbroker.errors import StartError
+from kbroker.security.tls import build_client_context
 
 URL = "sasl.oauthbearer.token.endpoint.url"
 HTTP_SECONDS_MAX = 10.0
@@ -30,17 +34,19 @@ class TokenSource:
     client_id: str
     client_secret: str = field(repr=False)
     scope: str
+    tls: TlsOptions
 
     def get(self) -> str:
         """Return a token. ClientError says why there is none."""
+        where = f"{URL}={self.url.partition('?')[0]}"
         try:
             token = self._read() if self.url.startswith("file:") else self._request()
-        except (OSError, HTTPException, ValueError) as error:
+        except (OSError, HTTPException, ValueError, StartError) as error:
             why = getattr(error, "strerror", None) or error
-            raise ClientError(f"{URL}={self.url} gives no token: {why}") from None
+            raise ClientError(f"{where} gives no token: {why}") from None
         if not (isinstance(token, str) and _TOKEN.fullmatch(token)):
             raise ClientError(
-                f"{URL}={self.url} gives no token: name a token endpoint, or a file with the token alone"
+                f"{where} gives no token: name a token endpoint, or a file with the token alone"
             )
         return token
 
@@ -53,8 +59,9 @@ class TokenSource:
         request = urllib.request.Request(self.url, urlencode(form).encode(), {"Accept": "application/json"})
         secret = b64encode(f"{self.client_id}:{self.client_secret}".encode()).decode()
         request.add_unredirected_header("Authorization", f"Basic {secret}")
+        context = build_client_context(self.tls) if self.url.startswith("https:") else None
         try:
-            with urllib.request.urlopen(request, timeout=HTTP_SECONDS_MAX) as response:
+            with urllib.request.urlopen(request, timeout=HTTP_SECONDS_MAX, context=context) as response:
                 answer = json.loads(response.read(ANSWER_BYTES_MAX))
         except urllib.error.HTTPError as error:
             error.close()
@@ -74,9 +81,17 @@ def source_of(properties: Mapping[str, str], jaas: Mapping[str, str]) -> TokenSo
     url = properties.get(URL, "").strip()
     if not url.startswith(("https://", "http://", "file:")):
         raise ClientError(f"OAUTHBEARER needs {URL}", Cause.TOKEN_ENDPOINT_MISSING)
-    return TokenSource(
-        url,
-        option("client.id", "clientId"),
-        option("client.secret", "clientSecret"),
-        option("scope", "scope"),
-    )
+    if re.match(r"https?://[^/]*@", url):
+        raise ClientError(
+            f"{URL} has a user in it: set sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret"
+        )
+    client_id, secret = option("client.id", "clientId"), option("client.secret", "clientSecret")
+    if properties.get("sasl.oauthbearer.header.urlencode", "").strip().lower() == "true":  # RFC 6749 2.3.1
+        client_id, secret = quote_plus(client_id), quote_plus(secret)
+    ca_file = properties.get("https.ca.location", "")
+    of_librdkafka = {
+        "ssl.truststore.location": "" if ca_file == "probe" or os.path.isdir(ca_file) else ca_file,
+        "ssl.truststore.certificates": properties.get("https.ca.pem", ""),
+    }
+    tls = TlsOptions.of_client({**of_librdkafka, **jaas}, store_type="PEM")
+    return TokenSource(url, client_id, secret, option("scope", "scope"), tls)

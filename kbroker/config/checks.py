@@ -145,6 +145,11 @@ def _check_alter_broker(
         why = row.refusal(after[name])
         if why is not None:
             raise _wrong(why)
+        if (
+            any(f"${{{provider}:" in after[name] for provider in settings.value("config.providers"))
+            and not row.inert
+        ):
+            raise _wrong(f"{name}: config.providers are used at the start only: set the value itself")
     _check_brokers_together(settings, after)
     if broker and any(endpoint.has_sasl for endpoint in settings.listeners):
         from kbroker.config.sasl import refusal_of_dynamic

@@ -31,6 +31,7 @@ class FromEnvironment:
 
     options: dict[str, str] = field(default_factory=dict)
     unknown: dict[str, str] = field(default_factory=dict)  # the variable -> the option that it would be
+    foreign: list[str] = field(default_factory=list)  # the unknown variables, and those taken for a plug-in's
 
 
 def option_name(variable: str) -> str:
@@ -54,8 +55,11 @@ def from_environment(environment: Mapping[str, str], read: Callable[[str], str])
             name, value = secret, read(text).rstrip("\r\n")
         elif _is_broker_option(name) or lookup.find(name):
             value = _value(variable, text)
+            if not _is_broker_option(name):
+                found.foreign.append(variable)
         else:
             found.unknown[variable] = name
+            found.foreign.append(variable)
             continue
         if name in by:
             raise StartError(f"{by[name]} and {variable} both give {name}: leave one out")

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 
 from kbroker.config.broker import BROKER_OPTIONS
-from kbroker.config.options import BadValue, Option
+from kbroker.config.options import PASSWORD, BadValue, Option
+from kbroker.config.properties import STRAY, may_be_secret
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.errors import StartError
 
@@ -42,6 +44,36 @@ def check_given(given: Mapping[str, str], row_of: Callable[[str], Option | None]
     if wrong:
         raise WrongOptions(wrong)
     return sorted(ignored)
+
+
+def hide_stray_lines(
+    entries: Mapping[str, tuple[str, int]], row_of: Callable[[str], Option | None]
+) -> dict[str, tuple[str, int]]:
+    """Return a file's entries. One that may be a part of a secret is named after its line, so that no message has it."""
+    kept, follows_secret = {}, False
+    for name, (value, line) in sorted(entries.items(), key=lambda entry: entry[1][1]):
+        row = row_of(name)
+        if row is not None and not row.of_plugin:
+            follows_secret = row.type is PASSWORD
+        elif row is None and (may_be_secret(name, value) or (follows_secret and not (value and "." in name))):
+            name = f"{STRAY}{line}"
+        elif row is not None and follows_secret and not value:
+            name = f"{STRAY}{line}.unnamed"  # stays an option of a plug-in
+        kept[name] = value, line
+    return kept
+
+
+def without_secret(sentence: str, name: str, value: str) -> str:
+    """Return the sentence about a wrong option, or one that repeats nothing if the option may hold a secret."""
+    if name.startswith(STRAY):
+        return (
+            "this line is no option of Kafka or kbroker: write name=value, or end the line before it with a backslash "
+            "if its value continues here"
+        )
+    joined = re.search(r"(\.password|\.secret|\.key|jaas\.config|sasl\.users)\s*[=:]", value)
+    if joined and not name.endswith("jaas.config"):
+        return f"{name} has another option in its value: give each a line of its own, without a backslash at the end"
+    return sentence
 
 
 def shown(row: Option, text: str) -> str:

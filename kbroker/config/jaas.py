@@ -6,7 +6,9 @@ Pure. No message repeats any of the text, which holds passwords.
 from __future__ import annotations
 
 import re
+from bisect import bisect
 from collections import deque
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -14,12 +16,15 @@ _FLAGS = ("required", "requisite", "sufficient", "optional")
 _TOKEN = re.compile(
     r"""(?P<skip>\s+|//[^\r\n]*|/\*.*?\*/)
     |(?P<quoted>"(?:[^"\\\r\n]|\\.)*"|'(?:[^'\\\r\n]|\\.)*')
-    |(?P<sign>[{};=])
-    |(?P<word>[^\s{};="'“”‘’/\\]+)""",
+    |(?P<sign>[{};=,])
+    |(?P<word>[^\s{};=,"'“”‘’/\\]+)""",
     re.VERBOSE | re.DOTALL,
 )
 _ESCAPE = re.compile(r"\\(?:([0-3][0-7]{2}|[0-7]{1,2})|(.))", re.DOTALL)
 _ESCAPED = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
+_PROPERTY = re.compile(r"\$\{(?!\{)([^}]*)\}")
+# Variables with options of the JVM. A later one overrides an earlier one.
+_JVM_VARIABLES = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "KAFKA_OPTS")
 _FORM = 'write LoginModule required name="value" name="value";'
 
 
@@ -29,6 +34,7 @@ class LoginModule:
 
     name: str  # of the Java class, without its package
     options: dict[str, str] = field(repr=False)
+    lines: dict[str, int] = field(repr=False)  # of each option
 
 
 class _Token(NamedTuple):
@@ -59,11 +65,32 @@ def parse_file(text: str) -> dict[str, list[LoginModule]]:
     return sections
 
 
+def system_properties(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the -Dname=value options that Kafka's JVM would get. Kafka's scripts split them at every space."""
+    words = " ".join(environment.get(name, "") for name in _JVM_VARIABLES).split()
+    return dict(word[2:].partition("=")[::2] for word in words if word.startswith("-D"))
+
+
+def expanded(module: LoginModule, properties: Mapping[str, str]) -> dict[str, str]:
+    """Return the options of a file's entry with each ${name} replaced, as Java does. ValueError if one has no value."""
+    values = {**properties, "/": "/"}
+    for name, text in module.options.items():
+        if not all(values.get(each) for each in _PROPERTY.findall(text)):
+            raise ValueError(
+                f"line {module.lines[name]} has a placeholder ${{NAME}} without a value: "
+                "add -DNAME=VALUE to KAFKA_OPTS, or write the value itself"
+            )
+    return {
+        name: _PROPERTY.sub(lambda found: values[found[1]], text) for name, text in module.options.items()
+    }
+
+
 class _Parser:
     """The tokens of a text that are not consumed yet."""
 
     def __init__(self, text: str) -> None:
         self._text = text
+        self._line_starts = [0, *(found.end() for found in re.finditer(r"\r\n?|\n", text))]
         self.tokens: deque[_Token] = deque()
         at = 0
         while at < len(text):
@@ -81,12 +108,15 @@ class _Parser:
         if not self.tokens or self.tokens[0].text.lower() not in _FLAGS:
             raise self.expected("the word required")
         self.tokens.popleft()
-        options = {}
+        options, lines = {}, {}
         while self.tokens and not self.skip(";"):
+            line = bisect(self._line_starts, self.tokens[0].position)
+            if self.tokens[0].kind == ",":
+                raise self.expected("a space in place of the comma")
             option = self.take("an option or ;", "word", "quoted")
             self.take("=", "=")
-            options[option] = self.take("a value", "word", "quoted")
-        return LoginModule(name.rpartition(".")[2], options)
+            options[option], lines[option] = self.take("a value", "word", "quoted"), line
+        return LoginModule(name.rpartition(".")[2], options, lines)
 
     def skip(self, sign: str) -> bool:
         found = bool(self.tokens) and self.tokens[0].kind == sign

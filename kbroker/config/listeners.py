@@ -17,6 +17,16 @@ _ADDRESS = re.compile(r"([^:/]+)://(?:\[([^\]]*)\]|([^:\[\]]*)):(-?\d{1,9})")
 _LOOPBACK_V4 = re.compile(r"127(\.\d{1,3}){3}")
 EVERY_ADDRESS = ("", "0.0.0.0", "::")
 PREFIX = "listener.name."  # before "<listener>." and an option of that listener alone
+_MECHANISMS = ("plain", "gssapi", "oauthbearer", "scram-sha-256", "scram-sha-512")
+
+
+def split_option(name: str) -> tuple[str, str, str]:
+    """Return the listener, the SASL mechanism and the option that a name consists of. The first two may be empty."""
+    if not name.startswith(PREFIX):
+        return "", "", name
+    listener, _, rest = name.removeprefix(PREFIX).partition(".")
+    mechanism, _, option = rest.partition(".")
+    return (listener, mechanism, option) if mechanism in _MECHANISMS else (listener, "", rest)
 
 
 def is_loopback(host: str) -> bool:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
-
 from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.ignored_options import CURES, INERT_DOC, KNOWN, PLUGIN_PREFIXES, REMOVED, REMOVED_PREFIXES
-from kbroker.config.listeners import PREFIX
+from kbroker.config.listeners import PREFIX, split_option
 from kbroker.config.options import LIST, PLUGIN_DOC, STRING, ConfigType, Option
 from kbroker.config.topics import TOPIC_OPTIONS
 
-_MECHANISM = re.compile(r"(plain|gssapi|oauthbearer|scram-sha-256|scram-sha-512)\.")
+# Options of clients that many secured brokers' files have, and that Kafka ignores there.
+_OF_CLIENTS = ("security.protocol", "sasl.mechanism", "sasl.mechanisms", "sasl.oauthbearer.header.urlencode")
 
 
 def find(name: str) -> Option | None:
@@ -25,7 +24,12 @@ def find(name: str) -> Option | None:
         return _of_listener(name)
     if name in CURES:
         return Option(name, ConfigType.UNKNOWN, None, inert=True, cure=CURES[name], doc=INERT_DOC)
-    if name in TOPIC_OPTIONS or name in REMOVED or name.startswith(PLUGIN_PREFIXES + REMOVED_PREFIXES):
+    if (
+        name in TOPIC_OPTIONS
+        or name in REMOVED
+        or name in _OF_CLIENTS
+        or name.startswith(PLUGIN_PREFIXES + REMOVED_PREFIXES)
+    ):
         return Option(name, ConfigType.UNKNOWN, None, inert=True, doc=INERT_DOC)
     from kbroker.config.names import of_plugin
 
@@ -33,10 +37,11 @@ def find(name: str) -> Option | None:
 
 
 def _of_listener(name: str) -> Option | None:
-    _, _, rest = name.removeprefix(PREFIX).partition(".")
-    if rest in BROKER_OPTIONS and rest.startswith("ssl."):
-        return BROKER_OPTIONS[rest]
-    bare = _MECHANISM.sub("", rest, count=1)
+    _, mechanism, bare = split_option(name)
+    if bare in _OF_CLIENTS:
+        return Option(name, ConfigType.UNKNOWN, None, inert=True, doc=INERT_DOC)
+    if bare in BROKER_OPTIONS and bare.startswith("ssl.") and not mechanism:
+        return BROKER_OPTIONS[bare]
     if bare in BROKER_OPTIONS and bare.startswith(("sasl.", "connections.max.reauth.ms")):
         return BROKER_OPTIONS[bare]
     base = KNOWN.get(bare) or BROKER_OPTIONS.get(bare)

@@ -12,6 +12,13 @@ _BLANK = " \t\f"
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 _TRIMMED = "".join(map(chr, range(0x21)))  # what Java's String.trim() takes away
 _KEPT_BYTE = re.compile("[\udc80-\udcff]")  # of bytes that are not UTF-8
+# With a line's number, stands for the key of a line that must not be shown.
+STRAY = "line#"
+
+
+def may_be_secret(key: str, value: str) -> bool:
+    """Tell whether an entry looks like a line of base64 or a password on its own, and not like an option."""
+    return not value.strip("=") and not re.fullmatch(r"[a-z]+(\.[a-z0-9_-]+)+", key)
 
 
 def parse_properties(data: bytes, path: str) -> dict[str, str]:
@@ -33,6 +40,11 @@ def parse_lines(data: bytes, path: str) -> dict[str, tuple[str, int]]:
         kept = _KEPT_BYTE.search(line)
         if kept:
             raise StartError(f"{path} line {number} is not in UTF-8 {_of_latin(ord(kept[0]) - 0xDC00)}")
+        if line.count("-----BEGIN ") > line.count("-----END "):
+            raise StartError(
+                f"{path} line {number} begins a PEM block that its value does not end: put a backslash at the end of "
+                "each line of the block but the last, or keep the block in a file of its own"
+            )
         key, value = _split(line)
         try:
             values[_unescaped(key)] = _unescaped(value).strip(_TRIMMED), number

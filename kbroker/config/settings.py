@@ -7,6 +7,7 @@ dynamic values are told to it (`apply_dynamic`).
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -15,7 +16,7 @@ from weakref import WeakValueDictionary
 from kbroker.config import folder
 from kbroker.config import listeners as lst
 from kbroker.config.broker import BROKER_OPTIONS, BrokerOptions
-from kbroker.config.given import WrongOptions, check_given, shown
+from kbroker.config.given import WrongOptions, check_given, hide_stray_lines, shown, without_secret
 from kbroker.config.options import BadValue, Option
 from kbroker.config.properties import parse_lines
 from kbroker.config.tls import TlsOptions
@@ -25,6 +26,8 @@ from kbroker.model import BrokerId, Endpoint, host_port
 
 if TYPE_CHECKING:
     from kbroker.config.cluster import ClusterOptions
+
+_SECURITY_WORDS = ("ssl.", "sasl.", ".reauth.", ".acl.", ".policy.class.", "super.users")
 
 
 class Settings(BrokerOptions):
@@ -53,15 +56,17 @@ class Settings(BrokerOptions):
         self.dynamic_default: dict[str, str] = {}  # of all brokers
         self._topics: WeakValueDictionary[frozenset[tuple[str, str]], TopicConfig] = WeakValueDictionary()
         self._plain_topic: TopicConfig | None = None  # of a topic without overrides
+        self.environment = environment or {}
         if self.static.get("config.providers"):
-            self._resolve_placeholders(environment or {})
+            self._resolve_placeholders()
         # Known to Kafka or to its plug-ins, without effect here, in words: for one log line.
         self.ignored = check_given(self.static, self.option)
         self._on_change: list[Callable[[], None]] = []
         self._take_one_id()
         self._resolve()
         self._host_name = host_name or _host_name
-        self._derive(environment or {})
+        self._derive(self.environment)
+        self._check_protections()
 
     @classmethod
     def load(
@@ -82,12 +87,13 @@ class Settings(BrokerOptions):
             static = dict(file or {})
         else:
             static = {}
-            for name, (value, line) in _read(file).items():
+            for name, (value, line) in hide_stray_lines(_read(file), _row_of).items():
                 static[name], lines[name] = value, line
         for text in overrides:
             name, separator, value = text.partition("=")
             if not separator or not name.strip():
-                raise StartError(f"'{text}' is not name=value: write for example num.partitions=3")
+                begin = re.sub(r"(?s)[\s:=].*", "...", text)  # the rest may be a password
+                raise StartError(f"'{begin}' is not name=value: write for example num.partitions=3")
             static[name.strip()] = value.strip()
             lines.pop(name.strip(), None)
         try:
@@ -96,9 +102,11 @@ class Settings(BrokerOptions):
                     folder.check_uncommented(name, static[name])
             return cls(static, environment=environment, host_name=host_name)
         except WrongOptions as error:
-            raise WrongOptions([_placed(sentence, file, lines) for sentence in error.sentences]) from None
+            raise WrongOptions(
+                [_placed(sentence, file, lines, static) for sentence in error.sentences]
+            ) from None
         except StartError as error:
-            raise StartError(_placed(str(error), file, lines)) from None
+            raise StartError(_placed(str(error), file, lines, static)) from None
 
     @cached_property
     def advertised_listeners(self) -> tuple[Endpoint, ...]:
@@ -107,6 +115,17 @@ class Settings(BrokerOptions):
         The first look may wait for a name service, where a listener is on every address and none is advertised.
         """
         return lst.named(self._advertised, self._host_name)
+
+    @property
+    def declared_listeners(self) -> set[str]:
+        """The names of this broker's listeners, of Kafka's controllers' and of those that only the protocol map has."""
+        mapped = {
+            name
+            for name, protocol in lst.parse_protocol_map(self.protocol_map_option).items()
+            if name != protocol
+        }
+        controllers = {name.upper() for name in self.controller_listener_names or ()}
+        return mapped | controllers | {at.listener for at in self.listeners}
 
     # Values ----------------------------------------------------------------------------------------------------
 
@@ -125,7 +144,7 @@ class Settings(BrokerOptions):
 
     def option(self, name: str) -> Option | None:
         """The row of a broker option, whether it has an effect here or not; None: nobody knows it."""
-        return BROKER_OPTIONS.get(name) or _inert(name)
+        return _row_of(name)
 
     def found(self, name: str, row: Option) -> Any:
         """The value of the broker option `name`, whose row is `row` (a listener's option has the row of the broker's)."""
@@ -154,11 +173,15 @@ class Settings(BrokerOptions):
     def of_listener(self, listener: str, name: str, mechanism: str = "") -> Any:
         """The value of an option for a listener: that of its SASL mechanism, else its own, else the broker's."""
         prefix = f"{lst.PREFIX}{listener.lower()}."
-        if any(f"{prefix}{mechanism.lower()}.{name}" in layer for layer in self._layers()):
+        if self.is_set(f"{prefix}{mechanism.lower()}.{name}"):
             prefix += f"{mechanism.lower()}."
         row = self.option(name)
         assert row is not None
         return self._found(row, prefix)
+
+    def is_set(self, name: str) -> bool:
+        """Tell whether an option of exactly this name has a static or a dynamic value."""
+        return any(name in layer for layer in self._layers())
 
     def tls_listeners(self, names: Iterable[str]) -> list[str]:
         """The listeners with TLS that one of these options is about: its own, or the broker's that all of them have."""
@@ -285,12 +308,12 @@ class Settings(BrokerOptions):
 
     # Starting --------------------------------------------------------------------------------------------------
 
-    def _resolve_placeholders(self, environment: Mapping[str, str]) -> None:
+    def _resolve_placeholders(self) -> None:
         from kbroker.config.providers import resolve
 
         for name, text in self.static.items():
             if "${" in text and (row := self.option(name)) is not None and not row.inert:
-                self.static[name] = resolve(name, self.static, environment)
+                self.static[name] = resolve(name, self.static, self.environment)
 
     def _take_one_id(self) -> None:
         """`node.id` and `broker.id` are two names for one number, given by either."""
@@ -344,6 +367,24 @@ class Settings(BrokerOptions):
             )
         return name.upper()
 
+    def _check_protections(self) -> None:
+        """Refuse restrictions that would be dropped, and add the other unused security options to `ignored`."""
+        names = [
+            name
+            for name in self.static
+            if name == "security.protocol" or any(word in name for word in _SECURITY_WORDS)
+        ]
+        if not names:
+            return
+        from kbroker.config.protections import Protections
+
+        protections = Protections(self.static, self.listeners, self.declared_listeners)
+        named = {words.split()[0] for words in self.ignored}
+        for name in names:
+            if (why := protections.why_without_effect(name)) and name not in named:
+                self.ignored.append(f"{name} ({why})")
+        self.ignored.sort()
+
     def _check_roles(self) -> None:
         roles = self.static.get("process.roles", "broker")
         if "broker" not in (role.strip() for role in roles.split(",")):
@@ -352,11 +393,12 @@ class Settings(BrokerOptions):
             )
 
 
-def _placed(sentence: str, file: object, lines: Mapping[str, int]) -> str:
+def _placed(sentence: str, file: object, lines: Mapping[str, int], given: Mapping[str, str]) -> str:
     """The sentence behind file and line, where it begins with an option that the file gave."""
     name = sentence.partition(" ")[0].partition("=")[0].rstrip(":")
     if name == "listener":  # one of them
         name = "listeners"
+    sentence = without_secret(sentence, name, given.get(name, ""))
     return f"{file} line {lines[name]}: {sentence.lstrip()}" if name in lines else sentence
 
 
@@ -367,6 +409,10 @@ def _read(path: str | os.PathLike[str]) -> dict[str, tuple[str, int]]:
     except OSError as error:
         raise StartError(f"{path} cannot be read ({error.strerror}): name a server.properties file") from None
     return parse_lines(data, str(path))
+
+
+def _row_of(name: str) -> Option | None:
+    return BROKER_OPTIONS.get(name) or _inert(name)
 
 
 def _inert(name: str) -> Option | None:

@@ -27,8 +27,7 @@ _SPECIAL = re.compile(r'[,=+<>#;"\\]')
 _OUTER_SPACES = re.compile(r"\A[ \r]+|[ \r]+\Z")
 
 _RULE = re.compile(r"\s*(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?)/?)\s*(?:,|\Z)")
-_REFERENCE = re.compile(r"\\(.)|\$([0-9]{1,9})|\$\{(\w+)\}")
-_NAMED_GROUP = re.compile(r"(?<!\\)\(\?<(?=[A-Za-z])")
+_REFERENCE = re.compile(r"\\(.)|\$([0-9]{1,9})|\$\{(\w+)\}|\$")
 
 
 def subject_of(der: bytes) -> str:
@@ -101,6 +100,7 @@ class MappingRules:
 
 def _compile(source: str, replacement: str, case: str) -> _Rule:
     """Translate a rule from Java's syntax of regular expressions."""
+    from kbroker.security.java_patterns import to_python
 
     def translate(found: re.Match[str]) -> str:
         literal, digits, name = found.groups()
@@ -108,6 +108,8 @@ def _compile(source: str, replacement: str, case: str) -> _Rule:
             return literal.replace("\\", "\\\\")
         if name:
             return f"\\g<{name}>"
+        if not digits:
+            raise re.error("a $ in the replacement names no group: write \\$ for the sign")
         # as many digits as name a group; Kafka takes a reference to no group for plain text
         size = max(size for size in range(len(digits) + 1) if int(digits[:size] or 0) <= pattern.groups)
         return f"\\g<{digits[:size]}>{digits[size:]}" if size else found[0]
@@ -115,11 +117,9 @@ def _compile(source: str, replacement: str, case: str) -> _Rule:
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("error")  # [a-z&&[^b]] means something else in Java
-            pattern = re.compile(_NAMED_GROUP.sub("(?P<", source), re.ASCII)
+            pattern = re.compile(to_python(source), re.ASCII)
         template = _REFERENCE.sub(translate, replacement)
         pattern.sub(template, "")
     except (re.error, IndexError, OverflowError, Warning) as error:
-        raise ValueError(
-            f"RULE:{source}/{replacement}/ is not valid as a Python regular expression ({error})"
-        ) from None
+        raise ValueError(f"RULE:{source}/{replacement}/ cannot be used ({error})") from None
     return _Rule(pattern, template, case)

@@ -42,6 +42,13 @@ def test_a_user_produces_and_consumes_only_while_allowed(cli, acl, topic):
     assert "AUTHORIZATION_FAILED" in cli("produce", topic, *ANNE, stdin=b"late\n", code=1).err
 
 
+def test_a_denied_consumer_is_told_what_it_may_not_do(cli, acl, broker):
+    topic = broker.create_topic("described-only")
+    acl(f"allow anne describe --topic {topic}")
+
+    assert f"{topic}-0 cannot be read: you may not" in cli("consume", topic, *ANNE, code=1).err
+
+
 def test_a_list_shows_the_acls_that_apply_by_prefix_and_to_everybody(acl):
     acl("allow User:bob DescribeConfigs --topic shop. --prefixed --host ::1")
     acl("deny * all --topic shop.orders")

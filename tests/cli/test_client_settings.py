@@ -13,6 +13,9 @@ from kbroker.cli.client_settings import load_properties, reach
 from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
 from kbroker.client.options import meant_by
+from kbroker.security.tls import build_server_context
+from tests.security.test_reloads import BROKER, ROOT, crl
+from tests.security.test_tls import handshake, pem
 
 
 def made(properties=None, **flags):
@@ -87,7 +90,7 @@ def test_a_file_names_the_cluster(of_file, text, encoding):
         ("metadata.broker.list=there:1", "has no bootstrap.servers, and 'metadata.broker.list' is no option"),
         ("brokers=there:1\nssl.protocol=TLS", "has no bootstrap.servers, and 'brokers' is no option"),
         ('{"bootstrap.servers": "there:1"}', "did you mean bootstrap.servers?"),
-        ("kafka:\n  servers: there:1", "has no bootstrap.servers, and 'kafka' is no option"),
+        ("kafka:\n  servers: there:1", "has no bootstrap.servers, and line 1 is no option"),
         ("listeners=PLAINTEXT://:9092", "has no bootstrap.servers, and 'listeners' is no option"),
         ("bootstrap.controllers=there:1", "has no bootstrap.servers"),
         (
@@ -100,7 +103,8 @@ def test_a_file_names_the_cluster(of_file, text, encoding):
             "holds no option, so it names no cluster: write bootstrap.servers=HOST:PORT into it, or give -b",
         ),
         ("# bootstrap.servers=there:1\n", "holds no option, so it names no cluster"),
-        ("x" * 200, f"and '{'x' * 60}...' is no option"),
+        ("hunter2", "and line 1 is no option"),
+        ("x" * 200 + "=1", f"and '{'x' * 60}...' is no option"),
         ("bootstrap.servers=there:1".encode("utf-16-le"), "in UTF-16 without a byte-order mark"),
         ("bootstrap.servers=there:1".encode("utf-32"), "in UTF-32: save it as UTF-8"),
         ("#" * (5 << 20), "is larger than 4 MiB: is it the right file?"),
@@ -153,7 +157,9 @@ def test_a_mistyped_option_does_not_mean_plain_text(of_file, line, said):
 
 def test_quotes_around_a_private_key_are_refused_without_showing_it(of_file):
     with pytest.raises(ClientError) as refused:
-        of_file('bootstrap.servers=there:1\nssl.keystore.key="-----BEGIN PRIVATE KEY----- MIIE"\n')
+        of_file(
+            'bootstrap.servers=there:1\nssl.keystore.key="-----BEGIN PRIVATE KEY----- MIIE -----END PRIVATE KEY-----"\n'
+        )
 
     assert "the quotes around ssl.keystore.key=[hidden]" in str(refused.value)
     assert "MIIE" not in str(refused.value)
@@ -320,3 +326,25 @@ def test_pem_is_read_in_the_encodings_that_editors_save(files):
 
     (files / "saved.pem").write_text(text, encoding="utf-16-le")
     assert "saved.pem is in UTF-16 without a byte-order mark" in said(ca=files / "saved.pem")
+
+
+@pytest.mark.parametrize("form", ["location", "pem"])
+def test_librdkafkas_certificate_key_and_ca_are_used(files, form):
+    paths = {"ssl.ca": files / "ca.pem", "ssl.certificate": files / "cert.pem", "ssl.key": files / "key.pem"}
+    given = {
+        f"{name}.{form}": path.read_text() if form == "pem" else str(path) for name, path in paths.items()
+    }
+    server = build_server_context(
+        pem(str(files / "both.pem"), truststore_location=str(files / "ca.pem"), client_auth="required")
+    )
+
+    assert "TLSv1.3" == handshake(server, made(given, tls=True).context()).version()
+
+
+def test_librdkafkas_revocation_list_is_obeyed(tmp_path):
+    (tmp_path / "crl.pem").write_text(crl(ROOT, BROKER))
+    (tmp_path / "broker.pem").write_text(BROKER.key_pem + BROKER.pem)
+    client = made({"ssl.ca.pem": ROOT.pem, "ssl.crl.location": str(tmp_path / "crl.pem")}, tls=True).context()
+
+    with pytest.raises(ssl.SSLCertVerificationError, match="revoked"):
+        handshake(build_server_context(pem(str(tmp_path / "broker.pem"))), client)

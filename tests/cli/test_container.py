@@ -271,3 +271,33 @@ def test_sasl_takes_the_variables_of_kafkas_image(spelling):
     assert "/etc/kafka/jaas.conf" == options["kbroker.sasl.jaas.file"]
     assert "Module required;" == options["listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config"]
     assert "/run/secrets/users" == options["kbroker.sasl.users.file"]
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "fix"),
+    [
+        ("KAFKA_CFG_LISTENERS", "SASL_PLAINTEXT://:9092", "call it KAFKA_LISTENERS"),
+        ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "CLIENT:SSL", "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"),
+        ("KAFKA_CFG_AUTHORIZER_CLASS_NAME", "StandardAuthorizer", "call it KAFKA_AUTHORIZER_CLASS_NAME"),
+        ("KAFKA_AUTHORISER_CLASS_NAME", "StandardAuthorizer", "call it KAFKA_AUTHORIZER_CLASS_NAME"),
+        ("KAFKA_TLS_CLIENT_AUTH", "required", "call it KAFKA_SSL_CLIENT_AUTH"),
+        ("KAFKA_LISTENER_NAME_SASL_SSL_PLAIN_SASL_JAAS_CONFIG", "hunter2", "SASL__SSL"),
+        ("KAFKA_CFG_LISTENER_NAME_APPS_SSL_CLIENT_AUTH", "required", "begin it with KAFKA_LISTENER_NAME_"),
+    ],
+)
+def test_a_variable_that_asks_for_protection_and_is_not_read_stops_the_start(variable, value, fix):
+    with pytest.raises(StartError, match=f"^{variable} asks for protection.*{fix}") as refused:
+        settings_of(**{variable: value})
+
+    assert value not in str(refused.value)
+
+
+def test_bitnamis_variables_that_ask_for_no_protection_do_not_stop_the_start():
+    settings = settings_of(
+        KAFKA_CFG_LISTENERS="PLAINTEXT://ssl-host:9094",
+        KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP="PLAINTEXT:PLAINTEXT,SSL:SSL",
+        KAFKA_TLS_CLIENT_AUTH="none",
+        KAFKA_REST_SSL_TRUSTSTORE_LOCATION="/of/a/plug-in",
+    )
+
+    assert [("", 9092)] == addresses(settings.listeners)

@@ -1,6 +1,7 @@
 """`kbroker user`, and the logins of the verbs, the doctor and Kafka's tools."""
 
 import asyncio
+from base64 import b64decode
 
 import pytest
 
@@ -8,9 +9,12 @@ from kbroker.cli import kafka_tools
 from kbroker.client import connection
 from kbroker.client.errors import LoginRefused
 from kbroker.client.sasl import Credentials
+from kbroker.config import TlsOptions
 from kbroker.protocol.messages.metadata import MetadataRequest
+from kbroker.security.tls import build_server_context
 from kbroker.testing import Broker
 from tests.support.identity_provider import CLIENT_SECRET, IdentityProvider, token_of
+from tests.support.java_stores import STORES, store_options
 from tests.support.raw_client import address_of
 
 ADMIN = ("--sasl-user", "admin")
@@ -192,3 +196,47 @@ def test_a_session_is_renewed_before_the_requests_that_are_due(broker, cli, user
 
     assert [1, 1, 1] == [len(answer.brokers) for answer in asyncio.run(ask_after(lambda: None))]
     assert isinstance(asyncio.run(ask_after(lambda: cli("user", "delete", "di", *ADMIN)))[0], LoginRefused)
+
+
+@pytest.mark.parametrize(
+    ("in_jaas", "line"),
+    [(f'ssl.truststore.location="{STORES}/trust.jks"', ""), ("", f"https.ca.location={STORES}/ca.pem")],
+    ids=["java", "librdkafka"],
+)
+def test_a_token_comes_from_a_provider_with_a_private_ca(log_in, provider, in_jaas, line):
+    jaas = f'sasl.jaas.config=OAuthBearerLoginModule required clientId="app" clientSecret="{CLIENT_SECRET}"'
+    with IdentityProvider(build_server_context(TlsOptions.of_client(store_options()))) as private:
+        private.key = provider.key
+        url = f"sasl.oauthbearer.token.endpoint.url={private.url}/token"
+
+        assert "certificate verify failed" in log_in(url, f"{jaas};", code=1).err
+        log_in(url, f"{jaas} {in_jaas};", line)
+
+
+@pytest.mark.parametrize(("encode", "sent"), [("true", b"a%2Bb:c+d"), ("false", b"a+b:c d")])
+def test_the_clients_id_and_secret_are_url_encoded_on_request(log_in, provider, encode, sent):
+    log_in(
+        f"sasl.oauthbearer.token.endpoint.url={provider.url}/token",
+        f"sasl.oauthbearer.header.urlencode={encode}",
+        'sasl.jaas.config=OAuthBearerLoginModule required clientId="a+b" clientSecret="c d";',
+        code=1,
+    )
+
+    assert sent == b64decode(provider.last_headers["Authorization"].removeprefix("Basic "))
+
+
+def test_a_client_file_with_java_stores_connects_by_mutual_tls(cli, tmp_path):
+    options = store_options("java-8.p12", "trust.jks") | {"security.protocol": "SSL"}
+    (tmp_path / "client").write_text("".join(f"{name}={value}\n" for name, value in options.items()))
+
+    with Broker(
+        config=store_options() | {"listeners": "SSL://127.0.0.1:0", "ssl.client.auth": "required"}
+    ) as secured:
+        secured.create_topic("orders")
+
+        assert (
+            "orders"
+            in cli(
+                "topic", "list", "-b", secured.bootstrap_servers, "--command-config", tmp_path / "client"
+            ).out
+        )

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from kbroker.config import Settings
-from kbroker.errors import StartError
+from kbroker.config import ConfigOp, ResourceType, Settings
+from kbroker.config.alter import SET
+from kbroker.config.checks import check_alter
+from kbroker.errors import KafkaError, StartError
 
 PROVIDERS = {
+    "listeners": "SSL://localhost:9093",
     "config.providers": "file, dir,env,vault",
     "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
     "config.providers.dir.class": "org.apache.kafka.common.config.provider.DirectoryConfigProvider",
@@ -59,3 +62,10 @@ def test_a_placeholder_without_a_value_stops_the_start(load, value, why):
 
 def test_an_option_without_effect_needs_no_provider(load):
     assert ["num.io.threads"] == load("num.io.threads", "${vault:kafka:threads}").ignored
+
+
+def test_a_placeholder_is_refused_as_a_dynamic_value():
+    change = ConfigOp("listener.name.ssl.ssl.key.password", SET, "${env:KEY_END}")
+
+    with pytest.raises(KafkaError, match="at the start only"):
+        check_alter(Settings(PROVIDERS), ResourceType.BROKER, "0", [change], {})

@@ -7,15 +7,19 @@ from kbroker.config.alter import SET
 from kbroker.config.checks import check_alter
 from kbroker.config.describe import describe_broker
 from kbroker.config.jaas import parse_line
-from kbroker.config.sasl import configured_passwords, sasl_options
+from kbroker.config.sasl import sasl_options
+from kbroker.config.sasl_users import configured_passwords
 from kbroker.errors import KafkaError, StartError
 
 MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 JAAS = "listener.name.sasl_ssl.plain.sasl.jaas.config"
 
 
-def settings_of(options):
-    return Settings({"listeners": "SASL_SSL://:9093", "sasl.enabled.mechanisms": "plain"} | options)
+def settings_of(options, **environment):
+    return Settings(
+        {"listeners": "SASL_SSL://:9093", "sasl.enabled.mechanisms": "plain"} | options,
+        environment=environment,
+    )
 
 
 @pytest.mark.parametrize(
@@ -38,6 +42,13 @@ def test_a_jaas_line_is_read(rest, password):
         ({JAAS: f"{MODULE} required user_a=“hunter2”;"}, "straight quotes"),
         ({JAAS: f'{MODULE} required user_a="hunter2;'}, "straight quotes"),
         ({JAAS: f'{MODULE} required user_a="b"; user_c="hunter2";'}, "the end"),
+        ({JAAS: f'{MODULE} required user_a="b",user_c="hunter2";'}, "a space in place of the comma"),
+        ({JAAS: f'{MODULE} required User_a="hunter2";'}, "list no user"),
+        (
+            {JAAS: MODULE + ' required user_a="${file:/secrets:hunter2}";'},
+            "placeholder that nothing has replaced",
+        ),
+        ({JAAS: 'ScramLoginModule required user_a="hunter2";'}, "name PlainLoginModule"),
         ({JAAS: "com.example.LdapLoginModule required;"}, "login module that kbroker does not have"),
         (
             {"listener.name.sasl_ssl.plain.sasl.server.callback.handler.class": "com.example.Ldap"},
@@ -60,7 +71,11 @@ def test_a_jaas_line_wins_over_the_listeners_section_and_that_over_the_general_o
     ]
     (tmp_path / "jaas").write_text("\r\n".join([*sections, "Client {};"]), "utf-8-sig")
     settings = settings_of(
-        {"kbroker.sasl.jaas.file": str(tmp_path / "jaas"), JAAS: f"{MODULE} required user_a=line;"}
+        {
+            "kbroker.sasl.jaas.file": str(tmp_path / "jaas"),
+            JAAS: f"{MODULE} required user_a=line;",
+            "listener.security.protocol.map": "SASL_SSL:SASL_SSL,INNER:SASL_SSL",
+        }
     )
 
     found = [sasl_options(settings, name).plain_passwords["a"] for name in ("SASL_SSL", "INNER", "OTHER")]
@@ -71,6 +86,7 @@ def test_a_jaas_line_wins_over_the_listeners_section_and_that_over_the_general_o
 @pytest.mark.parametrize(
     "section, module, why",
     [
+        ("SASL_SSL.KafkaServer", MODULE, "call it sasl_ssl.KafkaServer"),
         ("KafkaClient", MODULE, "into a section KafkaServer"),
         ("KafkaServer", "com.example.LdapLoginModule", "login module that kbroker does not have"),
     ],
@@ -125,7 +141,16 @@ def test_a_kubernetes_secret_is_a_folder_of_users(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "line", ["bob:hunter2", "bob:hunter2==", "bob=", "ann=hunter2", 'bob="hunter2"', "bob=hunter2\u200b"]
+    "line",
+    [
+        "bob=${hunter2}",
+        "bob:hunter2",
+        "bob:hunter2==",
+        "bob=",
+        "ann=hunter2",
+        'bob="hunter2"',
+        "bob=hunter2\u200b",
+    ],
 )
 def test_a_doubtful_line_of_users_is_named_by_its_number(tmp_path, line):
     (tmp_path / "users").write_text(f"ann=a\n{line}\n")
@@ -140,3 +165,71 @@ def test_a_doubtful_line_of_users_is_named_by_its_number(tmp_path, line):
 def test_a_comment_does_not_cut_a_password_short(users):
     with pytest.raises(StartError, match="entry 2"):
         configured_passwords(users, None)
+
+
+@pytest.mark.parametrize("options", ["", "-Dother=1", "-Dhunter2="])
+def test_a_placeholder_without_a_value_in_a_jaas_file_stops_the_start(tmp_path, options):
+    (tmp_path / "jaas").write_text('KafkaServer {\nPlainLoginModule required\nuser_a="x${hunter2}"; };')
+
+    with pytest.raises(StartError, match="jaas: line 3 has a placeholder") as raised:
+        sasl_options(
+            settings_of({"kbroker.sasl.jaas.file": str(tmp_path / "jaas")}, KAFKA_OPTS=options), "SASL_SSL"
+        )
+
+    assert "hunter2" not in str(raised.value)
+
+
+OAUTH = {"sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url": "file:/keys"}
+
+
+@pytest.mark.parametrize(
+    ("in_jaas", "environment", "fix"),
+    [
+        ('oauth.valid.issuer.uri="ours"', {}, "set sasl.oauthbearer.expected.issuer to the same value"),
+        ("", {"OAUTH_VALID_ISSUER_URI": "ours"}, "set sasl.oauthbearer.expected.issuer"),
+        ("", {"KAFKA_OPTS": "-Doauth.username.claim=name"}, "set sasl.oauthbearer.sub.claim.name"),
+        ('oauth.check.audience="true"', {}, "set sasl.oauthbearer.expected.audience"),
+        ('oauth.custom.claim.check="@.role"', {}, "leave it out"),
+    ],
+)
+def test_a_check_of_strimzis_handler_is_not_dropped(in_jaas, environment, fix):
+    settings = settings_of(
+        OAUTH | {"sasl.jaas.config": f"OAuthBearerLoginModule required {in_jaas};"}, **environment
+    )
+
+    with pytest.raises(StartError, match=fix):
+        sasl_options(settings, "SASL_SSL")
+
+
+@pytest.mark.parametrize(
+    ("options", "warning"),
+    [
+        (
+            OAUTH
+            | {
+                "sasl.jaas.config": 'OAuthBearerLoginModule required oauth.valid.issuer.uri="ours" clientSecret="hunter2";',
+                "sasl.oauthbearer.expected.issuer": "ours",
+            },
+            "have no effect: oauth.valid.issuer.uri, clientSecret",
+        ),
+        (
+            {
+                "sasl.enabled.mechanisms": "SCRAM-SHA-256",
+                "sasl.jaas.config": "ScramLoginModule required user_a=hunter2;",
+            },
+            "have no effect: user_a",
+        ),
+        ({JAAS: f'{MODULE} required user_a="hunter2ö";'}, "Latin-1"),
+    ],
+)
+def test_a_doubtful_jaas_option_is_a_warning_without_its_value(options, warning):
+    warnings = []
+
+    sasl_options(settings_of(options), "SASL_SSL", warnings.append)
+
+    assert [(True, False)] == [(warning in each, "hunter2" in each) for each in warnings]
+
+
+def test_a_login_among_further_keys_is_refused():
+    with pytest.raises(StartError, match="would be a user called username"):
+        configured_passwords("username=admin,password=hunter2,type=kafka", None)

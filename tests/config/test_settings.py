@@ -164,7 +164,7 @@ def test_what_kafka_knows_is_accepted(name):
     value = {"listener.name.internal.ssl.client.auth": "none", "group.share.max.size": "5"}.get(name, "x")
     settings = load(f"{name}={value}")
 
-    assert ([] if "ssl." in name else [name]) == [words.split()[0] for words in settings.ignored]
+    assert [name] == [words.split()[0] for words in settings.ignored]
 
 
 def test_all_that_has_no_effect_is_named():

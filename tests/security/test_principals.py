@@ -41,6 +41,13 @@ MAPPED = [
     ("RULE:^CN=(.*?),.*$/$12-$3/", "Ann2-$3"),
     ("RULE:CN=Ann/x/,DEFAULT", "CN=Ann,OU=a/b"),
     ("RULE:CN=Ann/x/", None),
+    (r"RULE:^CN=([\w-.]+).*\z/$1/", "Ann"),
+    ("RULE:^(?i)cn=([^,]+).*$/$1/", "Ann"),
+    ("RULE:^cn=(?i)(ann).*$/$1/", None),
+    ("RULE:^CN=(x(?i)y|ANN),OU.*$/$1/", "Ann"),
+    ("RULE:^CN=((?i)ANN),ou.*$/$1/", None),
+    (r"RULE:^\QCN=\E(\p{Upper}[\p{Lower}-]+)\P{Alnum}.*\Z/\$$1/", "$Ann"),
+    (r"RULE:^CN=A(?<letter>n)\k<letter>.*/$1/", "n"),
 ]
 
 
@@ -50,7 +57,18 @@ def test_the_first_rule_that_matches_the_whole_subject_gives_the_user(rules, use
 
 
 @pytest.mark.parametrize(
-    "rules", ["default", "RULE:a/b", "RULE:(/b/", "RULE:a/b/X", "RULE:a/${b}/", "RULE:[a&&b]/c/"]
+    "rules",
+    [
+        "default",
+        "RULE:a/b",
+        "RULE:(/b/",
+        "RULE:a/b/X",
+        "RULE:a/${b}/",
+        "RULE:[a&&b]/c/",
+        "RULE:[a[b]]/c/",
+        "RULE:(a)/$$1/",
+        r"RULE:\p{L}/c/",
+    ],
 )
 def test_a_wrong_rule_is_refused(rules):
     with pytest.raises(ValueError, match="RULE:"):

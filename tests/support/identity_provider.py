@@ -42,6 +42,7 @@ class IdentityProvider(ThreadingHTTPServer):
         self.key = new_key("first")
         self.status = 200  # of requests for the keys
         self.key_requests = 0
+        self.last_headers = None
 
     def __enter__(self):
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
@@ -74,6 +75,7 @@ class _Handler(BaseHTTPRequestHandler):
         self._answer(200, json.dumps({"access_token": token_of(self.server.key, user)}).encode())
 
     def _answer(self, status, body):
+        self.server.last_headers = self.headers
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Content-Type", "application/json")

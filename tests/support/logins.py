@@ -57,13 +57,14 @@ class SaslListener:
 
     NAME = "SASL_PLAINTEXT"
 
-    def __init__(self, folder, options=None):
+    def __init__(self, folder, options=None, *, environment=None):
         usual = {
             "listeners": f"{self.NAME}://localhost:0",
             "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
             "kbroker.sasl.users": "ann=secret,bob=secret",
         }
         self.house = house = House(folder, usual | (options or {}))
+        house.settings.environment = environment or {}
         self.net, self.turn, self.threads = FakeNet(), Turn(), ManualThreads()
         seams = {"clock": house.clock, "threads": self.threads}
         self.authenticator = Authenticator(house.settings, house.state, random=house.random, **seams)

@@ -89,6 +89,11 @@ def options_of(environment: Mapping[str, str], given: Mapping[str, str], files: 
     found = from_environment(plain, lambda path: _secret(named_by[path], path, "", files))
     overrides = _jaas_file(environment) | found.options | _tls_options(environment, files)
     options = {**given, **overrides}
+    if found.foreign:
+        from kbroker.cli.container.foreign import refuse_dropped_protection
+
+        for variable in found.foreign:
+            refuse_dropped_protection(variable, environment[variable], options)
     overrides |= _listeners(options) | _superseded(options) | cluster_overrides(options)
     if "node.id" not in options and "broker.id" not in options:
         overrides["node.id"] = "1"

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import json
 import urllib.request
+from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from http.client import HTTPException
 from math import inf
@@ -18,9 +18,9 @@ from urllib.parse import unquote
 from joserfc.errors import JoseError
 from joserfc.jwk import Key, import_key
 
-from kbroker.config import TlsOptions
 from kbroker.config.sasl import KeySource
-from kbroker.config.text import decode_text
+from kbroker.config.sasl_users import no_warning
+from kbroker.config.text import decode_text, read_text
 from kbroker.errors import StartError
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads, Timer
@@ -34,7 +34,10 @@ HTTP_SECONDS_MAX = 10.0
 # Tokens with unknown keys cause one reading in this time at most, so that no client can flood the provider.
 REFRESH_SECONDS_MIN = 5.0
 BACKOFF_SECONDS_MIN = 0.1
-RSA_MODULUS_LETTERS_MIN = 342  # 2048 bits in base64 (RFC 7518 3.3)
+RSA_BITS_MIN = 2048  # RFC 7518 3.3
+# Keys whose faults one message names.
+FAULTS_SHOWN_MAX = 20
+ACCEPT = "application/jwk-set+json, application/json, */*;q=0.1"  # RFC 7517 8.5
 
 
 class KeySet:
@@ -46,7 +49,8 @@ class KeySet:
         self._clock = clock
         self._threads = threads
         self._is_file = source.url.startswith("file:")
-        self._keys = read_keys(source) if self._is_file else []
+        self._left_out = ""
+        self._keys = read_keys(source, self._log_left_out) if self._is_file else []
         self._waiting: list[Callable[[], None]] | None = None  # None: no reading is under way
         self._asked_at = -inf
         self._backoff_seconds = 0.0
@@ -76,7 +80,12 @@ class KeySet:
     def _read(self, *waiting: Callable[[], None]) -> None:
         self._timer.cancel()
         self._waiting = list(waiting)
-        self._threads.run(partial(read_keys, self._source), self._on_read)
+        self._threads.run(partial(read_keys, self._source, self._log_left_out), self._on_read)
+
+    def _log_left_out(self, why: str) -> None:
+        if why and why != self._left_out:
+            logger.info("keys for tokens left out", why=why)
+        self._left_out = why
 
     def _on_read(self, keys: list[Key] | None, error: BaseException | None) -> None:
         seconds = self._fail(str(error)) if keys is None else self._take(keys)
@@ -106,7 +115,7 @@ class KeySet:
         return self._backoff_seconds
 
 
-def read_keys(source: KeySource) -> list[Key]:
+def read_keys(source: KeySource, on_left_out: Callable[[str], None] = no_warning) -> list[Key]:
     """Read the signing keys of a source. Blocks. StartError names the cause and the cure."""
     where = f"sasl.oauthbearer.jwks.endpoint.url={source.url.partition('?')[0]}"
     try:
@@ -115,13 +124,13 @@ def read_keys(source: KeySource) -> list[Key]:
         why = getattr(error, "strerror", None) or getattr(error, "reason", error)
         raise StartError(f"{where} cannot be read ({why}): check that the broker can reach it") from None
     try:
-        return parse_keys(data)
+        return parse_keys(data, on_left_out)
     except ValueError as error:
         raise StartError(f"{where} is {error}") from None
 
 
-def parse_keys(data: bytes) -> list[Key]:
-    """Return the signing keys of a JWKS, without those of unknown kinds. ValueError ends the sentence "FILE is ..."."""
+def parse_keys(data: bytes, on_left_out: Callable[[str], None] = no_warning) -> list[Key]:
+    """Return the signing keys of a JWKS, and report the others. ValueError ends the sentence "FILE is ..."."""
     cure = "name the provider's jwks_uri, or a copy of that document"
     if len(data) > JWKS_BYTES_MAX:
         raise ValueError(f"larger than {JWKS_BYTES_MAX >> 20} MiB: {cure}")
@@ -133,19 +142,42 @@ def parse_keys(data: bytes) -> list[Key]:
     entries = document.get("keys") if isinstance(document, dict) else None
     if not isinstance(entries, list):
         raise ValueError(f'JSON without a list "keys": {cure}')
-    keys = [key for entry in entries if (key := _signing_key(entry)) is not None]
+    keys, faults = [], []
+    for number, entry in enumerate(entries, 1):
+        try:
+            keys.append(_signing_key(entry))
+        except (JoseError, ValueError, TypeError) as error:
+            faults.append(
+                f"key {entry.get('kid', number) if isinstance(entry, dict) else number!r:.80}: {error}"
+            )
+    left_out = "; ".join(faults[:FAULTS_SHOWN_MAX])
     if entries and not keys:
-        raise ValueError(f"without a signing key of RSA (2048 bits or more), EC or Ed25519: {cure}")
+        raise ValueError(f"without a usable signing key ({left_out}): {cure}")
+    on_left_out(left_out)
     return keys
 
 
-def _signing_key(entry: Any) -> Key | None:
-    with suppress(JoseError, ValueError, TypeError, KeyError):
-        is_strong_rsa = entry["kty"] == "RSA" and len(entry["n"]) >= RSA_MODULUS_LETTERS_MIN
-        is_curve = entry["kty"] == "EC" or (entry["kty"], entry.get("crv")) == ("OKP", "Ed25519")
-        if (is_strong_rsa or is_curve) and entry.get("use", "sig") == "sig":
-            return import_key(entry)
-    return None
+def _signing_key(entry: Any) -> Key:
+    """Return the public key of an entry. Members that do not verify a signature are not looked at, as in Kafka."""
+    if not isinstance(entry, dict):
+        raise ValueError("it is no JSON object")
+    if (entry.get("use") or "sig") != "sig" or "verify" not in (entry.get("key_ops") or ["verify"]):
+        raise ValueError("it is not for signatures")
+    if entry.get("kty") not in ("RSA", "EC") and (entry.get("kty"), entry.get("crv")) != ("OKP", "Ed25519"):
+        raise ValueError("it is neither RSA, EC nor Ed25519")
+    # Some providers write padding, or base64 with + and /.
+    numbers = {
+        name: urlsafe_b64decode(entry[name] + "==") for name in ("n", "e", "x", "y") if entry.get(name)
+    }
+    if entry["kty"] == "RSA" and len(numbers.get("n", b"").lstrip(b"\0")) < RSA_BITS_MIN // 8:
+        raise ValueError(f"it has fewer than {RSA_BITS_MIN} bits")
+    members = {name: entry[name] for name in ("kty", "kid", "alg", "crv") if entry.get(name)}
+    try:
+        return import_key(
+            members | {name: urlsafe_b64encode(each).rstrip(b"=").decode() for name, each in numbers.items()}
+        )
+    except KeyError:
+        raise ValueError("its curve is unknown") from None
 
 
 def _read_file(url: str) -> bytes:
@@ -159,29 +191,16 @@ def _download(source: KeySource) -> bytes:
     opener.add_handler(urllib.request.ProxyHandler())
     opener.add_handler(urllib.request.HTTPHandler())
     if source.url.startswith("https:"):
-        opener.add_handler(urllib.request.HTTPSHandler(context=build_client_context(_trust(source))))
-    request = urllib.request.Request(
-        source.url, headers={"Accept": "application/json", "User-Agent": "kbroker"}
-    )
+        opener.add_handler(urllib.request.HTTPSHandler(context=build_client_context(source.tls)))
+    request = urllib.request.Request(source.url, headers={"Accept": ACCEPT, "User-Agent": "kbroker"})
+    if source.bearer_token_file:
+        token = read_text(source.bearer_token_file).strip()
+        if not (token.isascii() and token.isprintable()):  # http.client would repeat it in its error
+            raise StartError(
+                f"{source.bearer_token_file} holds more than a token: name a file with the token alone"
+            )
+        request.add_header("Authorization", f"Bearer {token}")
     with opener.open(request, timeout=HTTP_SECONDS_MAX) as response:
         if response.status != 200:
             raise ValueError(f"HTTP status {response.status}")
         return bytes(response.read(JWKS_BYTES_MAX + 1))
-
-
-def _trust(source: KeySource) -> TlsOptions:
-    return TlsOptions(
-        client_auth="none",
-        enabled_protocols=("TLSv1.2", "TLSv1.3"),
-        cipher_suites=(),
-        keystore_type="PEM",
-        keystore_location=None,
-        truststore_type="PEM",
-        truststore_location=source.truststore_location,
-        truststore_certificates=None,
-        keystore_password=None,
-        keystore_key=None,
-        keystore_certificate_chain=None,
-        key_password=None,
-        truststore_password=None,
-    )

@@ -44,6 +44,9 @@ HEADER_BYTES_MAX = 16 << 10
 TIME_MAX = 253_402_300_800
 INVALID_TOKEN = '{"status":"invalid_token"}'
 
+_TRIMMED = "".join(
+    map(chr, range(0x21))
+)  # as by Java's String.trim(), so that Kafka's ACLs name the same user
 _MESSAGE = re.compile(rf"[ny],(?:a=({SASLNAME}))?,\x01((?:[A-Za-z]++=[^\x01]*+\x01){{1,100}})\x01")
 _BEARER = re.compile(r"(?:\A|\x01)auth=(?i:bearer) ++([^\x01]++)")
 _JWT = re.compile(rf"([\w-]{{1,{HEADER_BYTES_MAX}}}+)\.([\w-]++)\.([\w-]*+)", re.ASCII)
@@ -104,7 +107,7 @@ class OAuthServer:
             return _invalid("the token's signature is wrong", cure)
         claims = _decode(token[2], dict) or {}
         user = claims.get(self._options.subject_claim)
-        if not isinstance(user, str) or not user.strip():
+        if not isinstance(user, str) or not (user := user.strip(_TRIMMED)).strip():
             return _invalid(
                 f"the token has no claim {self._options.subject_claim!r} with a text",
                 "name the claim that holds the user in sasl.oauthbearer.sub.claim.name",
@@ -119,7 +122,7 @@ class OAuthServer:
         return Accepted(user, expires_ms=expires_ms)
 
     def _check_times(self, claims: dict[str, Any]) -> Refused | None:
-        begins, ends = claims.get("nbf", 0), claims.get("exp", -1)
+        begins, ends = claims.get("nbf") or 0, claims.get("exp", -1)
         if not all(type(each) in (int, float) and 0 <= each < TIME_MAX for each in (begins, ends)):
             return _invalid(
                 "the token has no valid exp or nbf", "issue tokens that expire, in seconds since 1970"
@@ -134,12 +137,12 @@ class OAuthServer:
         return None
 
     def _check_parties(self, claims: dict[str, Any]) -> Refused | None:
-        options, issuer, audience = self._options, claims.get("iss"), claims.get("aud", [])
+        options, issuer, audience = self._options, claims.get("iss"), claims.get("aud")
         if options.issuer not in (None, issuer):
             return _invalid(
                 f"the token's issuer is {issuer!r:.200}", "check sasl.oauthbearer.expected.issuer"
             )
-        audiences = audience if isinstance(audience, list) else [audience]
+        audiences = [] if audience is None else audience if isinstance(audience, list) else [audience]
         # RFC 7519 4.1.3: a token with an audience is for that audience alone, also where none is expected
         if (audiences or options.audiences) and not any(each in options.audiences for each in audiences):
             return _invalid(

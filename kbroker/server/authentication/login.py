@@ -13,7 +13,7 @@ from math import inf
 from typing import NamedTuple
 
 from kbroker.config import Settings
-from kbroker.config.sasl import OAUTHBEARER
+from kbroker.config.login_modules import OAUTHBEARER
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.net.connection import Connection
 from kbroker.net.responses import Slot

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 from kbroker.config import Settings
-from kbroker.config.sasl import PLAIN, KeySource, SaslOptions, configured_passwords, sasl_options
+from kbroker.config.login_modules import PLAIN
+from kbroker.config.sasl import KeySource, SaslOptions, sasl_options
+from kbroker.config.sasl_users import configured_passwords
+from kbroker.config.text import read_small
 from kbroker.errors import StartError
 from kbroker.observe import logs
-from kbroker.seams import Clock, Random, Threads
+from kbroker.seams import Clock, Random, Threads, Timer
 from kbroker.security.sasl import plain, scram
 from kbroker.security.sasl.exchange import Exchange
-from kbroker.security.sasl.users import StoredUsers, Users
+from kbroker.security.sasl.users import RELOAD_SECONDS, StoredUsers, Users
 
 if TYPE_CHECKING:
     from kbroker.security.sasl.jwks import KeySet
@@ -33,9 +37,17 @@ class Mechanisms:
         self._threads = threads
         self._random = random
         self._key_sets: dict[KeySource, KeySet] = {}
+        self._warned: set[str] = set()
+        self._jaas_content: bytes | None = b""  # at the last look; None: the file could not be read
+        self._jaas_timer: Timer | None = None  # None: the file is not followed
         self.users = Users(
             stored,
-            partial(configured_passwords, settings.kbroker_sasl_users, settings.kbroker_sasl_users_file),
+            partial(
+                configured_passwords,
+                settings.kbroker_sasl_users,
+                settings.kbroker_sasl_users_file,
+                self._warn,
+            ),
             clock=clock,
             threads=threads.pool("users", 1),
             random=random,
@@ -48,9 +60,29 @@ class Mechanisms:
             at.listener: self._load(at.listener) for at in self._settings.listeners if at.has_sasl
         }
         self._settings.on_change(self._reload)
+        if path := self._settings.kbroker_sasl_jaas_file:
+            self._follow_jaas_file(path)
+
+    def _follow_jaas_file(self, path: str) -> None:
+        def on_read(content: bytes | None, error: BaseException | None) -> None:
+            if self._jaas_timer is None:
+                return
+            self._follow_jaas_file(path)
+            if content != self._jaas_content:
+                self._jaas_content = content
+                self._reload()
+
+        read = partial(self._threads.pool("users", 1).run, partial(read_small, path), on_read)
+        self._jaas_timer = self._clock.call_at(self._clock.monotonic() + RELOAD_SECONDS, read)
+
+    def _warn(self, sentence: str) -> None:
+        """Log a sentence once: the files are read again and again."""
+        if sentence not in self._warned:
+            self._warned.add(sentence)
+            logger.warning("doubtful SASL setting", why=sentence)
 
     def _load(self, listener: str) -> SaslOptions:
-        options = sasl_options(self._settings, listener)
+        options = sasl_options(self._settings, listener, self._warn)
         if options.oauth is not None and (source := options.oauth.keys) not in self._key_sets:
             from kbroker.security.sasl.jwks import KeySet  # imports cryptography
 
@@ -64,13 +96,21 @@ class Mechanisms:
         return options
 
     def _reload(self) -> None:
-        for listener in self.options:
+        for listener, before in self.options.items():
             try:
-                self.options[listener] = self._load(listener)
+                options = self._load(listener)
             except StartError as error:
                 logger.warning(
                     "SASL options not taken, the ones before stay", listener=listener, why=str(error)
                 )
+                continue
+            was_listed = before.plain_passwords is not None and self._settings.kbroker_sasl_jaas_file
+            if was_listed and options.plain_passwords is None:
+                # Removing the file's last user must not open PLAIN to the users of SCRAM.
+                options = replace(options, plain_passwords={})
+            if options != before:
+                self.options[listener] = options
+                logger.info("changed SASL options taken", listener=listener)
 
     def exchange(self, options: SaslOptions, mechanism: str) -> Exchange:
         """Return a new exchange of an enabled mechanism."""
@@ -92,5 +132,8 @@ class Mechanisms:
     def stop(self) -> None:
         """Stop following files and URLs."""
         self.users.stop()
+        if self._jaas_timer is not None:
+            self._jaas_timer.cancel()
+            self._jaas_timer = None
         for key_set in self._key_sets.values():
             key_set.stop()

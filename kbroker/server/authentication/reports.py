@@ -40,6 +40,9 @@ class LoginReports:
         self.failures[listener, reason] += 1
         known = {"listener": listener, "mechanism": mechanism, "user": user[:USER_SHOWN_MAX]}
         fields = {name: value for name, value in known.items() if value}
+        if reason == "expired":  # no login was tried: kafka-go and aiokafka end every session this way
+            self._warnings.log("connection closed: session ended", connection.peer, why, cure, **fields)
+            return
         self._warnings.log("authentication failed", connection.peer, why, cure, **fields)
         if self._audit is not None:
             self._audit(

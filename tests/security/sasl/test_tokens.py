@@ -2,20 +2,24 @@
 
 import json
 import ssl
-from base64 import urlsafe_b64encode
+from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 import trustme
+from joserfc import jwt
 from joserfc.jwk import ECKey, OctKey, OKPKey, RSAKey
 
-from kbroker.config.sasl import KeySource, OAuthOptions
+from kbroker.config import Settings, TlsOptions
+from kbroker.config.sasl import KeySource, OAuthOptions, sasl_options
 from kbroker.errors import StartError
 from kbroker.security.sasl.exchange import Accepted, Deferred
 from kbroker.security.sasl.jwks import KeySet, parse_keys, read_keys
 from kbroker.security.sasl.oauth import OAuthServer
+from kbroker.security.tls import build_server_context
 from tests.support.identity_provider import AUDIENCE, ISSUER, IdentityProvider, jwks_of, new_key, token_of
+from tests.support.java_stores import STORE_PASSWORD, STORES, store_options
 from tests.support.logins import bearer
 from tests.support.storage import ManualClock, ManualThreads
 
@@ -199,7 +203,67 @@ def test_the_certificate_of_the_provider_is_checked(tmp_path):
     authority.issue_cert("127.0.0.1").configure_cert(context)
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
 
+    trusted = TlsOptions.of_client({"ssl.truststore.location": str(tmp_path / "ca.pem")}, store_type="PEM")
+
     with IdentityProvider(context) as provider:
-        assert 1 == len(read_keys(KeySource(provider.url, 1, 1, 1, str(tmp_path / "ca.pem"))))
+        assert 1 == len(read_keys(KeySource(provider.url, 1, 1, 1, trusted)))
         with pytest.raises(StartError, match="certificate verify failed"):
             read_keys(KeySource(provider.url, 1, 1, 1))
+
+
+def test_keys_are_read_from_a_provider_like_kubernetes_with_a_java_truststore(tmp_path):
+    (tmp_path / "token").write_text("of-the-service-account\n")
+    jaas = (
+        f'OAuthBearerLoginModule required ssl.truststore.location="{STORES}/trust.p12" '
+        f'ssl.truststore.password="{STORE_PASSWORD}" oauth.server.bearer.token.location="{tmp_path}/token";'
+    )
+
+    with IdentityProvider(build_server_context(TlsOptions.of_client(store_options()))) as provider:
+        settings = Settings(
+            provider.options | {"sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.jaas.config": jaas}
+        )
+        assert 1 == len(read_keys(sasl_options(settings, "APPS").oauth.keys))
+
+    assert "application/jwk-set+json" in provider.last_headers["Accept"]
+    assert "Bearer of-the-service-account" == provider.last_headers["Authorization"]
+
+
+def test_keys_in_the_loose_forms_that_kafka_takes_verify_tokens():
+    key = RSAKey.generate_key(2048, {"kid": "k", "alg": "RS256"})
+    entry = key.as_dict(private=False)
+    modulus = urlsafe_b64decode(entry["n"] + "==")
+    for change in (
+        {"n": b64encode(modulus).decode()},
+        {"n": urlsafe_b64encode(b"\0" + modulus).decode()},
+        {"use": None, "alg": None, "x5c": None},
+        {"x5u": ""},
+        {"use": "sig", "key_ops": ["verify", "encrypt", "other"]},
+    ):
+        [parsed] = parse_keys(json.dumps({"keys": [entry | change]}).encode())
+
+        assert isinstance(outcome(signed(key), parsed), Accepted), change
+
+
+def test_each_key_that_is_left_out_is_logged_once_with_the_reason(tmp_path, caplog):
+    caplog.set_level("INFO", "kbroker")
+    good = KEY.as_dict(private=False)
+    padded = {"kid": "short", "kty": "RSA", "n": "A" * 340 + "AQAB", "e": "AQAB"}
+    (tmp_path / "keys").write_text(
+        json.dumps({"keys": [good, padded, good | {"kid": "wraps", "key_ops": ["wrapKey"]}]})
+    )
+    following = Following(SimpleNamespace(url=f"file:{tmp_path}/keys"))
+
+    following.wait(0)
+
+    assert ["k"] == [key.kid for key in following.keys.find(None)]
+    assert 1 == caplog.text.count(
+        "key 'short': it has fewer than 2048 bits; key 'wraps': it is not for signatures"
+    )
+
+
+def test_a_null_claim_counts_as_missing_and_the_user_is_trimmed_as_in_kafka():
+    claims = {"sub": " ann\t", "iss": ISSUER, "aud": None, "nbf": None, "exp": NOW + 1}
+    message = bearer(jwt.encode({"alg": "ES256", "kid": "k"}, claims, KEY))
+
+    assert Accepted("ann", expires_ms=(NOW + 1) * 1000) == outcome(message, audiences=())
+    assert "audience" in outcome(message).why

@@ -158,7 +158,7 @@ def test_a_configured_user_hides_a_stored_one(listen):
     assert log_in(listener.connect(), "PLAIN", "ann", "stored") is None
 
 
-def test_a_request_after_the_end_of_the_session_closes_the_connection(listen):
+def test_a_request_after_the_end_of_the_session_closes_the_connection(listen, caplog):
     listener = listen({"listener.name.sasl_plaintext.scram-sha-256.connections.max.reauth.ms": "5000"})
     client = listener.connect()
     assert 5000 == log_in(client).session_lifetime_ms
@@ -168,6 +168,8 @@ def test_a_request_after_the_end_of_the_session_closes_the_connection(listen):
     listener.wait(2)
 
     assert (False, True, {"expired": 1}) == (is_served(client), client.closed, listener.failures)
+    assert "session ended" in caplog.text
+    assert "authentication failed" not in caplog.text
 
 
 @pytest.mark.parametrize("after_ms", [4000, 60_000])

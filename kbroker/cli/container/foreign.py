@@ -1,0 +1,48 @@
+"""Variables that name no option here and ask for protection: those of Bitnami's image, and mistyped ones. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from difflib import get_close_matches
+
+from kbroker.config.environment import FILE, PREFIX, option_name
+from kbroker.config.protections import RESTRICTIONS, restricts
+from kbroker.errors import StartError
+
+_BITNAMI = "KAFKA_CFG_"
+_OF_LISTENERS = ("listeners", "advertised.listeners", "listener.security.protocol.map")
+# A letter or two are wrong in a name of usual length.
+_ALIKE = 0.92
+
+
+def refuse_dropped_protection(variable: str, value: str, options: Mapping[str, str]) -> None:
+    """Raise StartError if leaving a variable out would let somebody in. `options` are those that are in effect."""
+    name = option_name(variable.replace(_BITNAMI, PREFIX).removesuffix(FILE))
+    if variable == "KAFKA_TLS_CLIENT_AUTH":
+        name = "ssl.client.auth"
+    if name.startswith("listener.name."):
+        if restricts(name, value) and name not in options:
+            raise StartError(
+                f"{variable} asks for protection and names no option: begin it with KAFKA_LISTENER_NAME_, and write __ "
+                "for _ and ___ for -, as in KAFKA_LISTENER_NAME_SASL__SSL_SCRAM___SHA___512_SASL_JAAS_CONFIG"
+            )
+        return
+    for meant in get_close_matches(name, RESTRICTIONS + _OF_LISTENERS, 1, _ALIKE):
+        is_given = options.get(meant, "").strip() == value.strip()
+        if not is_given and (
+            _has_secured_listener(value) if meant in _OF_LISTENERS else restricts(meant, value)
+        ):
+            right = PREFIX + meant.upper().replace(".", "_")
+            raise StartError(
+                f"{variable} asks for protection, and this image does not read it: call it {right}"
+            )
+
+
+def _has_secured_listener(value: str) -> bool:
+    """Tell whether listeners or their protocol map ask for TLS or SASL. Entries such as SSL:SSL are in most maps."""
+    for entry in value.upper().split(","):
+        name, _, rest = (part.strip() for part in entry.partition(":"))
+        if name != rest and re.search("SSL|SASL", name if rest.startswith("//") else rest):
+            return True
+    return False
