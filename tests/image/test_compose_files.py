@@ -1,6 +1,7 @@
 """Compose files of the kinds that people write for apache/kafka and cp-kafka, with only the image's name changed."""
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,9 @@ import trustme
 from cryptography.hazmat.primitives import serialization
 
 from tests.image.docker import eventually
+from tests.support.clients import missing
+from tests.support.java_stores import KEY_PASSWORD, STORE_PASSWORD, STORES
+from tools import kafka
 
 FILES = Path(__file__).parent / "compose"
 
@@ -122,6 +126,49 @@ def test_sasl_takes_users_from_a_jaas_file_and_from_a_listeners_variable(docker,
     command = "kafka-topics --list --bootstrap-server kafka:19092 --command-config /etc/kafka/secrets/admin"
     assert "orders" in broker.shell(command).split()
     assert not any(password in broker.logs() for password in ("sesame", "admin-secret"))
+
+
+def test_sasl_ssl_with_jks_stores_and_a_jaas_file_serves_java_and_kcat(docker, mounted):
+    if why := kafka.missing():
+        missing("Apache Kafka's jars", why.partition(": ")[2])
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+    for name in ("broker.jks", "trust.jks", "java-8.p12"):
+        shutil.copyfile(STORES / name, mounted / name)
+    (mounted / "store_credentials").write_text(f"{STORE_PASSWORD}\n")
+    (mounted / "key_credentials").write_text(f"{KEY_PASSWORD}\n")
+    (mounted / "broker_jaas.conf").write_text(
+        f'KafkaServer {{\n  {module}\n  username="admin" password="admin-secret"\n'
+        '  user_admin="admin-secret"\n  user_alice="${alice.password}";\n};\nClient {};\n'
+    )
+    for name, truststore in (("java", mounted / "trust.jks"), ("tools", "/etc/kafka/secrets/java-8.p12")):
+        (mounted / name).write_text(
+            f'security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.jaas.config={module} username="alice" '
+            f'password="sesame";\nssl.truststore.location={truststore}\nssl.truststore.password={STORE_PASSWORD}\n'
+        )
+    login = (
+        "security.protocol=SASL_SSL",
+        f"ssl.ca.location={STORES}/ca.pem",
+        "sasl.mechanism=PLAIN",
+        "sasl.username=alice",
+    )
+    alice = [f"-X{each}" for each in login]
+
+    broker = write_restart_and_read(
+        docker.compose(FILES / "sasl-ssl-jks.yaml", SECRETS=mounted), *alice, "-Xsasl.password=sesame"
+    )
+
+    consumer = kafka.java(
+        "org.apache.kafka.tools.consumer.ConsoleConsumer", "--command-config", str(mounted / "java")
+    )
+    flags = (
+        "--bootstrap-server localhost:9092 --topic orders --partition 0 --offset earliest --max-messages 1"
+    )
+    assert "order 1" in docker.output(*consumer, *flags.split()).splitlines()
+    command = "kafka-topics --list --bootstrap-server kafka:19092 --command-config /etc/kafka/secrets/tools"
+    assert "orders" in broker.shell(command).split()
+    with pytest.raises(AssertionError, match="Invalid username or password"):
+        docker.kcat(*alice, "-Xsasl.password=${alice.password}", "-C", "-t", "orders")
+    assert not any(password in broker.logs() for password in ("sesame", "-secret"))
 
 
 def test_three_kraft_nodes_become_one_cluster_that_survives_the_loss_of_one(docker):

@@ -169,7 +169,7 @@ def test_a_wrong_variable_ends_the_container_with_one_line(docker, variable, wor
     assert words in refusal(docker.start("-e", variable))
 
 
-def test_a_java_keystore_is_refused_with_the_command_that_converts_it(docker, mounted):
+def test_a_java_keystore_that_is_cut_off_ends_the_container_with_one_line(docker, mounted):
     (mounted / "kafka.jks").write_bytes(bytes.fromhex("feedfeed 00000002 00000000"))
 
     container = docker.start(
@@ -178,7 +178,7 @@ def test_a_java_keystore_is_refused_with_the_command_that_converts_it(docker, mo
         "-eKAFKA_SSL_KEYSTORE_FILENAME=kafka.jks",
     )
 
-    assert "keytool -importkeystore" in refusal(container)
+    assert "kafka.jks is cut off" in refusal(container)
 
 
 def test_a_volume_that_the_user_cannot_write_is_refused(docker):
