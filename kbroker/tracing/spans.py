@@ -118,6 +118,7 @@ class _Request:
             self.wall_ns(began),
             {
                 "messaging.system": "kafka",
+                "messaging.operation.name": APIS[request.API_KEY][1],
                 "messaging.client.id": (call.client_id or "")[:CLIENT_ID_CHARS_MAX],
                 "client.address": call.client_host.removeprefix("/"),
                 "kbroker.api.version": call.version,

@@ -104,6 +104,7 @@ def test_a_produce_continues_the_trace_of_its_record_down_to_the_fsync(collector
     assert {"messaging.destination.name": "orders", "messaging.kafka.offset": 2}.items() <= attributes(
         append
     ).items()
+    assert "Produce" == attributes(request)["messaging.operation.name"]
     assert "kbroker" == collector.resource["service.name"]
 
 
