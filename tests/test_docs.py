@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from kbroker.config import Settings
+from kbroker.security.certificates import der_of
 from kbroker.security.tls import build_server_context
 from kbroker.testing import Broker
 from tests.support import clients
@@ -106,6 +107,15 @@ def test_certificates_of_both_sides_are_accepted_by_strict_clients_and_a_strict_
     seen = shake_hands(strict(server), strict(client))
 
     assert ("broker", "client") == seen
+
+
+def test_the_recipe_signs_no_name_that_a_request_asks_for(tmp_path):
+    asking = "/CN=$name -addext subjectAltName=URI:urn:kbroker:broker"
+    follow(recipe_with("our authority").replace("/CN=$name", asking), tmp_path)
+
+    request, certificate = (der_of((tmp_path / name).read_text()) for name in ("client.csr", "client.crt"))
+
+    assert (True, False) == (b"urn:kbroker" in request, b"urn:kbroker" in certificate)
 
 
 @pytest.mark.parametrize(

@@ -495,14 +495,18 @@ class BrokerOptions:
         doc="Cipher suites offered; none: the library's choice.",
     )
     ssl_keystore_type: str = option(
-        "ssl.keystore.type", STRING, "JKS", dynamic=PER_BROKER, doc="Format of the key store: PEM here."
+        "ssl.keystore.type",
+        STRING,
+        "JKS",
+        dynamic=PER_BROKER,
+        doc="Format of the keystore: JKS, PKCS12 or PEM.",
     )
     ssl_keystore_location: str | None = option(
         "ssl.keystore.location", STRING, None, dynamic=PER_BROKER,
-        doc="File with the broker's private key and certificate chain, PEM, or a folder with both as tls.key and tls.crt.",
+        doc="File with the broker's private key and certificate chain, or a folder with both as tls.key and tls.crt.",
     )  # fmt: skip
     ssl_keystore_password: str | None = option(
-        "ssl.keystore.password", PASSWORD, None, dynamic=PER_BROKER, doc="Not used with PEM files."
+        "ssl.keystore.password", PASSWORD, None, dynamic=PER_BROKER, doc="Password of a JKS or PKCS12 store."
     )
     ssl_keystore_key: str | None = option(
         "ssl.keystore.key", PASSWORD, None, dynamic=PER_BROKER, doc="The broker's private key itself, PEM."
@@ -515,14 +519,22 @@ class BrokerOptions:
         "ssl.key.password", PASSWORD, None, dynamic=PER_BROKER, doc="Password of an encrypted private key."
     )
     ssl_truststore_type: str = option(
-        "ssl.truststore.type", STRING, "JKS", dynamic=PER_BROKER, doc="Format of the trust store: PEM here."
+        "ssl.truststore.type",
+        STRING,
+        "JKS",
+        dynamic=PER_BROKER,
+        doc="Format of the truststore: JKS, PKCS12 or PEM.",
     )
     ssl_truststore_location: str | None = option(
         "ssl.truststore.location", STRING, None, dynamic=PER_BROKER,
-        doc="File with the certificates of the authorities that clients' certificates must come from, PEM.",
+        doc="File with the certificates of the authorities that clients' certificates must come from.",
     )  # fmt: skip
     ssl_truststore_password: str | None = option(
-        "ssl.truststore.password", PASSWORD, None, dynamic=PER_BROKER, doc="Not used with PEM files."
+        "ssl.truststore.password",
+        PASSWORD,
+        None,
+        dynamic=PER_BROKER,
+        doc="Password of a JKS or PKCS12 store.",
     )
     ssl_truststore_certificates: str | None = option(
         "ssl.truststore.certificates", PASSWORD, None, dynamic=PER_BROKER,
@@ -614,7 +626,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_sasl_jaas_file: str | None = option(
         "kbroker.sasl.jaas.file", STRING, None,
-        doc="JAAS file with a section KafkaServer, which Kafka takes as `-Djava.security.auth.login.config`.",
+        doc="JAAS file with a section KafkaServer, which Kafka takes as `-Djava.security.auth.login.config`. "
+        "Changes are followed.",
     )  # fmt: skip
     kbroker_authentication_timeout_ms: int = option(
         "kbroker.authentication.timeout.ms", INT, 30_000, at_least=1, dynamic=CLUSTER_WIDE,

@@ -268,8 +268,8 @@ THROTTLE_TIME = _clients.add(
 )
 CERTIFICATE_EXPIRY = _clients.add(
     Gauge, "kbroker_certificate_expiry_timestamp_seconds", "listener", "store",
-    help="End of validity, in seconds since 1970: of the broker's certificate (keystore), and the earliest of those "
-    "that clients are checked against (truststore).",
+    help="End of validity, in seconds since 1970: of the broker's certificate (keystore), and the earliest of its "
+    "CAs (chain), of the trusted certificates (truststore) and of the revocation lists (crl).",
 )
 
 _process = Section("Process")

@@ -82,7 +82,7 @@ class Links:
         clock: Clock,
         threads: Threads,
     ) -> None:
-        tls = LinkTls(settings, clock)
+        self._tls = tls = LinkTls(settings, clock)
         self.node_id = BrokerId(settings.node_id)
         self.voters = Voters(voters)
         self.listeners = tls.listeners  # on which brokers are accepted
@@ -312,6 +312,7 @@ class Links:
         self._timer = self._clock.call_at(
             self._clock.monotonic() + TICK_SECONDS, partial(self._tick, count + 1)
         )
+        self._tls.look()
         for link in list(self._links.values()):
             link.ticks += 1
             link.silent_ticks = 0 if link.wire.was_heard() else link.silent_ticks + 1

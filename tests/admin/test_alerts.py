@@ -20,6 +20,7 @@ from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestP
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Cluster
 from tests.admin.conftest import LIMIT_S, OPTIONS, connect, exchange, fetch, port_of, produce, tls_options
+from tests.security import test_reloads as reloads
 from tests.support import raw_groups
 from tests.support.broker_process import BrokerProcess
 from tests.support.inside import Broker
@@ -234,6 +235,19 @@ def test_a_certificate_that_ends_in_thirteen_days_raises_an_alert(watched, tmp_p
     *_, prometheus = watched(tls_options(tmp_path, datetime.now(UTC) + timedelta(days=13)))
 
     assert "keystore of listener SSL" in prometheus.fired("KbrokerCertificateExpires")
+
+
+def test_a_revocation_list_that_ends_in_five_hours_raises_its_own_alert(watched, tmp_path):
+    trusted = {
+        "ssl.client.auth": "required",
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.certificates": reloads.ROOT.pem + reloads.crl(reloads.ROOT, hours=(-24, 5)),
+    }
+
+    *_, prometheus = watched(tls_options(tmp_path, datetime.now(UTC) + timedelta(days=99)) | trusted)
+
+    assert "list of listener SSL" in prometheus.fired("KbrokerRevocationListExpires")
+    assert prometheus.is_quiet("KbrokerCertificateExpires")
 
 
 def test_a_group_with_lag_is_stalled_until_it_commits_and_its_name_stays_text(watched):

@@ -145,3 +145,12 @@ def test_a_replaced_certificate_is_taken_unless_the_other_brokers_would_refuse_i
 
     assert (fault is not None) == (watched.context() is before)
     assert fault is None or fault in caplog.text
+
+
+def test_links_follow_the_files_while_no_link_opens(stage, certificates, caplog, monkeypatch):
+    monkeypatch.setattr(watched_tls, "LOOK_SECONDS", 0)
+    stage.start(0, certificates.of_broker(0), protocol="SSL")
+
+    certificates.truststore.unlink()
+
+    stage.until(lambda: "from brokers" in caplog.text)

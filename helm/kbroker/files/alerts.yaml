@@ -213,7 +213,7 @@ groups:
             `max.connections.per.ip` or the limit of open files.
 
       - alert: KbrokerCertificateExpires
-        expr: kbroker_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: kbroker_certificate_expiry_timestamp_seconds{store!="crl"} - time() < 14 * 86400
         for: 10m
         labels:
           severity: warning
@@ -223,6 +223,18 @@ groups:
             A certificate in the {{ $labels.store }} of listener {{ $labels.listener }} on {{ $labels.instance }} has {{
             $value | humanizeDuration }} left.
           runbook: Replace the file. The broker reads it without a restart.
+
+      - alert: KbrokerRevocationListExpires
+        expr: kbroker_certificate_expiry_timestamp_seconds{store="crl"} - time() < 6 * 3600
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: A revocation list ends within 6 hours
+          description: >-
+            A revocation list of listener {{ $labels.listener }} on {{ $labels.instance }} has {{
+            $value | humanizeDuration }} left.
+          runbook: Put a current list into the truststore. Without it, all clients of its CA are refused.
 
       - alert: KbrokerConsumerStalled
         expr: |-
