@@ -1,8 +1,8 @@
 """The executable specification of how one partition is replicated. Imports nothing of the broker.
 
 Raft is `history`, a list of the partition's states that only grows. Replicas learn it late, but in order. Messages are
-delayed, dropped, doubled and reordered. At most a minority has lost its disk and not rejoined the in-sync set. There is
-no clock: whatever a time-out may decide can happen at any step. A batch has one record.
+delayed, dropped, doubled and reordered. At most a minority has a lost or damaged disk and has not rejoined the set.
+There is no clock: whatever a time-out may decide can happen at any step. A batch has one record.
 
 `steps.py` says which methods are steps, and when each is possible. Code that keeps a rule asks `self.keeps(number)`.
 """
@@ -175,6 +175,8 @@ class Model:
     def _committed_end(self, leader: Replica) -> int:
         if len(leader.view.isr) < self.majority and self.keeps("4b"):
             return 0
+        if leader.view.unproven and self.keeps("25b"):
+            return 0
         members = leader.view.isr.union(*leader.proposed) if self.keeps("3") else leader.view.isr
         own, positions = leader.flushed if self.keeps("1b") else leader.end, dict(leader.positions)
         ends = sorted(own if member.id == leader.id else positions.get(member, 0) for member in members)
@@ -276,7 +278,8 @@ class Model:
         return len(new) >= self.majority or new >= old or not self.keeps("4a")
 
     def electable(self) -> list[int]:
-        return sorted(each.id for each in (self.state.isr if self.keeps("8") else self.replicas))
+        ids = {each.id for each in (self.state.isr if self.keeps("8") else self.replicas)}
+        return sorted(ids - self.state.damaged if self.keeps("26a") else ids)
 
     def propose(self, id: int, *ids: int) -> None:
         leader = self.replicas[id]
@@ -292,8 +295,13 @@ class Model:
             return
         if any(self.registered[id] != directory for id, directory in proposal.isr) and self.keeps("7b"):
             return
+        if any(joiner.id in state.damaged for joiner in proposal.isr - state.isr):
+            return
         if self.is_large_enough(proposal.isr, state.isr):
-            self._commit(isr=proposal.isr)
+            self._commit(
+                isr=proposal.isr,
+                unproven=state.unproven if len(proposal.isr) < self.majority else frozenset(),
+            )
 
     def elect(self, id: int) -> None:
         self._commit(leader=id, epoch=self.state.epoch + 1)
@@ -315,15 +323,73 @@ class Model:
         self.registered[replica.id] = replica.directory
         if self.state.leader == replica.id and self.keeps("9"):
             self._commit(isr=isr, leader=NO_LEADER, epoch=self.state.epoch + 1)
-        elif isr != self.state.isr:
+        elif isr != self.state.isr or self.state.unproven:
             self._commit(isr=isr)
 
     def _isr_without(self, id: int) -> Members:
         return frozenset(member for member in self.state.isr if member.id != id)
 
     def _commit(self, **changes: object) -> None:
-        self.history.append(self.state._replace(version=self.state.version + 1, **changes))
-        self.wiped -= {id for id, directory in self.state.isr if directory == self.replicas[id].directory}
+        self.history.append(self._with_proven(self.state._replace(version=self.state.version + 1, **changes)))
+        whole = {(each.id, each.directory) for each in self.replicas if not each.shortened}
+        self.wiped -= {id for id, _ in self.state.isr & whole} - self.state.damaged
+
+    def _with_proven(self, state: PartitionState) -> PartitionState:
+        ends = {
+            each: end
+            for each, end in state.unproven
+            if each.directory == self.registered[each.id] and each not in state.isr
+        }
+        whole = {each: end for each, end in ends.items() if each.id not in state.damaged}
+        proven = set()
+        if len(ends) >= self.majority or all(each.id in state.damaged for each in state.isr):
+            best = (max if self.keeps("25c") else min)(whole.values(), default=0)
+            proven = {each for each, end in whole.items() if end == best}
+        left = frozenset((each, end) for each, end in ends.items() if each not in proven)
+        return state._replace(isr=state.isr | proven, unproven=left)
+
+    # -- damage
+
+    def shorten(self, id: int, end: int) -> None:
+        """Damage the log of a crashed replica so that recovery takes it for a torn write."""
+        replica = self.replicas[id]
+        self.promise.wiped_copies += tuple(enumerate(replica.disk))[end:]
+        replica.log = without_last_gaps(replica.log[:end])
+        replica.disk, replica.shortened = replica.disk[: replica.end], True
+        self.wiped |= {id}
+
+    def recover(self, id: int) -> None:
+        """Restart, and report the crash. `restart` alone stands for a start that can trust its log."""
+        replica, state = self.replicas[id], self.state
+        if self.keeps("25a") and replica.directory == self.registered[id]:
+            was_member = (id, replica.directory) in state.isr | dict(state.unproven).keys()
+            replica.directory = self.registered[id] = replica.directory + 1  # stands for the new broker epoch
+            replica.shortened = False
+            if was_member:
+                self._commit(
+                    isr=self._isr_without(id),
+                    unproven=state.unproven | {(Member(id, replica.directory), replica.end)},
+                    epoch=state.epoch + 1,
+                )
+        self.restart(id)
+
+    def find_damage(self, id: int) -> None:
+        self.wiped |= {id}
+        deposed = {"leader": NO_LEADER, "epoch": self.state.epoch + 1} if self.state.leader == id else {}
+        self._commit(damaged=self.state.damaged | {id}, **deposed)
+
+    def repair(self, id: int) -> None:
+        """Drop a damaged log. The broker keeps its directory and its registration."""
+        old, state = self.replicas[id], self.state
+        self.promise.wiped_copies += tuple(enumerate(old.disk))
+        self._commit(
+            isr=self._isr_without(id),
+            unproven=frozenset(each for each in state.unproven if each[0].id != id),
+            damaged=state.damaged - {id},
+            epoch=state.epoch + self.keeps("26b"),
+        )
+        self.kill(id)
+        self.replicas[id] = Replica(id, self.state, cut_from=old.cut_from, directory=old.directory)
 
     # -- the network
 

@@ -58,12 +58,13 @@ class Promise:
     def check_leader(self, state: PartitionState, replicas: list[Replica]) -> None:
         for replica in replicas:
             if replica.leads and replica.view.epoch == state.epoch:
-                require(self._is_in(replica.log), "the leader lacks a committed record")
+                whole = replica.id not in state.damaged
+                require(whole and self._is_in(replica.log), "the leader lacks a committed record")
 
     def check_lemma(self, state: PartitionState, replicas: list[Replica]) -> None:
         """Check that each member has all committed records on disk, and that no replica overrates its log."""
         for replica in replicas:
-            if (replica.id, replica.directory) in state.isr:
+            if (replica.id, replica.directory) in state.isr and not replica.shortened:
                 require(self._is_in(replica.disk), "lemma: a member lacks a committed record on disk")
             if replica.up:
                 watermark = replica.high_watermark

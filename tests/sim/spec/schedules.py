@@ -117,6 +117,14 @@ SCHEDULES = {
         f"end_session 0; elect 1; fence 0; learn 1; learn 2; produce 1; flush 1; {copies(2)}; list_latest 1;"
         "list_latest_without_epoch 0",
     ),
+    "25a": (LOST, f"{ON_ALL}; kill 1; shorten 1 0; recover 1; {leads(1)}"),
+    "25b": (
+        LOST,
+        f"kill 2; recover 2; learn 0; learn 1; {ON_0_AND_1}; kill 1; shorten 1 0; recover 1; {leads(1)}",
+    ),
+    "25c": (LOST, f"{ON_ALL}; kill 1; kill 2; shorten 1 0; recover 1; recover 2; {leads(1)}"),
+    "26a": (LOST, f"{ON_ALL}; find_damage 1; {leads(1)}"),
+    "26b": (LOST, f"{ON_ALL}; find_damage 2; repair 2; learn 0; propose 0 0 1 2; deliver 0; {leads(2)}"),
     "30a": (TWO_VALUES, diverges_in_a_gap()),
     "30b": (TWO_VALUES, diverges_in_a_gap(between_writes="elect 1; learn 1; learn 2;")),
     "30c": (TWO_VALUES, diverges_in_a_gap(after_copy="power_cut 2 3; restart 2;")),

@@ -13,9 +13,17 @@ from tests.sim.spec.steps import CHOICES, Arguments, take
 WORK_WEIGHTS = {
     "write": 2, "produce": 4, "list_latest": 2, "flush": 7, "begin_flush": 4, "end_flush": 6, "compact": 2, "learn": 5,
     "learn_next": 4, "fetch": 10, "exchange": 4, "send": 6, "deliver": 24, "double": 3, "propose": 4, "fail_over": 4,
-    "reconnect": 3, "wipe": 2, "restart": 4,
+    "reconnect": 3, "wipe": 2, "restart": 2, "recover": 3, "shorten": 2, "repair": 3,
 }  # fmt: skip
-FAULT_WEIGHTS = {"drop": 0.5, "power_cut": 1, "kill": 0.5, "elect": 1, "cut": 0.6, "fence": 0.6}
+FAULT_WEIGHTS = {
+    "drop": 0.5,
+    "power_cut": 1,
+    "kill": 0.5,
+    "elect": 1,
+    "cut": 0.6,
+    "fence": 0.6,
+    "find_damage": 0.2,
+}
 UNLIMITED_STEPS = ("exchange", "flush", "learn", "learn_next", "send", "deliver")
 RECOVERY_ROUNDS = 60
 
@@ -50,6 +58,8 @@ def walk(model: Model, seed: int, steps: int = 400) -> None:
         alive = random.sample(
             [each.id for each in model.replicas if each.id not in model.wiped], model.majority
         )
+        if model.state.unproven:  # they may have to wait for any member
+            alive = list(range(len(model.replicas)))
         taken.append(("recover_with", tuple(alive)))
         recover_with(model, *alive)
     except Broken as broken:
@@ -64,10 +74,11 @@ def recover_with(model: Model, *alive: int) -> None:
     model.messages.clear()
     for id in range(len(model.replicas)):
         _try(model, "reconnect", id)
-        _try(model, "restart" if id in alive else "kill", id)
+        start = "recover" if model.replicas[id].shortened else "restart"
+        _try(model, start if id in alive else "kill", id)
     sequence = model.promise.next_sequence
     for _ in range(RECOVERY_ROUNDS):
-        for step in ("fail_over", "learn", "flush", "exchange"):
+        for step in ("fail_over", "repair", "learn", "flush", "exchange"):
             for id in alive:
                 _try(model, step, id)
         if model.state.leader not in alive:

@@ -40,6 +40,8 @@ class PartitionState(NamedTuple):
     epoch: int
     leader: int
     isr: Members
+    unproven: frozenset[tuple[Member, int]] = frozenset()  # with the ends of their logs
+    damaged: frozenset[int] = frozenset()
 
 
 class Fetch(NamedTuple):
@@ -85,6 +87,7 @@ class Replica:
     up: bool = True
     cut_from: str = ""  # "controller", "peers" or "both"
     directory: int = 0
+    shortened: bool = False  # its log has lost its end since it crashed, and nothing shows that
     log: Log = ()  # as the process sees it
     disk: Log = ()  # sure to survive a power cut
     flushed: int = 0

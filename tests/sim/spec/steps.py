@@ -66,7 +66,33 @@ def _can_take_over(model: Model, replica: Replica) -> bool:
 
 
 def _can_lose_disk(model: Model, replica: Replica) -> bool:
-    return not replica.up and len(model.wiped | {replica.id}) <= len(model.replicas) - model.majority
+    return not replica.up and _may_be_damaged(model, replica)
+
+
+def _may_be_damaged(model: Model, replica: Replica) -> bool:
+    return len(model.wiped | {replica.id}) <= len(model.replicas) - model.majority
+
+
+def _can_start(model: Model, replica: Replica) -> bool:
+    return not replica.up and replica.reaches("controller")
+
+
+def _can_repair(model: Model, replica: Replica) -> bool:
+    state = model.state
+    others = frozenset(each for each in state.isr if each.id != replica.id)
+    led = state.leader not in (NO_LEADER, replica.id)
+    return (
+        _is_heard(replica)
+        and replica.id in state.damaged
+        and led
+        and model.is_large_enough(others, state.isr)
+    )
+
+
+def _shortenings(model: Model) -> list[Arguments]:
+    return [
+        (each.id, end) for each in model.replicas if _can_lose_disk(model, each) for end in range(each.end)
+    ]
 
 
 def _proposals(model: Model) -> Iterator[Arguments]:
@@ -123,5 +149,9 @@ CHOICES: dict[str, Choices] = {
     "kill": _replicas(lambda _, replica: replica.up),
     "power_cut": _power_cuts,
     "wipe": _replicas(_can_lose_disk),
-    "restart": _replicas(lambda _, replica: not replica.up and replica.reaches("controller")),
+    "restart": _replicas(lambda model, replica: _can_start(model, replica) and not replica.shortened),
+    "shorten": _shortenings,
+    "recover": _replicas(_can_start),
+    "find_damage": _replicas(lambda model, replica: _is_heard(replica) and _may_be_damaged(model, replica)),
+    "repair": _replicas(_can_repair),
 }
