@@ -7,6 +7,7 @@ into the log of a cluster. A new field goes to the end with a default: older byt
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import IntEnum
 from typing import NamedTuple
 from uuid import UUID
 
@@ -272,6 +273,39 @@ class Reassign(msgspec.Struct, frozen=True, array_like=True, tag="reassign"):
     moves: Sequence[NewReplicas]
 
 
+class Finding(IntEnum):
+    """A broker's news of one of its replicas."""
+
+    RECOVERED = 1  # after a crash: the log may have lost its end
+    INCOMPLETE = 2  # the start has found damage: both RECOVERED and DAMAGED
+    DAMAGED = 3
+    OFFERED = 4  # the partition has no leader, and the log may be compared with others
+    WHOLE = 5  # all of the log was read without damage
+    READY = 6  # for its repair
+    EMPTIED = 7  # the damaged files are put aside
+
+
+class ReplicaReport(NamedTuple):
+    """A finding, with the leader epoch in which it was made, and the log end offset."""
+
+    topic_id: UUID
+    partition: int
+    finding: Finding
+    leader_epoch: int
+    end: int
+
+
+REPORTS_MAX = 5000  # in one command: some ten milliseconds to apply. Further ones go into the next.
+
+
+class ReportReplicas(msgspec.Struct, frozen=True, array_like=True, tag="replicas"):
+    """Take the findings of the registration `epoch` of a broker. Result: per report None or a KafkaError."""
+
+    broker: int
+    epoch: int
+    reports: Sequence[ReplicaReport]
+
+
 Command = (
     FormCluster
     | RegisterBroker
@@ -289,6 +323,7 @@ Command = (
     | AlterInSync
     | ElectLeaders
     | Reassign
+    | ReportReplicas
     | MoveLeaders
     | HandOver
     | FenceBroker

@@ -8,6 +8,7 @@ from uuid import UUID
 
 import msgspec
 
+from kbroker.cluster.condition import Condition
 from kbroker.model import BrokerId, Endpoint, LeaderEpoch
 from kbroker.security.acls import Acl
 
@@ -22,7 +23,7 @@ class Reassignment(NamedTuple):
 class PartitionState:
     """A partition's leader, epoch, replicas and in-sync set. Every change raises `version`, Kafka's partition epoch."""
 
-    __slots__ = ("isr", "leader", "leader_epoch", "reassignment", "replicas", "version")
+    __slots__ = ("condition", "isr", "leader", "leader_epoch", "reassignment", "replicas", "version")
 
     def __init__(
         self,
@@ -38,6 +39,7 @@ class PartitionState:
         self.isr = isr  # the replicas that hold every committed record; some may be fenced
         self.version = version
         self.reassignment: Reassignment | None = None  # meanwhile `replicas` has the old and the new ones
+        self.condition: Condition | None = None  # None: no replica is in doubt
 
     @property
     def adding(self) -> tuple[int, ...]:
@@ -59,7 +61,7 @@ class PartitionState:
     def __repr__(self) -> str:
         return (
             f"PartitionState(leader={self.leader}, leader_epoch={self.leader_epoch}, replicas={self.replicas}, "
-            f"isr={self.isr}, version={self.version})"
+            f"isr={self.isr}, version={self.version}, condition={self.condition})"
         )
 
 
@@ -119,6 +121,8 @@ class StateView(Protocol):
     def partitions(self) -> Iterator[tuple[Topic, int, PartitionState]]: ...
 
     def shown_isr(self, partition: PartitionState) -> tuple[int, ...]: ...
+
+    def electable(self, partition: PartitionState) -> tuple[int, ...]: ...
 
     def eligible(self, partition: PartitionState) -> tuple[int, ...]: ...
 

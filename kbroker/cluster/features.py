@@ -26,6 +26,7 @@ _LEVELS: dict[type, int] = {
     c.Reassign: REPLICATION,
     c.MoveLeaders: MOVE_LEADERS,
     c.HandOver: REPAIR,
+    c.ReportReplicas: REPAIR,
     c.RaiseTombstoneBounds: REPAIR,
 }
 

@@ -2,6 +2,8 @@
 
 Every member of an in-sync set holds all committed records, and only a member is elected. The numbers are those of the
 rules of replication (docs/guarantees.md).
+
+Only ReportReplicas gives a partition a `Condition`. Without one, all other commands apply as at earlier feature levels.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from collections.abc import Container, Iterable, Iterator
 from uuid import UUID
 
 from kbroker.cluster import commands as c
+from kbroker.cluster.condition import SOUND, Condition, Stage
 from kbroker.cluster.entities import Change, PartitionState, Reassignment, StateView, Topic
 from kbroker.cluster.placement import check_assignment
 from kbroker.errors import ErrorCode, KafkaError
@@ -38,6 +41,13 @@ class Leadership:
                 self._shrink(partition, (broker,), floor=partition.majority)
             if not self._keep_led(partition) and partition.leader == broker:  # rule 9
                 _begin_epoch(partition, broker)
+        for topic, index, partition in self._state.partitions():
+            if partition.condition is not None and broker in partition.replicas:
+                partition.condition.offered.pop(broker, None)
+                if new_directory or (topic.id, index) in lost or (topic.id, index) in damaged:
+                    partition.condition.forget(broker)
+                self._keep_led(partition)
+                self._changed(topic, index)
 
     def fenced(self, broker: int) -> None:
         """Elect other leaders, and take the broker out of every set that stays large enough (rule 4a)."""
@@ -74,21 +84,79 @@ class Leadership:
         if leader != partition.leader or leader not in members or not members <= set(partition.replicas):
             raise KafkaError(ErrorCode.INVALID_REQUEST, "An in-sync set has its leader, and replicas only.")
         for joiner in members.difference(partition.isr):
-            if not self._may_join(joiner, wanted):
+            if not (
+                self._may_join(joiner, wanted) and (partition.condition or SOUND).may_join(joiner, leader)
+            ):
                 raise KafkaError(
-                    ErrorCode.INELIGIBLE_REPLICA, f"Broker {joiner} is fenced, or has restarted."
+                    ErrorCode.INELIGIBLE_REPLICA, f"Broker {joiner} is fenced or damaged, or has restarted."
                 )
         floor = state.in_sync_floor(topic.name, partition)
         if len(members) < floor and not members.issuperset(partition.isr):  # rule 4a
             raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
         self._set_members(partition, members)
         self._shrink(partition, state.eligible(partition), floor=floor)
+        if partition.condition is not None:
+            if len(state.shown_isr(partition)) >= floor:  # rule 25b
+                partition.condition.unproven.clear()
+            self._keep_led(partition)
         self._finish_reassignment(topic, partition)
 
     def _may_join(self, joiner: int, wanted: c.InSyncChange) -> bool:
         """Tell whether the leader has judged the joiner's present registration, and so its present disk (rule 7b)."""
         broker = self._state.unfenced.get(joiner)
         return broker is not None and (joiner, broker.epoch) in wanted.joining
+
+    # -- a replica's report
+
+    def report(self, broker: int, epoch: int, report: c.ReplicaReport) -> None:
+        """Take a broker's finding about its replica, or raise KafkaError."""
+        topic, partition = self._find(report.topic_id, report.partition)
+        registered = self._state.brokers.get(broker)
+        if registered is None or registered.epoch != epoch or broker not in partition.replicas:
+            raise KafkaError(ErrorCode.INELIGIBLE_REPLICA)
+        condition = partition.condition = partition.condition or Condition()
+        if report.finding in (c.Finding.DAMAGED, c.Finding.INCOMPLETE) and not condition.is_damaged(broker):
+            condition.repairs[broker] = Stage.DAMAGED
+        if report.finding in (c.Finding.RECOVERED, c.Finding.INCOMPLETE):
+            if registered.fenced and (broker in partition.isr or broker in condition.unproven):  # rule 25a
+                condition.unproven[broker] = report.end
+                self._shrink(partition, (broker,), floor=0)
+                self._forget_positions(partition)
+        elif report.leader_epoch == partition.leader_epoch:
+            self._take_step(topic, partition, condition, broker, report)
+        self._keep_led(partition)
+        self._finish_reassignment(topic, partition)
+        self._changed(topic, report.partition)
+
+    def _take_step(
+        self,
+        topic: Topic,
+        partition: PartitionState,
+        condition: Condition,
+        broker: int,
+        report: c.ReplicaReport,
+    ) -> None:
+        stage = condition.repairs.get(broker)
+        match report.finding:
+            case c.Finding.OFFERED if partition.leader == NO_BROKER:
+                condition.offered[broker] = report.end
+            case c.Finding.WHOLE if stage == Stage.DAMAGED and broker in partition.isr:
+                del condition.repairs[broker]
+            case c.Finding.WHOLE if broker == partition.leader:
+                condition.source = broker
+            case c.Finding.READY if stage == Stage.DAMAGED:
+                if obstacle_to_repair(self._state, topic, partition, broker) is None:
+                    condition.forget(broker)
+                    condition.repairs[broker] = Stage.RELEASED
+                    self._shrink(partition, (broker,), floor=0)
+            case c.Finding.EMPTIED if stage == Stage.RELEASED:
+                condition.repairs[broker] = Stage.COPYING
+                self._forget_positions(partition)  # rule 26b
+
+    def _forget_positions(self, partition: PartitionState) -> None:
+        """Begin a new epoch, in which the leader counts nothing that a follower has reported before."""
+        if partition.leader != NO_BROKER:
+            _begin_epoch(partition, partition.leader)
 
     # -- elections on request
 
@@ -98,7 +166,7 @@ class Leadership:
         preferred = partition.replicas[0]
         if partition.leader == preferred:
             raise KafkaError(ErrorCode.ELECTION_NOT_NEEDED)
-        if preferred not in self._state.shown_isr(partition):
+        if preferred not in self._state.electable(partition):
             raise KafkaError(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
         _begin_epoch(partition, preferred)
         self._changed(topic, named[1])
@@ -109,8 +177,13 @@ class Leadership:
         if partition.leader != NO_BROKER:
             raise KafkaError(ErrorCode.ELECTION_NOT_NEEDED)
         alive = [replica for replica in partition.replicas if replica in self._state.unfenced]
+        if (condition := partition.condition) is not None:
+            alive = [each for each in alive if condition.repairs.get(each) != Stage.RELEASED]
+            alive.sort(key=condition.rank, reverse=True)
         if not alive:
             raise KafkaError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE)
+        if condition is not None:
+            condition.unproven.clear()
         self._set_members(partition, alive[:1])
         self._keep_led(partition)
         self._finish_reassignment(topic, partition)
@@ -120,7 +193,7 @@ class Leadership:
         """Elect another member of the set wherever one of `brokers` leads (rule 8)."""
         for topic, index, partition in self._state.partitions():
             if partition.leader in brokers:
-                others = [member for member in self._state.shown_isr(partition) if member not in brokers]
+                others = [member for member in self._state.electable(partition) if member not in brokers]
                 if others:
                     _begin_epoch(partition, others[0])
                     self._changed(topic, index)
@@ -130,7 +203,7 @@ class Leadership:
         topic, partition = self._find(successor.topic_id, successor.partition)
         if partition.leader_epoch != successor.leader_epoch:
             raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH)
-        if successor.broker not in self._state.shown_isr(partition):
+        if successor.broker not in self._state.electable(partition):
             raise KafkaError(ErrorCode.INELIGIBLE_REPLICA)
         _begin_epoch(partition, successor.broker)
         self._changed(topic, successor.partition)
@@ -150,7 +223,8 @@ class Leadership:
         if target == (original if move is None else move.target):
             return
         partition.reassignment = Reassignment(original, target)
-        self._set_replicas(partition, dict.fromkeys((*target, *original, *partition.isr)))
+        members = (*partition.isr, *(partition.condition or SOUND).unproven)
+        self._set_replicas(partition, dict.fromkeys((*target, *original, *members)))
         self._finish_reassignment(topic, partition)
         self._changed(topic, wanted.partition)
 
@@ -160,6 +234,12 @@ class Leadership:
         if move is None or any(replica not in partition.isr for replica in partition.adding):
             return
         staying = [member for member in partition.isr if member in move.target]
+        if (
+            (condition := partition.condition)
+            and condition.whole(partition.isr)
+            and not condition.whole(staying)
+        ):
+            return  # the only whole copies would go
         majority = len(move.target) // 2 + 1
         floor = min(majority, state.configured_min_insync(topic.name) or majority)
         if len(staying) < floor or (partition.removing and state.unfenced.keys().isdisjoint(staying)):
@@ -206,11 +286,35 @@ class Leadership:
 
     def _keep_led(self, partition: PartitionState) -> bool:
         """Elect a member of the set (rule 8), unless the leader can go on. Return whether the leader changed."""
-        able = self._state.shown_isr(partition) or (NO_BROKER,)
+        if (condition := partition.condition) is not None:
+            condition.prune(partition.isr, partition.replicas)
+            while proven := condition.proven(partition.isr, partition.replicas, partition.majority):
+                self._set_members(partition, (*partition.isr, *proven))
+                condition.prune(partition.isr, partition.replicas)
+        able = self._state.electable(partition) or (NO_BROKER,)
+        if condition is not None and NO_BROKER not in able:
+            condition.offered.clear()
+        if condition == SOUND:
+            partition.condition = None
         if partition.leader in able:
             return False
         _begin_epoch(partition, able[0])
         return True
+
+
+def obstacle_to_repair(state: StateView, topic: Topic, partition: PartitionState, broker: int) -> str | None:
+    """Return why a damaged replica may not give up its files now; None if it may."""
+    condition = partition.condition or SOUND
+    if partition.leader == NO_BROKER or condition.is_damaged(partition.leader):
+        return "no replica in the ISR is whole: restore the damaged file from a backup, or delete its records"
+    if condition.source != partition.leader:
+        return "the leader checks its own log first"
+    if any(stage != Stage.DAMAGED and each in state.unfenced for each, stage in condition.repairs.items()):
+        return "another replica of the partition is being copied"
+    needed = state.configured_min_insync(topic.name) or partition.majority
+    if broker in partition.isr and len(set(state.shown_isr(partition)) - {broker}) < needed:
+        return "the ISR would fall below its minimum: start or add a replica, or lower min.insync.replicas"
+    return None
 
 
 def _begin_epoch(partition: PartitionState, leader: int) -> None:

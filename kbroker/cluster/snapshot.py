@@ -7,6 +7,7 @@ from uuid import UUID
 import msgspec
 
 from kbroker.cluster import commands as c
+from kbroker.cluster.condition import Condition
 from kbroker.cluster.entities import Broker, PartitionState, Reassignment
 from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
@@ -36,6 +37,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     scram_salt_key: bytes = b""
     acls: list[Acl] = []
     tombstone_bounds: list[c.TombstoneBound] = []
+    conditions: list[tuple[UUID, int, Condition]] = []
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

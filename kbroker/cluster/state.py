@@ -93,6 +93,11 @@ class ClusterState:
         """Return the other members, which may lead when they are back: Kafka's eligible leader replicas."""
         return tuple(member for member in partition.isr if member not in self.unfenced)
 
+    def electable(self, partition: PartitionState) -> tuple[int, ...]:
+        """Return the members that may lead: unfenced ones, and damaged ones only if no member is whole (rule 26a)."""
+        shown, condition = self.shown_isr(partition), partition.condition
+        return condition.whole(shown) if condition and condition.whole(partition.isr) else shown
+
     def min_insync_replicas(self, topic: str, partition: PartitionState) -> int:
         """Return a partition's `min.insync.replicas`: a majority of its replicas where it is not set."""
         return self.configured_min_insync(topic) or partition.majority
@@ -197,6 +202,11 @@ class ClusterState:
 
     def _hand_over(self, command: c.HandOver, change: Change) -> list[KafkaError | None]:
         return _outcomes(Leadership(self, change).hand_over, command.successors)
+
+    def _report_replicas(self, command: c.ReportReplicas, change: Change) -> list[KafkaError | None]:
+        return _outcomes(
+            partial(Leadership(self, change).report, command.broker, command.epoch), command.reports
+        )
 
     def _reassign(self, command: c.Reassign, change: Change) -> list[KafkaError | None]:
         return _outcomes(Leadership(self, change).reassign, command.moves)
@@ -418,6 +428,11 @@ class ClusterState:
                 scram_users=sorted(self.scram_users.items()),
                 scram_salt_key=self.scram_salt_key,
                 acls=list(self.acls),
+                conditions=[
+                    (topic.id, index, each.condition)
+                    for topic, index, each in self.partitions()
+                    if each.condition
+                ],
                 tombstone_bounds=sorted(self.tombstone_bounds.values()),
             )
         )
@@ -471,6 +486,8 @@ class ClusterState:
                     change.partitions_changed.append((topic, index))
         for topic_id, index, reassignment in saved.reassignments:
             self.topics_by_id[topic_id].partitions[index].reassignment = reassignment
+        for topic_id, index, condition in saved.conditions:
+            self.topics_by_id[topic_id].partitions[index].condition = condition
 
     def _partition(self, row: Row) -> PartitionState:
         leader, epoch, version, replicas, isr = row
@@ -501,6 +518,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.ElectLeaders: ClusterState._elect_leaders,
     c.MoveLeaders: ClusterState._move_leaders,
     c.HandOver: ClusterState._hand_over,
+    c.ReportReplicas: ClusterState._report_replicas,
     c.Reassign: ClusterState._reassign,
     c.FenceBroker: ClusterState._fence_broker,
     c.UnfenceBroker: ClusterState._unfence_broker,

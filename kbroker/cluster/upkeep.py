@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
+from kbroker.cluster.condition import SOUND
 from kbroker.cluster.controller import Decision
 from kbroker.cluster.entities import PartitionState, Topic
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS
@@ -76,7 +77,7 @@ class Upkeep:
             (topic.id, index)
             for topic, index, each in state.partitions()
             if each.leader != each.replicas[0]
-            and each.replicas[0] in state.shown_isr(each)
+            and each.replicas[0] in state.electable(each)
             and each.replicas[0] not in self._full
             and self._paths.can_lead(each.replicas[0], *self._copies(topic, each))
         ]
@@ -89,7 +90,7 @@ class Upkeep:
         if not full or state.feature_level < features.MOVE_LEADERS:
             return None
         count = sum(
-            each.leader in full and not full.issuperset(state.shown_isr(each))
+            each.leader in full and not full.issuperset(state.electable(each))
             for _, _, each in state.partitions()
         )
         if not count:
@@ -115,7 +116,7 @@ class Upkeep:
                 continue
             able = [
                 member
-                for member in state.shown_isr(each)
+                for member in state.electable(each)
                 if member not in self._full and paths.can_lead(member, *copies)
             ]
             if able:
@@ -143,7 +144,7 @@ class Upkeep:
             f"{topic.name}-{index}": (topic.id, index)
             for topic, index, each in state.partitions()
             if each.leader == NO_BROKER
-            and not state.unfenced.keys().isdisjoint(each.replicas)
+            and self._can_choose(each)
             and self._settings.topic_config(state.topic_config(topic.name)).unclean_leader_election_enable
         }
         if not found:
@@ -154,6 +155,13 @@ class Upkeep:
             {"partitions": _some(list(found))},
             warning=True,
         )
+
+    def _can_choose(self, partition: PartitionState) -> bool:
+        """Tell whether a replica runs, and all that run have reported their logs for an unclean election."""
+        alive = [each for each in partition.replicas if each in self._state.unfenced]
+        if len(alive) < 2 or self._state.feature_level < features.REPAIR:
+            return bool(alive)
+        return all(map((partition.condition or SOUND).has_end_of, alive))
 
     def _replicas_for_groups(self) -> Decision | None:
         state = self._state

@@ -196,3 +196,45 @@ def test_any_order_of_commands_keeps_a_majority_in_the_set_and_the_leader_in_it(
         assert partition.leader == leaders.setdefault(partition.leader_epoch, partition.leader)
         copy.install(scene.state.snapshot())
         assert scene.state.snapshot() == copy.snapshot()
+
+
+def report(scene, broker, finding, end=0, leader_epoch=None):
+    epoch = scene.partition.leader_epoch if leader_epoch is None else leader_epoch
+    return refusal(
+        scene,
+        c.ReportReplicas(broker, scene.epoch(broker), [c.ReplicaReport(TOPIC_ID, 0, finding, epoch, end)]),
+    )
+
+
+def test_a_snapshot_keeps_a_damaged_replica_from_leading():
+    scene = Scene(ALL)
+    copy = ClusterState.restore(scene.state.snapshot())
+    report(scene, 0, c.Finding.DAMAGED)
+
+    copy.install(scene.state.snapshot())
+
+    assert (1, 2) == copy.electable(copy.topics_by_id[TOPIC_ID].partitions[0])
+
+
+def test_a_damaged_replica_leaves_only_after_the_present_leader_has_checked_its_log():
+    scene = Scene(ALL)
+    report(scene, 0, c.Finding.DAMAGED)
+    report(scene, 2, c.Finding.WHOLE)
+    report(scene, 1, c.Finding.WHOLE, leader_epoch=0)
+    report(scene, 0, c.Finding.READY)
+    assert (1, ALL) == led(scene)
+
+    report(scene, 1, c.Finding.WHOLE)
+    report(scene, 0, c.Finding.READY)
+
+    assert (1, (1, 2)) == led(scene)
+    assert ErrorCode.INELIGIBLE_REPLICA == propose(scene, *ALL)
+
+
+def test_a_reassignment_does_not_remove_the_only_whole_replicas():
+    scene = Scene(ALL)
+    report(scene, 0, c.Finding.DAMAGED)
+
+    move(scene, (0,))
+
+    assert (1, ALL) == led(scene)

@@ -49,7 +49,7 @@ def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
         if node_id not in partition.isr:
             behind.append(TopicPartition(topic.name, index))
         # The other replicas come back as new directories, which cannot be elected. No other broker has this state yet.
-        partition.leader, partition.isr = NO_BROKER, (node_id,)
+        partition.leader, partition.isr, partition.condition = NO_BROKER, (node_id,), None
     for broker in list(state.unfenced.values()):
         if broker.id != node_id:
             state.apply(commands.FenceBroker(broker.id, broker.epoch))
