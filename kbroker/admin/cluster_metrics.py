@@ -23,3 +23,4 @@ def cluster_metrics(services: Services) -> Iterator[bytes]:
     yield render_labelled(m.ISR_CHANGES, {"shrink": counters.shrinks, "expand": counters.expansions})
     yield render_labelled(m.REPLICATED_BYTES, {"in": counters.bytes_in, "out": counters.bytes_out})
     yield render(m.TRUNCATIONS, counters.truncations)
+    yield render(m.REPAIRS, counters.repairs) + render(m.SALVAGED, counters.salvaged_offsets)

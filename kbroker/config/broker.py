@@ -211,6 +211,10 @@ class BrokerOptions:
         "kbroker.replica.slow.ms", LONG, 500, at_least=100, dynamic=CLUSTER_WIDE,
         doc="A follower leaves the in-sync set early when it holds up records for so long that a majority has flushed.",
     )  # fmt: skip
+    kbroker_repair_bytes_per_second: int = option(
+        "kbroker.repair.bytes.per.second", LONG, 50 * 1024 * 1024, at_least=1024, dynamic=CLUSTER_WIDE,
+        doc="Rate at which a broker checks and sends logs for the repair of damaged replicas, unless writes wait for them.",
+    )  # fmt: skip
     replica_selector_class: str | None = option(
         "replica.selector.class", STRING, None,
         doc="A name that ends in LeaderSelector keeps consumers with client.rack at the leader. No class is loaded.",

@@ -24,7 +24,7 @@ from kbroker.cluster.state import Broker, Change
 from kbroker.config import Settings
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import NO_BROKER, Endpoint, TopicPartition
-from kbroker.node import startup, waiting
+from kbroker.node import inspection, startup, waiting
 from kbroker.node.changes import Changes
 from kbroker.observe import logs
 from kbroker.observe.health import Health
@@ -206,9 +206,9 @@ class Membership:
         changes.hold()
         changes.follow()
         changes.load_configs()
-        if damaged := await startup.damaged_replicas(services, opened.partitions):
-            await waiting.flushed(self._directory)
-            await self.give_up(damaged)
+        await self._report_logs(services, opened)
+        # Only now may a stop count as clean: the cluster has heard of the crash.
+        self._directory.registered(self._epoch())
         await startup.open_partitions(services, opened.partitions)
         await waiting.flushed(self._directory)
         changes.release()
@@ -230,12 +230,29 @@ class Membership:
         # An only replica goes on behind its lost offsets. All others begin empty, and so does a later topic of the name.
         lost = sorted(tp for tp in opened.lost if self._replicas_of(tp) != (self._settings.node_id,))
         named = {(self.log.state.topics[tp.topic].id, tp.partition) for tp in lost if self._replicas_of(tp)}
-        await self._register(clean=opened.clean_epoch != UNKNOWN_EPOCH, lost=named | opened.missing)
+        reports_logs = self.log.state.feature_level >= features.REPAIR  # then the report tells of a crash
+        await self._register(
+            clean=reports_logs or opened.clean_epoch != UNKNOWN_EPOCH, lost=named | opened.missing
+        )
         self._directory.forget_lost(lost, opened.missing)
         self._directory.clear_nameless()
 
-    async def give_up(self, damaged: Mapping[TopicPartition, UUID]) -> None:
-        """Leave the in-sync sets of damaged logs, and put their folders aside: they are fetched anew.
+    async def _report_logs(self, services: Services, opened: Opened) -> None:
+        """Recover the replicated logs, and report those that may lack records."""
+        damaged = await inspection.damaged_replicas(services, opened.partitions)
+        await waiting.flushed(self._directory)
+        if self.log.state.feature_level < features.REPAIR:
+            return await self._give_up(damaged) if damaged else None
+        reports = inspection.reports(services, damaged, crashed=opened.clean_epoch == UNKNOWN_EPOCH)
+        for at in range(0, len(reports), c.REPORTS_MAX):
+            await self._propose(
+                c.ReportReplicas(services.node_id, self._epoch(), reports[at : at + c.REPORTS_MAX])
+            )
+        for tp in damaged:
+            self._directory.release_log(tp)  # `open_partitions` opens it again, and corrects its checkpoints
+
+    async def _give_up(self, damaged: Mapping[TopicPartition, UUID]) -> None:
+        """Leave the ISRs of damaged logs, and put their folders aside, in a cluster below the feature level REPAIR.
 
         Other members may report damage at the same time. The last one stays in the set, and keeps its folder.
         """
@@ -243,7 +260,9 @@ class Membership:
         if self.log.state.feature_level >= features.DAMAGED_LOGS:
             await self._register(clean=False, damaged=named)
         else:
-            await self._register(clean=False, lost=named)
+            topics = self.log.state.topics_by_id
+            lost = [(id, at) for id, at in named if id in topics and len(topics[id].partitions[at].isr) > 1]
+            await self._register(clean=False, lost=lost)
         for tp, topic_id in damaged.items():
             topic = self.log.state.topics.get(tp.topic)
             if (
@@ -324,7 +343,7 @@ class Membership:
                 min_insync_replicas=settings.static_min_insync_replicas,
             )
         )
-        self._directory.registered(self._epoch())
+        self._epoch()  # raises if another process has registered since
         self._registered = True
 
     def _epoch(self) -> int:

@@ -61,7 +61,7 @@ class Storage:
         A clean stop would lower a damaged log's recovery point, which is the only sign of its loss.
         """
         directory = self.directory
-        if directory.unchecked or any(_is_damaged(directory, tp) for tp in directory.logs):
+        if directory.unchecked or any(map(directory.lacks_records, directory.logs)):
             self.abandon()
         else:
             self.close()
@@ -162,35 +162,6 @@ async def skip_producer_ids(services: Services) -> None:
     """Give out no producer id that an adopted log knows."""
     seen = max((max(each.log.producers.producers, default=0) for each in services.partitions), default=0)
     await services.propose(AllocateProducerIds(services.node_id, seen + PRODUCER_IDS_SKIPPED))
-
-
-async def damaged_replicas(
-    services: Services, folders: dict[TopicPartition, UUID]
-) -> dict[TopicPartition, UUID]:
-    """Recover the logs that other replicas have too, and return those that lack records which were once flushed."""
-    state, directory = services.cluster.state, services.directory
-    progress = Progress(services.clock, services.settings.log_dir, len(folders))
-    damaged = {}
-    for number, (tp, topic_id) in enumerate(folders.items()):
-        topic = state.topics.get(tp.topic)
-        if topic is None or topic.id != topic_id or tp.partition >= len(topic.partitions):
-            continue
-        view = topic.partitions[tp.partition]
-        if services.node_id not in view.replicas or set(view.isr) <= {services.node_id}:
-            continue  # the last member of an in-sync set goes on with what it has
-        config = services.settings.topic_config(state.topic_config(tp.topic))
-        for size in directory.opening(tp, topic_id, config, replaceable=True):
-            await progress.at(number, size)
-        if _is_damaged(directory, tp):
-            damaged[tp] = topic_id
-        await progress.at(number)
-    return damaged
-
-
-def _is_damaged(directory: LogDirectory, tp: TopicPartition) -> bool:
-    """Tell whether a recovered log lacks records that were once flushed."""
-    log = directory.logs[tp]
-    return log.lost or log.end < directory.checkpoints.recovery.get(tp, 0)
 
 
 async def open_partitions(services: Services, folders: dict[TopicPartition, UUID]) -> None:

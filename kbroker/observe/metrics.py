@@ -153,6 +153,14 @@ TRUNCATIONS = _cluster.add(
     Counter, "kbroker_follower_truncations_total",
     help="Times that a follower on this broker has cut its log to agree with its leader.",
 )
+REPAIRS = _cluster.add(
+    Counter, "kbroker_replica_repairs_total",
+    help="Damaged replicas on this broker that were replaced by a verified copy.",
+)
+SALVAGED = _cluster.add(
+    Counter, "kbroker_committed_offsets_put_aside_total",
+    help="Committed offsets that a leader lacked, and that a follower on this broker has moved into a -stray folder.",
+)
 OFFLINE = _cluster.add(
     Gauge, "kbroker_offline_partitions",
     help="Partitions of this broker that have no leader, cannot be opened, or were stopped after an error.",
@@ -177,7 +185,7 @@ WRITABLE = _storage.add(
 )
 DAMAGED = _storage.add(
     Gauge, "kbroker_damaged_partitions",
-    help="Partitions in which a read has met a damaged batch or an I/O error since the start.",
+    help="Partitions with damage or an I/O error that was found since the start, and whose new copy has not begun.",
 )
 UNCLEANABLE = _storage.add(
     Gauge, "kbroker_uncleanable_partitions",

@@ -20,6 +20,7 @@ from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.storage import retention, scan
 from kbroker.storage.directory import LogDirectory
+from kbroker.storage.missing_segments import list_gap
 
 if TYPE_CHECKING:
     from kbroker.storage.compaction.cleaner import Cleaned, Job, Outcome
@@ -168,6 +169,7 @@ class Cleaner:
             and each.tp not in in_progress
             and each not in self._skipped_until_next_check
             and each not in self._uncleanable
+            and not (each.is_replicated and self._directory.health.is_damaged(each.tp))
         ]
 
     def _part_to_clean(self, partition: Partition, now_ms: int) -> DirtyLog | None:
@@ -242,6 +244,8 @@ class Cleaner:
         if isinstance(error, Uncleanable):
             self._uncleanable.add(partition)
             logger.error("log cannot be compacted", partition=str(partition.tp), why=str(error))
+            if self._partitions.replicator is not None:
+                self._partitions.replicator.check(partition)
         elif isinstance(error, OSError):
             logger.warning("log not compacted, later again", partition=str(partition.tp), error=str(error))
         else:
@@ -297,11 +301,7 @@ class _Cleaning:
         if outcome is None:
             return self._end(None, error)
         if isinstance(outcome, Cleaned):
-            if not self.wanted:
-                return self._end(None, None)
-            return self.partition.log.swap(
-                outcome, self._truncations, partial(self._segments_replaced, outcome)
-            )
+            return self._list_gap(outcome)
         seconds = self._clock.monotonic() - self._began
         logger.info(
             "log compacted",
@@ -313,6 +313,22 @@ class _Cleaning:
             seconds=round(seconds, 3),
         )
         self._end(outcome.end, None)
+
+    def _list_gap(self, cleaned: Cleaned) -> None:
+        """In a cluster, list the gap that a compacted segment leaves: a start takes any other for a lost file."""
+        log = self.partition.log
+        context, bases = log.context, [each.base for each in log.segments]
+        next_base = next((base for base in bases if base > cleaned.replaced[-1][0]), None)
+        if context.roster is None or next_base is None or not self.wanted:
+            return self._swap(cleaned, None, None)
+        unlisted = context.compacted.offsets.get(log.tp, 0)
+        work = partial(list_gap, context.disk, log.folder, cleaned.base, next_base, bases, unlisted)
+        self._threads.run(work, partial(self._swap, cleaned))
+
+    def _swap(self, cleaned: Cleaned, _: None, error: BaseException | None) -> None:
+        if error is not None or not self.wanted:
+            return self._end(None, error)
+        self.partition.log.swap(cleaned, self._truncations, partial(self._segments_replaced, cleaned))
 
     def _segments_replaced(self, cleaned: Cleaned, done: bool) -> None:
         if not done:

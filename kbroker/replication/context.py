@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from kbroker.config import Settings
     from kbroker.cooperative import RoundRobin
     from kbroker.model import BrokerId
+    from kbroker.replication.log_checks import LogChecks
     from kbroker.replication.replicas import Replicas
     from kbroker.replication.roles import ReplicationCounters
     from kbroker.replication.throttle import Throttle
@@ -30,4 +31,6 @@ class ReplicationContext:
     counters: ReplicationCounters
     leader_throttle: Throttle
     follower_throttle: Throttle
+    repair_throttle: Throttle
     truncations: RoundRobin
+    checks: LogChecks

@@ -60,6 +60,8 @@ class Replicating(Protocol):
 
     def apply(self, change: Change) -> None: ...
 
+    def check(self, partition: Partition) -> None: ...
+
 
 class Replicas:
     """Finds partitions by name or by topic id; keeps them in step with the cluster state."""
@@ -91,6 +93,11 @@ class Replicas:
         self.traffic: dict[str, TopicTraffic] = {}  # of the topics that have an open partition
         self.first_batches = RefusedFirstBatches(clock)
         self.replicator: Replicating | None = None  # None: the broker runs alone
+
+    @property
+    def directory(self) -> LogDirectory:
+        """The log directory of the partitions."""
+        return self._directory
 
     def replicate_with(self, replicator: Replicating) -> None:
         """Let `replicator` give the partitions with several replicas their roles."""
@@ -260,7 +267,11 @@ class Replicas:
         for index in range(len(topic.partitions)):
             self._remove(topic, index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
-    def _remove(self, topic: Topic, index: int, why: ErrorCode) -> None:
+    def replace(self, topic: Topic, index: int) -> None:
+        """Close a damaged replica, and put its files aside. Its next use opens an empty log. OSError."""
+        self._directory.replace(self._close(topic, index, ErrorCode.NOT_LEADER_OR_FOLLOWER))
+
+    def _close(self, topic: Topic, index: int, why: ErrorCode) -> TopicPartition:
         tp = TopicPartition(topic.name, index)
         self._logged_as_broken.discard(tp)
         partition = self._by_name.pop(tp, None)
@@ -268,6 +279,10 @@ class Replicas:
         if partition is not None:
             self._with_deadlines.pop(partition, None)
             partition.drop(why)
+        return tp
+
+    def _remove(self, topic: Topic, index: int, why: ErrorCode) -> None:
+        tp = self._close(topic, index, why)
         try:
             self._directory.delete(tp)
         except OSError as error:  # the next start, or a topic of the name, tries again

@@ -22,7 +22,9 @@ from kbroker.replication.follower.fetcher import Fetcher
 from kbroker.replication.follower.role import Following
 from kbroker.replication.leader.followers import Followers
 from kbroker.replication.leader.tombstones import TombstoneBounds
+from kbroker.replication.log_checks import LogChecks
 from kbroker.replication.partition import Partition
+from kbroker.replication.repairs import Repairs
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.roles import ReplicationCounters
 from kbroker.replication.throttle import Throttle
@@ -53,6 +55,7 @@ class Replicator:
         self.leased = leased
         self.counters = ReplicationCounters()
         self.unknown_producers = UnknownProducers(clock)
+        repair_throttle = Throttle(lambda: settings.kbroker_repair_bytes_per_second)
         self._context = ReplicationContext(
             node_id=settings.node_id,
             state=log.state,
@@ -63,11 +66,14 @@ class Replicator:
             counters=self.counters,
             leader_throttle=Throttle(lambda: settings.leader_replication_throttled_rate),
             follower_throttle=Throttle(lambda: settings.follower_replication_throttled_rate),
+            repair_throttle=repair_throttle,
+            checks=LogChecks(repair_throttle, clock),
             truncations=RoundRobin(clock, partial(logger.exception, "truncation broke")),
         )
         self._connections = connections
         self._followers = Followers(self._context, log)
         self.tombstones = TombstoneBounds(self._context, log)
+        self._repairs = Repairs(self._context, log, replicas.directory)
         self._fetchers: dict[BrokerId, Fetcher] = {}
         self._broker_epoch: int | None = None  # None before the start and after the stop
         replicas.replicate_with(self)
@@ -79,6 +85,7 @@ class Replicator:
         (rule 17).
         """
         self._broker_epoch = broker_epoch
+        self._repairs.start(broker_epoch)
         self._connections.serve_connections(self._followers.on_frame, self._followers.on_close)
         for fetcher in self._fetchers.values():
             fetcher.start(broker_epoch)
@@ -93,6 +100,8 @@ class Replicator:
             if partition.following is not None:
                 partition.following.end()
         self._followers.stop()
+        self._repairs.stop()
+        self._context.checks.stop()
 
     def take_role(self, partition: Partition, topic: Topic) -> None:
         """Make an open partition with several replicas lead or follow, as the cluster state says."""
@@ -104,14 +113,17 @@ class Replicator:
             fetcher = None if view.leader == NO_BROKER else self._fetcher_of(view.leader)
             following = Following(partition, fetcher, context)
             partition.follow(view.leader, view.leader_epoch, following)
-        if following.update(
-            in_sync=context.node_id in view.isr and context.node_id in context.state.unfenced
-        ):
+        if following.update(in_sync=context.node_id in context.state.electable(view)):
             partition.call_watchers()
+
+    def check(self, partition: Partition) -> None:
+        """Read a log that may be damaged, so that it is repaired if it is."""
+        self._context.checks.read_all(partition, lambda: None)
 
     def apply(self, change: Change) -> None:
         """Follow a change, after the open partitions have taken their roles."""
         self._followers.apply(change)
+        self._repairs.apply(change)
         for leader in [each for each in self._fetchers if each not in self._context.state.unfenced]:
             self._fetchers.pop(leader).stop()  # a fenced broker leads nothing
         if change.brokers_changed:

@@ -25,6 +25,8 @@ class LeaderRole(Protocol):
 
     def when_deleted(self, start: int, deadline: float, done: Callable[[ErrorCode], None]) -> None: ...
 
+    def may_be_whole_elsewhere(self, offset: int) -> bool: ...
+
     def read_replica(self, rack: str, offset: int) -> int: ...
 
     def end(self) -> None: ...
@@ -50,12 +52,22 @@ class FollowerRole(Protocol):
 class ReplicationCounters:
     """Totals since the start of the broker."""
 
-    __slots__ = ("bytes_in", "bytes_out", "expansions", "shrinks", "truncations")
+    __slots__ = (
+        "bytes_in",
+        "bytes_out",
+        "expansions",
+        "repairs",
+        "salvaged_offsets",
+        "shrinks",
+        "truncations",
+    )
 
     def __init__(self) -> None:
         self.shrinks = 0  # of in-sync sets of open partitions that this broker leads
         self.expansions = 0
         self.truncations = 0  # of logs that had diverged from their leader's
+        self.repairs = 0  # of damaged replicas
+        self.salvaged_offsets = 0  # committed, and put aside before a truncation
         self.bytes_in = 0  # of batches from leaders
         self.bytes_out = 0  # of batches to followers
 
@@ -68,6 +80,14 @@ class ReplicationCounters:
     def truncated(self) -> None:
         """Count a truncation."""
         self.truncations += 1
+
+    def repaired(self) -> None:
+        """Count a repair that has ended."""
+        self.repairs += 1
+
+    def salvaged(self, offsets: int) -> None:
+        """Count committed offsets that a follower has given up."""
+        self.salvaged_offsets += offsets
 
     def received(self, size: int) -> None:
         """Count bytes from a leader."""

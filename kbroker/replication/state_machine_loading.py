@@ -18,6 +18,8 @@ from kbroker.protocol.records import RecordBatch, decode_records, split_batches
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
 from kbroker.storage.region import Region
+from kbroker.storage.scan import Damaged
+from kbroker.storage.spot_checks import check_edges
 
 logger = logs.get_logger("replication")
 
@@ -29,6 +31,8 @@ SLICE_RECORDS = 100  # between two checks of the clock
 # A read that fails because files are being replaced (compaction) is tried again so often, with a pause that grows.
 READS_MAX = 5
 READ_PAUSE_SECONDS = 0.05
+# A damaged region is read again after this time, while the partition waits for a whole replica to lead.
+DAMAGE_PAUSE_SECONDS = 1.0
 
 
 _Decoded = tuple[int, bytes | None, Any]  # a record's offset, its key, and its meaning
@@ -124,6 +128,8 @@ class Loading:
             region = None
             if self._next_offset < self._end_offset:
                 region = partition.read(self._next_offset, LOAD_BYTES, at_least_one=True)
+            if region is not None and self._may_be_whole_elsewhere(self._next_offset):
+                check_edges(partition.log, region, self._next_offset, gaps=True)
         except KafkaError as error:
             return self._end(error)
         if region is not None:
@@ -140,16 +146,46 @@ class Loading:
             return self._loaders.end_turn()
         if error is None and data is not None and not region.stale:
             self._failed_reads = 0
+            if self._partition.leading is not None and self._waits_for_whole_replica(region, data):
+                self._clock.call_at(self._clock.monotonic() + DAMAGE_PAUSE_SECONDS, self.partition_moved)
+                return self._loaders.end_turn()
             return self._in_slices(self._apply_batches(data), self._read_next)
         if error is not None and not isinstance(error, (OSError, EOFError)):
             return self._end(KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, repr(error)))
         self._failed_reads += 1
         if self._failed_reads >= READS_MAX:
+            if isinstance(error, EOFError):
+                self._partition.log.damaged(Damaged(region.at, f"{region.file.path} is shorter than it was"))
+            elif error is not None and self._partition.is_replicated:
+                self._partition.log.unreadable(error)
             return self._end(KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)))
         self._loaders.end_turn()
         self._clock.call_at(
             self._clock.monotonic() + READ_PAUSE_SECONDS * self._failed_reads, self.partition_moved
         )
+
+    def _waits_for_whole_replica(self, region: Region, data: memoryview) -> bool:
+        """Report damage in a region. Return whether there is some that another replica may not have."""
+        offset, end = self._next_offset, 0
+        try:
+            for batch in split_batches(data):
+                if (
+                    not batch.crc_ok
+                    or batch.base_offset < end
+                    or not offset < batch.next_offset <= self._partition.log.end
+                ):
+                    raise ProtocolError("a batch has a wrong CRC or offset")
+                offset = end = batch.next_offset
+        except ProtocolError as error:
+            self._partition.log.damaged(
+                Damaged(region.at, f"{region.file.path}, from offset {offset}: {error}")
+            )
+            return self._may_be_whole_elsewhere(min(offset, self._end_offset - 1))
+        return False
+
+    def _may_be_whole_elsewhere(self, offset: int) -> bool:
+        leading = self._partition.leading
+        return leading is not None and leading.may_be_whole_elsewhere(offset)
 
     def _in_slices(self, steps: Iterator[None], then: Callable[[], None]) -> None:
         """Take steps until a slice is over, then again in the loop's next turn."""

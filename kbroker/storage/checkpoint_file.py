@@ -12,7 +12,13 @@ from functools import partial
 
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, NotOpened, Threads
-from kbroker.storage.checkpoints import TEMPORARY, encode_offsets, prepare_file, put_in_place, read_offsets
+from kbroker.storage.checkpoints import (
+    TEMPORARY,
+    encode_offsets,
+    prepare_file,
+    put_in_place,
+    read_checked_offsets,
+)
 from kbroker.storage.health import DirectoryHealth
 
 Done = Callable[[BaseException | None], None]
@@ -57,6 +63,7 @@ class CheckpointFile:
     """The offsets of a checkpoint by partition, and the file that holds them."""
 
     __slots__ = (
+        "_checksum",
         "_disk",
         "_failed",
         "_folder",
@@ -69,12 +76,21 @@ class CheckpointFile:
         "_waiters",
         "_writing",
         "deleted",
+        "had_checksum",
         "name",
         "offsets",
     )
 
     def __init__(
-        self, folder: str, name: str, *, disk: Disk, threads: Threads, health: DirectoryHealth, fsync: bool
+        self,
+        folder: str,
+        name: str,
+        *,
+        disk: Disk,
+        threads: Threads,
+        health: DirectoryHealth,
+        fsync: bool,
+        checksum: bool = False,
     ) -> None:
         self.name = name
         self.offsets: dict[TopicPartition, int] = {}
@@ -85,6 +101,8 @@ class CheckpointFile:
         self._threads = threads
         self._health = health
         self._fsync = fsync
+        self._checksum = checksum
+        self.had_checksum = False  # when it was read
         self._writing = False  # in the background
         self._failed = False  # the last write has failed
         self._outdated = (
@@ -107,7 +125,7 @@ class CheckpointFile:
         """Read the file; there are no offsets when it is missing. Raises ValueError when it is damaged, OSError."""
         self.offsets = {}
         try:
-            self.offsets = read_offsets(self._disk, self._path)
+            self.offsets, self.had_checksum = read_checked_offsets(self._disk, self._path)
         except (OSError, ValueError):
             self.deleted.add_any()
             raise
@@ -131,7 +149,7 @@ class CheckpointFile:
         self._outdated = self._failed = True
         mark = self.deleted.begin()
         # a thread may be writing the other name
-        fresh = self._write_beside(encode_offsets(self.offsets), ".new")
+        fresh = self._write_beside(self._content(), ".new")
         self._disk.rename(fresh, self._path)
         if self._fsync:
             self._disk.sync_dir(self._folder)
@@ -148,6 +166,9 @@ class CheckpointFile:
         """Leave the file as it is, as a crash would: a write in the background ends without a call of its `done`."""
         self._released = True
 
+    def _content(self) -> bytes:
+        return encode_offsets(self.offsets, checksum=self._checksum)
+
     def _prepare(self) -> None:
         """Have a thread write the content of now beside the file."""
         if self._released:
@@ -155,7 +176,7 @@ class CheckpointFile:
         self._writing, self._outdated = True, False
         waiters, self._waiters = self._waiters, []
         mark = self.deleted.begin()
-        work = partial(self._write_beside, encode_offsets(self.offsets), TEMPORARY)
+        work = partial(self._write_beside, self._content(), TEMPORARY)
         self._threads.run(work, partial(self._prepared, waiters, mark))
 
     def _write_beside(self, content: bytes, suffix: str) -> str:

@@ -6,6 +6,8 @@ Formats are Kafka's. Knows how to read them and how to replace one so that a cra
 from __future__ import annotations
 
 import itertools
+import re
+import zlib
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from uuid import UUID
@@ -17,6 +19,10 @@ EPOCHS_FILE = "leader-epoch-checkpoint"
 METADATA_FILE = "partition.metadata"
 
 _VERSION = "0"  # first line of every checkpoint
+# The last entry of an offset checkpoint in a cluster. To Apache Kafka and to earlier releases it is a partition without
+# records. Those releases write its offset back as "0", so a file that they have changed has no checksum.
+_CHECKSUM = "#crc32"
+_CHECKSUM_LINE = re.compile(_CHECKSUM + r" \d+ 00")
 
 
 TEMPORARY = ".tmp"
@@ -58,16 +64,30 @@ def put_in_place(disk: Disk, path: str) -> None:
 
 def read_offsets(disk: Disk, path: str) -> dict[TopicPartition, int]:
     """Read an offset checkpoint; empty when the file is missing. Raises ValueError when it is malformed."""
-    offsets = {}
-    for line in _lines(disk, path):
+    return read_checked_offsets(disk, path)[0]
+
+
+def read_checked_offsets(disk: Disk, path: str) -> tuple[dict[TopicPartition, int], bool]:
+    """Read an offset checkpoint as `read_offsets` does, and tell whether it has a checksum."""
+    offsets, lines = {}, _lines(disk, path)
+    checked = bool(lines and _CHECKSUM_LINE.fullmatch(lines[-1]))
+    if checked and lines[-1] != _checksum_line(lines[:-1]):
+        raise ValueError(f"{path} has a wrong checksum")
+    for line in lines:
         topic, partition, offset = line.split(" ")
-        offsets[TopicPartition(topic, int(partition))] = int(offset)
-    return offsets
+        if topic != _CHECKSUM:
+            offsets[TopicPartition(topic, int(partition))] = int(offset)
+    return offsets, checked
 
 
-def encode_offsets(offsets: Mapping[TopicPartition, int]) -> bytes:
+def encode_offsets(offsets: Mapping[TopicPartition, int], *, checksum: bool = False) -> bytes:
     """Return the content of an offset checkpoint."""
-    return _checkpoint([f"{topic} {partition} {offset}" for (topic, partition), offset in offsets.items()])
+    lines = [f"{topic} {partition} {offset}" for (topic, partition), offset in offsets.items()]
+    return _checkpoint([*lines, _checksum_line(lines)] if checksum else lines)
+
+
+def _checksum_line(lines: list[str]) -> str:
+    return f"{_CHECKSUM} {zlib.crc32(' '.join(lines).encode()) >> 1} 00"  # Kafka reads a signed 32-bit number
 
 
 def read_epochs(disk: Disk, path: str) -> list[tuple[int, int]]:

@@ -23,6 +23,7 @@ from kbroker.storage.checkpointer import Checkpointer
 from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, read_partition_metadata
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
 from kbroker.storage.flusher import Flusher
+from kbroker.storage.folder import name_beside
 from kbroker.storage.health import FSYNC_FAILED_FILE, DirectoryHealth
 from kbroker.storage.identity import (
     CLEAN_FILE,
@@ -36,7 +37,7 @@ from kbroker.storage.identity import (
 from kbroker.storage.indexes import IndexCache
 from kbroker.storage.locks import NO_LOCKS
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.missing_segments import first_missing
+from kbroker.storage.missing_segments import gaps_between, not_of_compaction
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.recovery_progress import RecoveryProgress
 from kbroker.storage.removal import Removals
@@ -60,10 +61,10 @@ FOLDERS_PER_SLICE = 100  # looked at in one go when the directory is opened: som
 RESERVE_BYTES = 512 << 10
 RESERVE_BYTES_PER_LOG = 1 << 10
 
-_NAME_MAX = 255  # bytes of a file's name
 _STRAYS_NAMED_MAX = 10  # folders named in one log line
 _FOLDER = re.compile(r"(.+)-(\d+)")
 _DELETED = re.compile(r".+\.[0-9a-f]{32}-delete")
+_REPLACED = re.compile(r".+-(\d+)\.[0-9a-f]{32}-damaged")
 _NOT_OURS = frozenset({"__cluster_metadata"})  # Kafka's own Raft log: no topic
 
 
@@ -106,12 +107,20 @@ class LogDirectory:
         self.random = random
         self.fsync = fsync
         self.logs: dict[TopicPartition, PartitionLog] = {}
+        # by topic id and number: the folders of damaged logs whose new copies are not verified yet
+        self.replaced: dict[tuple[UUID, int], list[str]] = {}
         self.indexes = IndexCache()
         self.health = DirectoryHealth(path, disk=disk, clock=clock, fsync=fsync)
         self.removals = Removals(disk=disk, clock=clock, threads=threads, reserve=self.health.reserve)
         self.flusher = Flusher(turn, threads, clock, self.health.fsync_failed, self.health.retry_flush)
         self.checkpoints = OffsetCheckpoints(
-            path, disk=disk, clock=clock, threads=threads, health=self.health, fsync=fsync
+            path,
+            disk=disk,
+            clock=clock,
+            threads=threads,
+            health=self.health,
+            fsync=fsync,
+            checksums=not alone,
         )
         self._checkpointer = Checkpointer(
             self.logs, self.checkpoints, disk=disk, threads=threads, health=self.health, fsync=fsync
@@ -215,6 +224,9 @@ class LogDirectory:
             ) from error
         names = disk.list(path)
         partitions = yield from self._partitions(names)
+        for match in filter(None, map(_REPLACED.fullmatch, names)):
+            if topic_id := read_partition_metadata(disk, f"{path}/{match[0]}"):
+                self.replaced.setdefault((topic_id, int(match[1])), []).append(match[0])
         if self._clean:
             self._broker_epoch = marked_epoch(disk, path)
         if self._alone:
@@ -328,7 +340,7 @@ class LogDirectory:
     ) -> Work[PartitionLog]:
         """Open the log as `log` does, in slices. Nothing else may open it meanwhile.
 
-        `replaceable`: the caller puts the log aside if it is `lost`, so its checkpoints are not corrected.
+        `replaceable`: the caller reports the log if it `lacks_records`, so its checkpoints are not corrected.
         """
         known = self.logs.get(tp)
         if known is not None:
@@ -358,7 +370,8 @@ class LogDirectory:
         start = self.checkpoints.starts.get(opened.tp, 0)
         if self._clean:
             found = recovery.open_clean(self.disk, opened.folder, opened.config)
-            if found is not None:
+            # A clean stop saves the end as the recovery point. The last batch alone may have a wrong offset.
+            if found is not None and not (replaceable and found.end > point):
                 yield from self._found(opened, found, start, found.end, replaceable=replaceable)
                 return
         found = yield from recovery.recover(
@@ -369,13 +382,15 @@ class LogDirectory:
             start=start,
             fsync=self.fsync,
             rewrite=self._rewrite,
-            gaps=self._may_have_gaps(opened),
+            gaps=opened.may_have_gaps,
             compacted_to=self._compacted_to(opened),
         )
         yield from self._found(opened, found, start, point, replaceable=replaceable)
 
-    def _may_have_gaps(self, log: PartitionLog) -> bool:
-        return log.config.compacted or log.tp in self.checkpoints.compacted.offsets
+    def lacks_records(self, tp: TopicPartition) -> bool:
+        """Tell whether a recovered log lacks records that were once flushed."""
+        log = self.logs[tp]
+        return log.lost or log.end < self.checkpoints.recovery.get(tp, 0)
 
     def _compacted_to(self, log: PartitionLog) -> int:
         """Return an offset beyond which a log was never compacted. Only what a checkpoint has saved is compacted."""
@@ -397,14 +412,18 @@ class LogDirectory:
         if replaceable and start > found.end:
             # The checkpoint may be the only sign of the loss: it stays until the cluster has heard of that.
             found.lost, start = True, 0
-        elif replaceable and not self._may_have_gaps(opened):
-            missing = yield from first_missing(self.disk, found.segments, start=start, point=trusted)
-            if missing is not None:
+        elif replaceable or (not self._alone and opened.may_have_gaps):  # it may get replicas later
+            gaps = yield from gaps_between(self.disk, found.segments, start=start, point=trusted)
+            if opened.may_have_gaps:
+                compacted = self.checkpoints.compacted.offsets.get(opened.tp, 0)
+                unlisted = compacted if self.checkpoints.had_checksums else found.end
+                gaps = not_of_compaction(self.disk, opened.folder, gaps, unlisted_below=unlisted)
+            if gaps and replaceable:
                 found.lost = True
                 logger.error(
                     "a segment is missing or too short",
                     partition=str(opened.tp),
-                    offset=missing,
+                    offset=gaps[0][0],
                     cure="none is needed if another replica is whole. To free space, lower retention.bytes",
                 )
         reached = self.checkpoints.reached(opened.tp)
@@ -436,6 +455,7 @@ class LogDirectory:
         """Rename a partition's folder of unknown origin to `-stray`, as Kafka does: its data is kept, and not served."""
         self.release_log(tp)
         self._rename_aside(tp, why)
+        self.health.forget(tp)
         self.checkpoints.remove(tp)
         self.checkpoints.write_without_deleted()  # who is named and has no folder is taken for lost
         self._unchecked.done(tp)
@@ -448,7 +468,7 @@ class LogDirectory:
 
     def _rename_aside(self, tp: TopicPartition, why: str) -> None:
         self._seen.pop(tp, None)
-        name = self._name_beside(tp, "-stray")
+        name = name_beside(tp, "-stray", self.random)
         logger.warning("folder put aside", partition=str(tp), why=why, folder=name)
         self.disk.rename(f"{self.path}/{tp}", f"{self.path}/{name}")
 
@@ -526,6 +546,35 @@ class LogDirectory:
             self._lock.release()
             self._lock = None
 
+    # -- repairs
+
+    def replace(self, tp: TopicPartition) -> None:
+        """Rename a damaged log's folder to `-damaged`: the partition begins empty. Durable when this returns. OSError."""
+        if (old := self.logs.get(tp)) is not None:
+            if self.disk.exists(old.folder):
+                name = name_beside(tp, "-damaged", self.random)
+                self.disk.rename(old.folder, f"{self.path}/{name}")
+                old.moved(f"{self.path}/{name}")
+                self.replaced.setdefault((old.topic_id, tp.partition), []).append(name)
+            self.delete(tp)
+            self.clock.call_at(self.clock.monotonic() + old.config.file_delete_delay_ms / 1000, old.release)
+        self.checkpoints.write_without_deleted()
+        self.disk.sync_dir(self.path)
+
+    def drop_replaced(self, key: tuple[UUID, int], *, keep: bool) -> None:
+        """Remove the `-damaged` folders of a partition; with `keep`, rename them to `-stray`."""
+        for old in self.replaced.pop(key, ()):
+            name = old.removesuffix("-damaged") + ("-stray" if keep else "-delete")
+            try:
+                self.disk.rename(f"{self.path}/{old}", f"{self.path}/{name}")
+            except OSError as error:
+                logger.warning("not removed; the next start tries again", what=old, error=str(error))
+                continue
+            if keep:
+                logger.warning("folder put aside", why="no verified copy has all its offsets", folder=name)
+            else:
+                self._remove_folder(name, None)
+
     # -- deleting
 
     def delete(self, tp: TopicPartition) -> None:
@@ -546,16 +595,12 @@ class LogDirectory:
 
     def _delete_folder(self, tp: TopicPartition, delay_ms: int = 0, gone: PartitionLog | None = None) -> None:
         self._seen.pop(tp, None)
-        name = self._name_beside(tp, "-delete")
+        name = name_beside(tp, "-delete", self.random)
         self.health.reserve.spend(partial(self.disk.rename, f"{self.path}/{tp}", f"{self.path}/{name}"))
         self._doomed.discard(tp)
         if gone is not None:
             gone.moved(f"{self.path}/{name}")
         self._remove_folder(name, delay_ms, gone)
-
-    def _name_beside(self, tp: TopicPartition, kind: str) -> str:
-        suffix = f".{new_uuid(self.random).hex}{kind}"
-        return f"{tp.topic[: _NAME_MAX - len(suffix) - len(str(tp.partition)) - 1]}-{tp.partition}{suffix}"
 
     def _remove_folder(self, name: str, delay_ms: int | None, gone: PartitionLog | None = None) -> None:
         self.removals.add_folder(f"{self.path}/{name}", delay_ms, partial(self._prepare_removal, gone))

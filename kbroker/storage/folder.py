@@ -5,12 +5,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from uuid import UUID
 
+from kbroker.model import new_uuid
 from kbroker.storage.checkpoints import METADATA_FILE, partition_metadata, put_in_place, write_beside
 
 if TYPE_CHECKING:
     from kbroker.model import TopicPartition
-    from kbroker.seams import File
+    from kbroker.seams import File, Random
     from kbroker.storage.context import LogContext
+
+_NAME_MAX = 255  # bytes of a file's name
+
+
+def name_beside(tp: TopicPartition, kind: str, random: Random) -> str:
+    """Return a new name for a folder of a partition that is not served, such as `orders-0.ID-stray`."""
+    suffix = f".{new_uuid(random).hex}{kind}"
+    return f"{tp.topic[: _NAME_MAX - len(suffix) - len(str(tp.partition)) - 1]}-{tp.partition}{suffix}"
 
 
 class LogFolder:

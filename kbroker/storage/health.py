@@ -25,6 +25,8 @@ FREE_SHARE_AGAIN = 100  # or that fraction of a small disk
 CHECK_S = 1.0  # how often a directory that refuses writes is checked
 
 RESERVE_FILE = "disk.reserve"
+_OF_DAMAGE = (errno.EIO, errno.EBADMSG)  # a bad sector, or a wrong checksum of the file system
+
 FSYNC_FAILED_FILE = ".fsync_failed"  # written, if it can be, when an fsync failed; see `recovery.recover`
 
 
@@ -38,6 +40,7 @@ class DirectoryHealth:
         "_disk",
         "_on_failure",
         "_path",
+        "_repair",
         "_shortage",
         "_unreadable",
         "failed",
@@ -59,11 +62,20 @@ class DirectoryHealth:
         self._damaged: set[TopicPartition] = set()  # logs with damage in the log lines
         self._unreadable: set[TopicPartition] = set()  # logs with a read error in the log lines
         self._on_failure: Callable[[DiskFailed], None] | None = None
+        self._repair: Callable[[TopicPartition], bool] = lambda tp: False
 
     @property
     def damaged(self) -> set[TopicPartition]:
         """The logs in which a read has met damage or an I/O error."""
         return self._damaged | self._unreadable
+
+    def is_damaged(self, tp: TopicPartition) -> bool:
+        """Tell whether a log has damage that a new copy would end."""
+        return tp in self._damaged
+
+    def repair_with(self, repair: Callable[[TopicPartition], bool]) -> None:
+        """Tell `repair` of each damaged log. Its result says whether other replicas can repair that log."""
+        self._repair = repair
 
     def forget(self, tp: TopicPartition) -> None:
         """Forget the errors of a deleted log: a new one may take its name."""
@@ -133,12 +145,14 @@ class DirectoryHealth:
         return self._refusal()
 
     def read_failed(self, tp: TopicPartition, error: OSError, *, removed: bool) -> None:
-        """Take note that a segment cannot be read. `removed`: its file is gone, which fails the directory.
+        """Take note that a segment cannot be read. `removed`: its file is gone.
 
-        Other segments can mostly still be read. After a removal the next start finds out what is left, and readers learn
-        where the log begins.
+        Other segments can mostly still be read. A removal that no replica can repair fails the directory: the next
+        start finds out what is left, and readers learn where the log begins.
         """
-        if removed:
+        if (removed or error.errno in _OF_DAMAGE) and self._repair(tp):
+            self.damage_found(tp, 0, str(error))
+        elif removed:
             self.file_removed(error.filename)
         elif tp not in self._unreadable:  # once, not at every read
             self._unreadable.add(tp)
@@ -149,6 +163,7 @@ class DirectoryHealth:
         if tp not in self._damaged:
             self._damaged.add(tp)
             logger.error("log damaged", partition=str(tp), position=position, why=why)
+            self._repair(tp)
 
     def file_removed(self, what: str) -> None:
         """Fail: something removed a file below the running broker."""

@@ -21,6 +21,7 @@ from kbroker.storage import lookup, retention, scan
 from kbroker.storage.derived.state import DerivedState
 from kbroker.storage.folder import LogFolder
 from kbroker.storage.log_start import LogStart
+from kbroker.storage.missing_segments import check_last_crc
 from kbroker.storage.region import Region, base_offset_at, find_region, offset_after
 from kbroker.storage.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment
 from kbroker.storage.segments import Segments, has_room
@@ -163,6 +164,11 @@ class PartitionLog:
     def size(self) -> int:
         """Bytes of all segments, batches that are not written yet included."""
         return self._segments.size
+
+    @property
+    def may_have_gaps(self) -> bool:
+        """Whether offsets may be missing between batches: the log is or was compacted, or is a copy of such a one."""
+        return self.config.compacted or self.tp in self.context.compacted.offsets
 
     def observe(self, observer: Observer) -> None:
         """Tell `observer` when written or flushed moves, and when records are taken back."""
@@ -700,6 +706,10 @@ class PartitionLog:
         limit, start = min(high_watermark, self.flushed), self.start
         try:
             count = self._deletable(now_ms, limit)
+            if count and self.context.roster is not None and not self.health.is_damaged(self.tp):
+                # Followers delete what their leader does, so a damaged timestamp must not decide.
+                for segment in self.segments[retention.below(self.segments, start) : count]:
+                    check_last_crc(self.context.disk, segment)
             if urgent and start == self.end and self.segments[-1].size:
                 count = len(self.segments)
             elif urgent and limit < self.flushed and self._deletable(now_ms, self.flushed) > count:
@@ -927,7 +937,7 @@ class PartitionLog:
         except scan.Damaged as error:
             raise self.damaged(error) from error
         except OSError as error:
-            raise self._unreadable(error) from error
+            raise self.unreadable(error) from error
 
     def first_batch_offset(self) -> int:
         """Return where a copy of this log begins: at its start, or at the batch that holds the start."""
@@ -938,14 +948,14 @@ class PartitionLog:
         try:
             return min(start, base_offset_at(region.file, region.at))
         except OSError as error:
-            raise self._unreadable(error) from error
+            raise self.unreadable(error) from error
 
     def end_of(self, region: Region, offset: int) -> int:
         """Return the offset behind the last batch of a region that was read just now, from `offset` on."""
         try:
             return offset_after(region, self.segments, offset, self.written)
         except OSError as error:
-            raise self._unreadable(error) from error
+            raise self.unreadable(error) from error
 
     def find_time(self, timestamp_ms: int, *, up_to: int) -> tuple[int, int, int] | None:
         """Find the first record at or after a time: (offset, timestamp, leader epoch)."""
@@ -964,12 +974,13 @@ class PartitionLog:
         except scan.Damaged as error:
             raise self.damaged(error) from error
         except OSError as error:
-            raise self._unreadable(error) from error
+            raise self.unreadable(error) from error
         if found is not None and found[0] < self.start:  # deleted records of a batch that is still there
             return (self.start, *found[1:])
         return found
 
-    def _unreadable(self, error: OSError) -> KafkaError:
+    def unreadable(self, error: OSError) -> KafkaError:
+        """Report a read that failed. Returns the error for the client."""
         removed = isinstance(error, FileNotFoundError) and any(
             error.filename == each.paths[0] for each in self.segments
         )

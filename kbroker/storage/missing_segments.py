@@ -1,50 +1,115 @@
-"""Finds records that are missing before a log's last segment: a file was removed or shortened. Changes nothing.
+"""Finds records that are missing between a log's segments: a file was removed or shortened.
 
-Recovery trusts closed segments. A replica must not: as a leader it would pass its loss on to its followers.
+Recovery trusts closed segments. A replica must not: as a leader it would pass its loss on to its followers. Compaction
+leaves gaps between segments too, so it lists their offsets in the file `compacted-gaps` before it makes them.
 """
 
 from __future__ import annotations
 
-from contextlib import closing
+from collections import deque
+from contextlib import closing, suppress
 from itertools import pairwise
 
 from kbroker.cooperative import Work
 from kbroker.seams import Disk
 from kbroker.storage import retention, scan
+from kbroker.storage.checkpoints import encode_epochs, read_epochs, replace_file
 from kbroker.storage.index import OFFSET_ENTRY_SIZE, OffsetIndex
-from kbroker.storage.recovery import end_of
-from kbroker.storage.segment import Segment
+from kbroker.storage.segment import CLEANED, GAP_IN_SEGMENT_MAX, Segment, segment_name
+
+GAPS_FILE = "compacted-gaps"  # rising pairs of numbers, in the format of the leader epochs
+
+Gap = tuple[int, int]  # the first offset without a record, and the base offset of the next segment
 
 
-def first_missing(disk: Disk, segments: list[Segment], *, start: int, point: int) -> Work[int | None]:
-    """Return the offset from which records are missing in a log that was never compacted; None if it is whole.
+def gaps_between(disk: Disk, segments: list[Segment], *, start: int, point: int) -> Work[list[Gap]]:
+    """Return the offsets that no segment covers.
 
     `start` and `point` are the log start offset and the recovery point of the checkpoints.
     """
-    segments = segments[retention.below(segments, start) :]
+    segments, gaps = segments[retention.below(segments, start) :], []
     # A follower that begins anew lowers its recovery point first, and saves its new start last.
     if segments and start < min(segments[0].base, point):
-        return start
+        gaps.append((start, segments[0].base))
     for segment, following in pairwise(segments):
         yield 0
-        if _end_by_last_entry(disk, segment) != following.base:
-            end = end_of(segment)  # the index alone may be wrong
-            if end is None or end < following.base:
-                return segment.base if end is None else end
+        end = segment.base
+        with suppress(scan.Damaged):
+            end = _end_of(last_batches(disk, *segment.paths[:2]), segment.base)
+        if end < following.base:
+            gaps.append((end, following.base))
+    return gaps
+
+
+def not_of_compaction(disk: Disk, folder: str, gaps: list[Gap], *, unlisted_below: int) -> list[Gap]:
+    """Return the gaps of a compacted log that compaction has not made.
+
+    A log without the list gets one: its gaps below `unlisted_below` count as made by compaction.
+    """
+    listed = _listed(disk, folder)
+    if listed is None:
+        listed = _merged([gap for gap in gaps if gap[1] <= unlisted_below])
+        if unlisted_below:
+            with suppress(OSError):  # a full disk: the next start writes it
+                replace_file(disk, f"{folder}/{GAPS_FILE}", encode_epochs(listed), fsync=False)
+    return [
+        (first, end)
+        for first, end in gaps
+        # a follower begins a segment behind a gap that the index cannot span
+        if end - first <= GAP_IN_SEGMENT_MAX and not any(low <= first and end <= high for low, high in listed)
+    ]
+
+
+def list_gap(
+    disk: Disk, folder: str, base: int, next_base: int, bases: list[int], unlisted_below: int
+) -> None:
+    """List, durably, the gap behind the `.cleaned` segment at `base`. Gaps that touch none of `bases` are dropped."""
+    stem = f"{folder}/{segment_name(base)}"
+    end = _end_of(last_batches(disk, f"{stem}.log{CLEANED}", f"{stem}.index{CLEANED}"), base)
+    before = _listed(disk, folder)
+    gaps = _merged([*([(0, unlisted_below)] if before is None else before), (end, next_base)])
+    gaps = [(low, high) for low, high in gaps if any(low <= each <= high for each in bases)]
+    if gaps != before:
+        replace_file(disk, f"{folder}/{GAPS_FILE}", encode_epochs(gaps), fsync=True)
+
+
+def last_batches(disk: Disk, log_path: str, index_path: str) -> list[scan.BatchHeader]:
+    """Return the headers of a segment's last two batches, without loading its index. Raises Damaged."""
+    with closing(disk.open(log_path)) as file:
+        with suppress(FileNotFoundError, scan.Damaged), closing(disk.open(index_path)) as index:
+            entry, at = bytearray(OFFSET_ENTRY_SIZE), index.size - 2 * OFFSET_ENTRY_SIZE
+            if at >= 0:
+                index.read_into(memoryview(entry), at)
+            position = max(0, OffsetIndex.parse(bytes(entry)).floor_position(file.size))
+            last = deque(scan.walk(file, position, file.size), 2)
+            if len(last) == 2 or not position:
+                return list(last)
+        return list(deque(scan.walk(file, 0, file.size), 2))  # the index alone may be wrong
+
+
+def check_last_crc(disk: Disk, segment: Segment) -> None:
+    """Raise Damaged unless a segment's last batch is whole."""
+    with suppress(OSError):  # retention may delete what cannot be read
+        for batch in last_batches(disk, *segment.paths[:2])[-1:]:
+            next(scan.check(segment.file, batch.position, batch.position + batch.size))
+
+
+def _end_of(batches: list[scan.BatchHeader], base: int) -> int:
+    return batches[-1].last + 1 if batches else base
+
+
+def _listed(disk: Disk, folder: str) -> list[Gap] | None:
+    with suppress(FileNotFoundError, ValueError):
+        if disk.size(f"{folder}/{GAPS_FILE}"):
+            return read_epochs(disk, f"{folder}/{GAPS_FILE}")
     return None
 
 
-def _end_by_last_entry(disk: Disk, segment: Segment) -> int | None:
-    """Return the offset behind a segment's last batch, without loading its index. None: unknown."""
-    entry = bytearray(OFFSET_ENTRY_SIZE)
-    try:
-        with closing(disk.open(segment.paths[1])) as index:
-            index.read_into(memoryview(entry), max(0, index.size - OFFSET_ENTRY_SIZE))
-        position = max(0, OffsetIndex.parse(bytes(entry)).floor_position(segment.size))
-        return max(
-            (batch.last + 1 for batch in scan.walk(segment.file, position, segment.size)), default=None
-        )
-    except (FileNotFoundError, scan.Damaged):
-        return None
-    finally:
-        segment.release()
+def _merged(gaps: list[Gap]) -> list[Gap]:
+    merged: list[Gap] = []
+    for low, high in sorted(gaps):
+        if merged and low <= merged[-1][1]:
+            merged[-1] = (merged[-1][0], max(high, merged[-1][1]))
+        elif low < high:
+            merged.append((low, high))
+    return merged

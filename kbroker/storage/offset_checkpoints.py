@@ -27,12 +27,23 @@ COMPACTED_FILE = "cleaner-offset-checkpoint"
 class OffsetCheckpoints:
     """The four offset checkpoints of a directory, in memory and on the disk."""
 
-    __slots__ = ("_files", "_fsync", "_recovery", "_starts", "_watermarks", "compacted")
+    __slots__ = ("_checksums", "_files", "_fsync", "_recovery", "_starts", "_watermarks", "compacted")
 
     def __init__(
-        self, folder: str, *, disk: Disk, clock: Clock, threads: Threads, health: DirectoryHealth, fsync: bool
+        self,
+        folder: str,
+        *,
+        disk: Disk,
+        clock: Clock,
+        threads: Threads,
+        health: DirectoryHealth,
+        fsync: bool,
+        checksums: bool = False,
     ) -> None:
-        file = partial(CheckpointFile, folder, disk=disk, threads=threads, health=health, fsync=fsync)
+        file = partial(
+            CheckpointFile, folder, disk=disk, threads=threads, health=health, fsync=fsync, checksum=checksums
+        )
+        self._checksums = checksums  # in a cluster, where a wrong offset could reach other replicas
         self._fsync = fsync
         self._recovery = file(RECOVERY_FILE)
         self._starts = file(STARTS_FILE)
@@ -60,16 +71,23 @@ class OffsetCheckpoints:
         """High watermarks that partitions with several replicas had reached."""
         return self._watermarks.offsets
 
+    @property
+    def had_checksums(self) -> bool:
+        """Whether the files had checksums at the start. Their writer has then listed the gaps of its compactions too."""
+        return any(file.had_checksum for file in self._files)
+
     def read(self) -> None:
-        """Read the files. Raises ValueError when the log starts are damaged: deleted records would come back."""
-        self._starts.read()
-        for file in (
-            self._recovery,
-            self._watermarks,
-        ):  # no recovery points: logs are checked from their beginning
+        """Read the files. Without recovery points, logs are checked from their beginning.
+
+        Raises ValueError when a single broker's log starts are damaged: deleted records would come back. A replica
+        learns them from its leader.
+        """
+        for file in self._files:
             try:
                 file.read()
             except ValueError as error:
+                if file is self._starts and not self._checksums:
+                    raise
                 logger.warning("checkpoint not used", file=file.name, why=str(error))
 
     def named(self) -> set[TopicPartition]:

@@ -49,7 +49,7 @@ class Removals:
 
     def add_folder(self, path: str, delay_ms: int | None, prepare: Callable[[], None]) -> None:
         """Remove a folder after `delay_ms` (None: now), once `prepare` has raised no OSError."""
-        removal = _Removal(path, prepare, partial(_remove_tree, self._disk, path))
+        removal = _Removal(path, prepare, partial(remove_tree, self._disk, path))
         if delay_ms is None:
             self._begin(removal)
         else:
@@ -102,7 +102,8 @@ def _remove_files(disk: Disk, paths: list[str]) -> None:
             disk.remove(path)
 
 
-def _remove_tree(disk: Disk, folder: str) -> None:
+def remove_tree(disk: Disk, folder: str) -> None:
+    """Remove a folder with its files."""
     for name in disk.list(folder):
         disk.remove(f"{folder}/{name}")
     disk.remove(folder)

@@ -138,9 +138,9 @@ def walk_produced_in_slices(file: File, at: int, end: int) -> Iterator[BatchHead
 def seek(file: File, at: int, end: int, offset: int, *, wait: bool = True) -> tuple[int, int] | None:
     """Find the first batch whose last offset is at or beyond `offset`: the file positions of its begin and end.
 
-    The search begins at file position `at`, where a batch must begin. None: there is no such batch.
+    The search begins at file position `at`, which the offset index gives. None: there is no such batch.
     """
-    unpack = _BOUNDS.unpack_from
+    unpack, indexed = _BOUNDS.unpack_from, at
     buffer = memoryview(bytearray(min(_HEADERS_CHUNK, max(end - at, 0))))
     from_, have = at, 0
     while at + HEADER_SIZE <= end:
@@ -155,6 +155,8 @@ def seek(file: File, at: int, end: int, offset: int, *, wait: bool = True) -> tu
         if magic != 2 or length < _LENGTH_AT_LEAST or after > end:
             raise Damaged(at, f"magic {magic}, a batch of {length} bytes, {end - at - 12} are there")
         if base + last_offset_delta >= offset:
+            if base > offset and at == indexed > 0:  # the reader would skip the batches before
+                raise Damaged(at, f"the index has offset {offset} or less here, and the batch has {base}")
             return at, after
         at = after
     if at < end:

@@ -5,7 +5,6 @@ One thread reads past the page cache. The scrubber changes no log: it reports da
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
@@ -14,9 +13,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.storage.checkpoints import replace_file
-from kbroker.storage.derived.epochs import EpochCache
-from kbroker.storage.scan import Damaged
-from kbroker.storage.verification import READ_BYTES, Stretch, Verified, verify
+from kbroker.storage.verification import (
+    READ_BYTES,
+    Verified,
+    is_unchanged,
+    number_after,
+    report,
+    stretch_at,
+    verify,
+)
 
 if TYPE_CHECKING:
     from kbroker.config import Settings
@@ -144,13 +149,13 @@ class Scrubber:
 
     def _check_log(self, log: PartitionLog, resumed: _Place | None) -> _Steps:
         goal = log.end  # a log may grow faster than it is checked
-        number = max(0, _number_after(log, max(log.start, resumed.base if resumed else 0)) - 1)
+        number = max(0, number_after(log, max(log.start, resumed.base if resumed else 0)) - 1)
         while number < len(log.segments) and (segment := log.segments[number]).base < goal:
             goes_on = (
                 resumed is not None and resumed.base == segment.base and resumed.position <= segment.size
             )
             yield from self._check_segment(log, segment, goal, resumed if goes_on else None)
-            number = _number_after(log, segment.base)
+            number = number_after(log, segment.base)
 
     def _check_segment(
         self, log: PartitionLog, segment: Segment, goal: int, resumed: _Place | None
@@ -159,8 +164,8 @@ class Scrubber:
         disk, truncations = self._directory.disk, log.truncations
         first = _Place(log.tp, segment.base, 0, segment.base)
         place, suspected = resumed or first, None
-        while place.offset < goal and self._is_unchanged(log, segment, truncations):
-            stretch = _stretch_at(log, segment, place)
+        while place.offset < goal and is_unchanged(log, segment, truncations):
+            stretch = stretch_at(log, segment, place.position, place.offset)
             size = min(STEP_BYTES_MAX, 1 + int(self._settings.kbroker_scrub_bytes_per_second * STEP_SECONDS))
             found: Verified = yield partial(verify, disk, stretch, size)
             self.bytes += found.position - place.position
@@ -177,41 +182,9 @@ class Scrubber:
                     return
             elif suspected != place:  # one wrong read proves nothing of the disk
                 suspected = place
-            elif self._is_unchanged(log, segment, truncations):
-                offsets = f"offsets {found.offset} to {max(found.offset, stretch.end - 1)} are in doubt"
-                log.damaged(Damaged(found.position, f"{stretch.path}: {found.damage}; {offsets}"))
+            elif is_unchanged(log, segment, truncations):
+                report(log, stretch, found)
                 return
-
-    def _is_unchanged(self, log: PartitionLog, segment: Segment, truncations: int) -> bool:
-        """Tell whether the segment's file is still the one that the log serves under that name."""
-        number = _number_after(log, segment.base)
-        return (
-            self._directory.logs.get(log.tp) is log
-            and log.broken is None
-            and log.truncations == truncations
-            and log.installation is None
-            and log.segments[number - 1 : number] == [segment]
-        )
-
-
-def _number_after(log: PartitionLog, offset: int) -> int:
-    """Return the number of the first segment that begins above `offset`."""
-    return bisect_right(log.segments, offset, key=lambda segment: segment.base)
-
-
-def _stretch_at(log: PartitionLog, segment: Segment, place: _Place) -> Stretch:
-    is_last = segment is log.segments[-1]
-    complete = not is_last or log.written == log.end
-    return Stretch(
-        segment.paths[0],
-        place.position,
-        place.offset,
-        size=segment.size if complete else segment.file.size,
-        end=log.end if is_last else log.segments[_number_after(log, segment.base)].base,
-        complete=complete,
-        gaps=log.config.compacted or log.tp in log.context.compacted.offsets,
-        epochs=EpochCache(log.epochs.pairs),
-    )
 
 
 def _read_place(disk: Disk, path: str) -> _Place | None:

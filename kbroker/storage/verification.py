@@ -1,7 +1,8 @@
-"""Checks a stretch of a segment file as it is on the disk: lengths, CRCs, offsets and leader epochs. Runs in a thread."""
+"""Checks a stretch of a segment file as it is on the disk: lengths, CRCs, offsets and leader epochs."""
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from struct import Struct
 from typing import NamedTuple
 
@@ -9,7 +10,9 @@ from kbroker.protocol.crc import crc32c, crc32c_from
 from kbroker.seams import Disk
 from kbroker.storage.derived.epochs import EpochCache
 from kbroker.storage.failures import passes
+from kbroker.storage.log import PartitionLog
 from kbroker.storage.scan import HEADER_SIZE, Damaged
+from kbroker.storage.segment import Segment
 
 # Bytes read at once. Their check holds the interpreter for about a millisecond where batches are smallest.
 READ_BYTES = 64 << 10
@@ -37,6 +40,44 @@ class Verified(NamedTuple):
     position: int
     offset: int
     damage: str | None
+
+
+def number_after(log: PartitionLog, offset: int) -> int:
+    """Return the number of the first segment that begins above `offset`."""
+    return bisect_right(log.segments, offset, key=lambda segment: segment.base)
+
+
+def stretch_at(log: PartitionLog, segment: Segment, position: int, offset: int) -> Stretch:
+    """Return all that a thread needs to `verify` a segment from a batch on."""
+    is_last = segment is log.segments[-1]
+    complete = not is_last or log.written == log.end
+    return Stretch(
+        segment.paths[0],
+        position,
+        offset,
+        size=segment.size if complete else segment.file.size,
+        end=log.end if is_last else log.segments[number_after(log, segment.base)].base,
+        complete=complete,
+        gaps=log.may_have_gaps,
+        epochs=EpochCache(log.epochs.pairs),
+    )
+
+
+def is_unchanged(log: PartitionLog, segment: Segment, truncations: int) -> bool:
+    """Tell whether the segment's file is still the one that the log serves under that name."""
+    number = number_after(log, segment.base)
+    return (
+        log.broken is None
+        and log.truncations == truncations
+        and log.installation is None
+        and log.segments[number - 1 : number] == [segment]
+    )
+
+
+def report(log: PartitionLog, stretch: Stretch, found: Verified) -> None:
+    """Report the damage that `verify` has found, with its file and offsets."""
+    offsets = f"offsets {found.offset} to {max(found.offset, stretch.end - 1)} are in doubt"
+    log.damaged(Damaged(found.position, f"{stretch.path}: {found.damage}; {offsets}"))
 
 
 def verify(disk: Disk, stretch: Stretch, size_min: int = 1) -> Verified:

@@ -14,13 +14,14 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
+from kbroker.cluster import condition
 from kbroker.cluster.commands import RegisterBroker
 from kbroker.cluster.leadership import Leadership
 from kbroker.cluster.raft import messages
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode
-from kbroker.node import startup
+from kbroker.node import inspection, startup
 from kbroker.node.node import Node
 from kbroker.replication.follower.fetcher import Fetcher
 from kbroker.replication.follower.role import Following
@@ -30,6 +31,7 @@ from kbroker.replication.leader.reviews import Reviews
 from kbroker.replication.leader.role import Leading
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
+from kbroker.storage import spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
 from kbroker.storage.log import PartitionLog
@@ -216,6 +218,22 @@ def _show_unflushed_records(settle, following):
     return min(following.leader_watermark, following.partition.log.written)
 
 
+@_wraps("25b", InSyncSet, "update")
+def _commit_beside_unproven_replicas(update, in_sync, view):
+    update(in_sync, view)
+    in_sync.is_short = len(view.members) < view.needed
+
+
+@_wraps("25c", condition, "_longest")
+def _trust_the_shortest_log(longest, ends):
+    return longest({replica: -end for replica, end in ends.items()})
+
+
+@_wraps("26a", ClusterState, "electable")
+def _elect_damaged_members(_, state, partition):
+    return state.shown_isr(partition)
+
+
 # The broker keeps all three rules in one way: compaction leaves the header of the first batch of each epoch.
 @_wraps("30a", cleaner, "Job")
 @_wraps("30b", cleaner, "Job")
@@ -225,13 +243,18 @@ def _compact_first_batches_away(job, *arguments, **named):
 
 
 _returns("4a", ClusterState, "in_sync_floor", 1)
+_returns("7a", inspection, "reports", [])
 _returns("7b", Leadership, "_may_join", True)
 _returns("9", Leadership, "registered", None)
 _returns("12", session, "correction", None)
 _returns("15a", PartitionLog, "flush_cut", None)
+_returns("16", inspection, "reports", [])
+_returns("16", spot_checks, "_check_epoch", None)
 _returns("17", Unsynced, "add_recovered", None)
 _returns("18", Partition, "_fail_waiters", None)
 _returns("20", Partition, "is_watermark_current", True)
 _returns("21", Reviews, "_ended", None)
 _returns("22", Region, "stale", False)
 _returns("24", Replicas, "check_lease", None)
+_returns("25a", inspection, "reports", [])
+_returns("26b", Leadership, "_forget_positions", None)

@@ -74,7 +74,7 @@ def test_a_missing_or_wrong_index_is_no_loss(sim, entry):
 
     lead_again(sim)
 
-    assert [] == sim[0].lines("put aside")
+    assert [] == sim[0].lines("log damaged")
 
 
 def test_segments_that_a_client_has_deleted_are_no_loss(sim):
@@ -85,7 +85,7 @@ def test_segments_that_a_client_has_deleted_are_no_loss(sim):
 
     lead_again(sim)
 
-    assert [] == sim[0].lines("put aside")
+    assert [] == sim[0].lines("log damaged")
 
 
 def test_segments_that_were_gone_before_the_log_had_followers_are_no_loss(sim):
@@ -100,7 +100,7 @@ def test_segments_that_were_gone_before_the_log_had_followers_are_no_loss(sim):
 
     lead_again(sim)
 
-    assert [] == [line for each in sim.brokers for line in each.lines("put aside")]
+    assert [] == [line for each in sim.brokers for line in each.lines("log damaged")]
     assert VALUES[1:] == sim.wait(sim.client.values("t"))
 
 
@@ -118,7 +118,7 @@ def test_a_removed_segment_that_held_the_recovery_point_comes_back(sim):
 
 
 @pytest.mark.parametrize("base", [0, 1, 2])
-def test_the_last_member_serves_what_is_left_when_all_lack_a_segment_and_start_together(sim, base):
+def test_the_members_serve_what_is_left_when_all_lack_a_segment_and_start_together(sim, base):
     fill(sim)
     sim.stop()
     for broker in sim.brokers:
@@ -127,7 +127,7 @@ def test_the_last_member_serves_what_is_left_when_all_lack_a_segment_and_start_t
     lead_again(sim)
 
     assert VALUES[:base] + VALUES[base + 1 :] == sim.wait(sim.client.values("t"))
-    assert 1 == sum(len(each.lines("damaged log is served")) for each in sim.brokers)
+    assert all(each.lines("log damaged") and not each.lines("repair begins") for each in sim.brokers)
 
 
 def test_a_damaged_replica_is_fetched_anew_while_the_others_are_not_upgraded(monkeypatch):
@@ -169,7 +169,7 @@ def test_a_follower_that_began_anew_and_could_not_save_its_log_start_is_whole(si
 
     sim.start()
 
-    assert [] == sim[2].lines("put aside")
+    assert [] == sim[2].lines("log damaged")
 
 
 def test_without_fsync_a_segment_that_was_removed_after_a_crash_comes_back():

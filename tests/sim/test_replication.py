@@ -133,8 +133,9 @@ def test_a_batch_that_is_damaged_at_the_leader_is_not_copied(sim):
     move(sim, 0, 1)
     sim.run(10)
 
-    assert ([b"whole"], (0,)) == (stored(sim[1]), view(sim).isr)
+    assert ([], (0,)) == (stored(sim[1]), view(sim).isr)
     assert 1 <= len(sim[1].lines("offset 1 has a wrong CRC")) <= 2
+    assert [0] == view(sim).condition.damaged
 
 
 def test_followers_go_on_after_their_connections_were_reset(sim):

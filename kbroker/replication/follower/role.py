@@ -10,6 +10,8 @@ from kbroker.observe import logs
 from kbroker.protocol.records import split_batches
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.frames import FETCH, PROGRESS
+from kbroker.storage.salvage import salvage
+from kbroker.storage.spot_checks import check_epochs
 from kbroker.storage.truncation import Truncation
 
 if TYPE_CHECKING:
@@ -166,14 +168,20 @@ class Following:
 
     def _append(self, records: memoryview, below: int) -> None:
         log, leader_epoch = self.partition.log, self.partition.leader_epoch
-        epoch = log.epochs.last
-        for batch in split_batches(records):
+        epoch, end, batches = log.epochs.last, log.end, split_batches(records)
+        # All before the first is appended: too high an offset looks like a gap until the next batch is read.
+        for batch in batches:
             if not batch.crc_ok:
                 raise ProtocolError(f"the batch at offset {batch.base_offset} has a wrong CRC")
             # the CRC covers neither
-            if batch.next_offset > below or not epoch <= batch.epoch <= leader_epoch:
-                raise ProtocolError(f"the batch after offset {log.end} has a wrong offset or epoch")
-            epoch = batch.epoch
+            if (
+                batch.base_offset < end
+                or batch.next_offset > below
+                or not epoch <= batch.epoch <= leader_epoch
+            ):
+                raise ProtocolError(f"the batch after offset {end} has a wrong offset or epoch")
+            epoch, end = batch.epoch, batch.next_offset
+        for batch in batches:
             log.append_fetched(batch)
         self._end = log.end
 
@@ -181,14 +189,28 @@ class Following:
         """Truncate to where `epoch` ends in both logs: to the point that the leader names, and to no other (rule 13)."""
         log = self.partition.log
         own_end = log.epochs.end_of(epoch, log.end)[1]
+        try:
+            if not self._is_damaged(self.partition.leader):
+                check_epochs(log, own_end, log.end - 1)
+        except KafkaError as error:
+            return self._fail(error)
         self._context.counters.truncated()
-        self._cut(min(leader_end, own_end), restart=False)
+        offset = min(leader_end, own_end)
+        self._cut(offset, restart=False, lost_from=offset)
 
     def restart(self, offset: int) -> None:
         """Drop the log, and copy the leader's from its first batch at `offset`."""
-        self._cut(offset, restart=True)
+        partition = self.partition
+        # Any other leader holds these records too, or has deleted them on purpose.
+        doubtful = self._is_damaged(partition.leader) or partition.log.epochs.last > partition.leader_epoch
+        self._cut(offset, restart=True, lost_from=0 if doubtful else partition.log.end)
 
-    def _cut(self, offset: int, *, restart: bool) -> None:
+    def _is_damaged(self, replica: int) -> bool:
+        view = self._context.replicas.view_of(self.partition.topic_id.bytes, self.partition.tp.partition)
+        return view is not None and view.condition is not None and view.condition.is_damaged(replica)
+
+    def _cut(self, offset: int, *, restart: bool, lost_from: int) -> None:
+        """Truncate or drop the log. Committed records from `lost_from` on are copied into a `-stray` folder first."""
         partition = self.partition
         log = partition.log
         self._end_fetch()
@@ -209,7 +231,28 @@ class Following:
         self._truncation = Truncation(
             log, offset, restart=restart, steps=self._context.truncations, done=self._was_cut
         )
-        self._truncation.begin()
+        lost_from = max(lost_from, log.start)
+        if lost_from < partition.high_watermark:
+            salvage(log, lost_from, partial(self._salvaged, lost_from, partition.high_watermark))
+        else:
+            self._truncation.begin()
+
+    def _salvaged(self, first: int, end: int, folder: str | None, error: BaseException | None) -> None:
+        if error is None:
+            self._context.counters.salvaged(end - first)
+            logger.error(
+                "committed records put aside: the leader lacks them",
+                partition=str(self.partition.tp),
+                offsets=f"{first}-{end - 1}",
+                folder=folder,
+                cure="read them with kbroker dump-log, produce again what is needed, then remove the folder",
+            )
+        if self._fetcher is None or self._truncation is None:  # the role has ended
+            return
+        if error is None:
+            self._truncation.begin()
+        else:
+            self._was_cut(error)
 
     def _was_cut(self, error: BaseException | None) -> None:
         self._truncation = None

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from kbroker.replication.frames import DIVERGED, RESTART
 from kbroker.replication.partition import Partition
+from kbroker.storage.spot_checks import check_epochs
 
 
 class Fetch(NamedTuple):
@@ -44,4 +45,15 @@ def correction(partition: Partition, fetch: Fetch, *, in_sync: bool) -> tuple[in
         return RESTART, -1, log.first_batch_offset()
     if epoch != fetch.last_epoch or end < fetch.end:
         return DIVERGED, epoch, end
+    epoch = log.epochs.epoch_at(fetch.end - 1)
+    if fetch.end > log.start and 0 <= epoch < fetch.last_epoch:  # the follower's last epoch is damaged
+        return DIVERGED, epoch, fetch.end
     return None
+
+
+def check_grounds(partition: Partition, fetch: Fetch) -> None:
+    """Raise KafkaError unless the leader's batches bear out the epochs by which `correction` judges a fetch."""
+    log = partition.log
+    if fetch.last_epoch >= 0 and (fetch.last_epoch != log.epochs.last or fetch.end < log.saved_to):
+        end = partition.end_of_epoch(fetch.last_epoch)[1]
+        check_epochs(log, *{fetch.end - 1, end - 1, end})

@@ -10,6 +10,8 @@ from math import inf
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from kbroker.cluster.condition import SOUND, Condition
+
 NOTHING: Final = -1
 
 # Time between two reviews. Delays are counted in reviews, so that a leader that was held up blames no follower.
@@ -28,6 +30,7 @@ class InSyncView(NamedTuple):
     majority: int
     floor: int  # no proposal leaves fewer members: a majority, or a lower min.insync.replicas
     needed: int  # members that a commit needs: the floor, or a higher min.insync.replicas
+    condition: Condition = SOUND
 
 
 class Proposal(NamedTuple):
@@ -57,10 +60,12 @@ class Position:
         "_lag_offset",
         "_near_at",
         "_near_offset",
+        "_repeats",
         "_slow_offset",
         "admitted",
         "broker",
         "broker_epoch",
+        "fetched_from",
         "flushed",
         "lag_reviews",
         "lags",
@@ -75,6 +80,8 @@ class Position:
         )
         self.broker_epoch = NOTHING  # of its fetch; NOTHING without one whose log agrees with the leader's
         self.flushed = 0
+        self.fetched_from = NOTHING  # the offset at which its last fetch began
+        self._repeats = 0  # of fetches from there
         self.lags = False  # unfenced, and behind the leader for replica.lag.time.max.ms
         self.start = 0  # of its log, on its disk
         self.lag_reviews = self.slow_reviews = 0  # for which it has not reached the next two
@@ -92,6 +99,12 @@ class Position:
     def admit(self, directory: UUID | None) -> None:
         """Keep the tombstones that the follower's log in this directory lacks; None: no longer."""
         self.admitted = directory
+
+    def fetch_began(self, offset: int) -> bool:
+        """Take note of a fetch. Return True at the 1st, 2nd, 4th, 8th... repetition of one that has brought nothing."""
+        self._repeats = self._repeats + 1 if offset == self.fetched_from else 0
+        self.fetched_from = offset
+        return self._repeats.bit_count() == 1
 
     def fetch_ended(self) -> None:
         """Take note that the follower does not fetch any more. Its flushed records stay on its disk."""
@@ -139,7 +152,7 @@ class InSyncSet:
     def update(self, view: InSyncView) -> None:
         """Follow the cluster state. A new version decides the proposal, in one way or the other."""
         self.view = view
-        self.is_short = len(view.members) < view.needed
+        self.is_short = len(view.members) < view.needed or bool(view.condition.unproven)  # rule 25b
         if self.proposal is not None and self.proposal.version != view.version:
             self.proposal = None
         known = self.positions
@@ -163,6 +176,13 @@ class InSyncSet:
             if position.flushed < lowest:
                 lowest = position.flushed
         return lowest
+
+    def start_for(self, follower: int, start: int) -> int:
+        """Return the log start that a follower is to take over. A whole replica takes none from a damaged leader."""
+        condition = self.view.condition
+        if condition is SOUND or not condition.is_damaged(self._leader) or condition.is_damaged(follower):
+            return start
+        return 0
 
     def cut(self, end: int) -> None:
         """Take note that a failed write took back the leader's records from `end` on."""
@@ -195,7 +215,7 @@ class InSyncSet:
             if len(view.members) < len(view.replicas):
                 joining = self._joining(facts, start, self._offset_to_join(watermark))
             members = self._staying(facts, [*view.members, *[broker for broker, _ in joining]], flushed)
-            if members != view.members:
+            if members != view.members or (view.condition.unproven and view.serving >= view.floor):
                 proposal = self.proposal = Proposal(view.version, members, joining)
         self._count()
         return proposal
@@ -212,6 +232,7 @@ class InSyncSet:
             if (
                 epoch is None
                 or broker in view.members
+                or not view.condition.may_join(broker, self._leader)
                 or (broker in facts.barred and view.serving >= view.needed)
             ):
                 continue
@@ -221,7 +242,7 @@ class InSyncSet:
                 joining.append((broker, epoch))
             # rule 7b: a position of an earlier life may be of another disk
             elif position.broker_epoch == epoch:
-                if position.flushed >= target and position.start >= start:
+                if position.flushed >= target and position.start >= self.start_for(broker, start):
                     joining.append((broker, epoch))
                 elif position.is_near(target, facts.now):
                     # Under steady load it would always be a little behind: the watermark waits until the next review.

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 from kbroker.cluster.commands import AlterInSync, InSyncChange
+from kbroker.cluster.condition import SOUND
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import PartitionState, Topic
 from kbroker.observe import logs
@@ -73,7 +74,14 @@ class Reviews:
         wanted = min(state.min_insync_replicas(topic.name, view), len(view.replicas) - len(view.adding))
         serving = len(state.shown_isr(view))
         return InSyncView(
-            view.version, view.replicas, view.isr, serving, view.majority, floor, max(floor, wanted)
+            view.version,
+            view.replicas,
+            view.isr,
+            serving,
+            view.majority,
+            floor,
+            max(floor, wanted),
+            view.condition or SOUND,
         )
 
     def new_set(self, topic: Topic, index: int, *, epoch_start: int) -> InSyncSet:

@@ -120,6 +120,17 @@ class Leading:
         """The log's end when this role began."""
         return self.in_sync.epoch_start
 
+    @property
+    def is_damaged(self) -> bool:
+        """Whether the cluster knows of damage in this log, and has no whole member to lead in its place."""
+        return self.in_sync.view.condition.is_damaged(self.partition.leader)
+
+    def may_be_whole_elsewhere(self, offset: int) -> bool:
+        """Tell whether another replica may hold the batch at `offset`, which is damaged here."""
+        positions = self.in_sync.positions
+        whole = [positions[each] for each in self.in_sync.view.condition.whole(positions)]
+        return any(each.fetched_from < 0 or each.flushed > offset for each in whole)
+
     def update(self, view: InSyncView) -> None:
         """Follow the cluster state within the epoch."""
         if view.replicas != self.in_sync.view.replicas:
@@ -215,7 +226,7 @@ class Leading:
     def read_replica(self, rack: str, offset: int) -> int:
         """Return the member that a consumer in `rack` should read `offset` from (KIP-392); -1: the leader."""
         if self._leader.rack_of(self.partition.leader) != rack:
-            for broker in self.in_sync.view.members:
+            for broker in self.in_sync.view.condition.whole(self.in_sync.view.members):
                 feed = self.feeds.get(broker)
                 if (
                     feed is not None

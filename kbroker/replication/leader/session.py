@@ -32,10 +32,11 @@ from kbroker.replication.frames import (
     THROTTLED_RECORDS,
     VERSION,
 )
-from kbroker.replication.leader.divergence import Fetch, correction
+from kbroker.replication.leader.divergence import Fetch, check_grounds, correction
 from kbroker.replication.leader.role import Feed, Leading, role_of
 from kbroker.replication.leader.tombstones import admit
 from kbroker.storage.region import Region
+from kbroker.storage.spot_checks import check_edges
 
 logger = logs.get_logger("replication")
 
@@ -148,6 +149,8 @@ class FollowerSession:
                 self._early[fetch.number] = fetch
                 return
             position = leading.in_sync.positions[self.broker]
+            if not leading.is_damaged:
+                check_grounds(leading.partition, fetch)
             mend = correction(leading.partition, fetch, in_sync=position in leading.in_sync.counted)
             if mend is None and not admit(self._context.state, leading, position, fetch):
                 mend = RESTART, -1, leading.partition.log.first_batch_offset()
@@ -157,6 +160,8 @@ class FollowerSession:
         if mend is not None:
             self._corrections.append(PART.pack(fetch.number, mend[0], mend[1], mend[2], 0, 0, 0))
             return self._ask_turn()
+        if position.fetch_began(fetch.end):  # the follower may have refused what it was sent
+            self._context.checks.read_from(leading.partition, fetch.end)
         feed = Feed(self, fetch.number, leading, position, fetch.end)
         leading.add(feed)
         self._feeds[fetch.number] = feed
@@ -255,13 +260,16 @@ class FollowerSession:
         """Add what a follower lacks of one partition. False: it does not fit, and is the first of the next answer."""
         partition = feed.leading.partition
         log, config = partition.log, partition.config
-        by_leader = by_follower = False
+        by_leader = by_follower = by_repair = False
         room = ANSWER_BYTES_MAX - answer.record_bytes
         if not feed.is_counted:  # members are never throttled: producers wait for them
             index = partition.tp.partition
             by_leader = throttle.names(config.leader_replication_throttled_replicas, index, partition.leader)
             by_follower = throttle.names(config.follower_replication_throttled_replicas, index, self.broker)
             portion = self._portion(by_leader, by_follower)
+            by_repair = _is_repair(feed)
+            if by_repair:
+                portion = min(portion, self._context.repair_throttle.portion(self._context.clock.monotonic()))
             if portion <= 0 and feed.next_offset < log.written:
                 return self._hold(feed)
             room = min(room, portion)
@@ -274,6 +282,11 @@ class FollowerSession:
                 region = log.read(first, up_to=log.written, max_bytes=room, min_one=not answer.record_bytes)
                 if region is not None:
                     offset = log.end_of(region, first)
+                    # The follower checks the order within a part. The newest batches are found without their headers.
+                    if offset != log.written or first < max(
+                        partition.high_watermark, feed.leading.epoch_start
+                    ):
+                        check_edges(log, region, first, gaps=log.may_have_gaps or feed.leading.is_damaged)
                 elif answer.record_bytes:
                     return False
         except KafkaError:  # the log has said why
@@ -284,14 +297,17 @@ class FollowerSession:
             size = region.size
             if by_leader:
                 self._context.leader_throttle.take(size, self._context.clock.monotonic())
+            if by_repair:
+                self._context.repair_throttle.take(size, self._context.clock.monotonic())
             if by_follower:
                 self._follower_portion -= size
             if offset < log.written:
                 self._ready[feed] = None
         if feed.mark_sent(log.start, partition.high_watermark, offset):
             kind = THROTTLED_RECORDS if by_follower else RECORDS
+            start = feed.leading.in_sync.start_for(self.broker, log.start)
             answer.add(
-                PART.pack(feed.number, kind, -1, offset, partition.high_watermark, log.start, size), region
+                PART.pack(feed.number, kind, -1, offset, partition.high_watermark, start, size), region
             )
         return answer.record_bytes < ANSWER_BYTES_MAX
 
@@ -314,6 +330,13 @@ class FollowerSession:
         answer.add(PART.pack(feed.number, RESTART, -1, first, 0, 0, 0), None)
         self.remove(feed)
         return True
+
+
+def _is_repair(feed: Feed) -> bool:
+    """Tell whether a feed copies old records for a repair that no producer waits for. New records are not throttled."""
+    leading = feed.leading
+    repaired = feed.position.broker in leading.in_sync.view.condition.repairs
+    return repaired and feed.next_offset < leading.epoch_start and leading.shortage is None
 
 
 def _first_of(entries: deque[bytes]) -> list[bytes]:

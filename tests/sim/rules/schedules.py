@@ -98,7 +98,9 @@ def a_follower_joins_and_is_elected_before_the_leader_hears_of_it(scene, a, b, c
 
 @aimed_at("4a", STUCK)
 def the_leader_dies_last_and_only_the_followers_return(scene, a, b, c):
-    scene.kill(b, c, a)
+    scene.kill(b)
+    scene.sim.stop(c)  # after a crash it would wait for a (rule 25c)
+    scene.kill(a)
     scene.start(b, c)
     scene.must_take_writes()
 
@@ -353,3 +355,55 @@ def a_copy_with_a_gap_is_recovered_after_a_power_cut(scene, a, b, c):
     c.power_cut("none")
     scene.start(c)
     scene.elect(c)
+
+
+# -- damage
+
+SEGMENT = f"{TOPIC}-0/{0:020}.log"
+
+
+def _find_damage(scene, broker):
+    broker.flip_bit(SEGMENT, -1)
+    broker.process.inside(lambda: broker.node.partitions.replicator.check(scene.partition(broker)))
+
+
+@aimed_at("25a", LOST)
+@aimed_at("25c", LOST)
+def both_members_crash_and_one_loses_its_last_batch(scene, a, b, c):
+    scene.kill(c, b, a)
+    a.flip_bit(SEGMENT, -1)
+    scene.start(a)
+    scene.start(b)
+
+
+@aimed_at("25b", LOST)
+def a_leader_cannot_drop_an_unproven_replica_and_then_loses_a_record(scene, a, b, c):
+    c.power_cut("all")
+    c.start()
+    scene.sim.until(lambda: a.state.topics[TOPIC].partitions[0].condition)
+    scene.cut(a, scene.controller, c)
+    size = len(a.read(SEGMENT))
+    scene.send(a, b"x")
+    scene.sim.break_connections(scene.controller, a)
+    a.power_cut("all")
+    b.power_cut("all")
+    a.shorten(SEGMENT, size)
+    scene.sim.heal()
+    scene.start(a)
+    scene.elect(a)
+
+
+@aimed_at("26a", STUCK)
+def the_leader_finds_damage_that_a_new_follower_would_have_to_copy(scene, a, b, c):
+    _find_damage(scene, a)
+    scene.replace_disk(c)
+    scene.sim.until(lambda: not scene.view.condition, 10, "the repair")
+
+
+@aimed_at("26b", LOST)
+def the_leader_does_not_hear_that_a_follower_has_dropped_its_log(scene, a, b, c):
+    scene.cut(c, a)
+    _find_damage(scene, c)
+    scene.sim.run(2)
+    scene.elect(c)
+    scene.send(c, b"x")

@@ -1,0 +1,76 @@
+"""The start of a broker in a cluster: recovers its replicas, and finds those that the cluster must not trust."""
+
+from __future__ import annotations
+
+from uuid import UUID
+
+from kbroker.cluster.commands import Finding, ReplicaReport
+from kbroker.cluster.condition import SOUND
+from kbroker.cluster.state import PartitionState
+from kbroker.errors import KafkaError
+from kbroker.model import TopicPartition
+from kbroker.node.startup import Progress
+from kbroker.server.services import Services
+from kbroker.storage.log import PartitionLog
+from kbroker.storage.spot_checks import check_last_batch
+
+
+async def damaged_replicas(
+    services: Services, folders: dict[TopicPartition, UUID]
+) -> dict[TopicPartition, UUID]:
+    """Recover the logs that other replicas have too, and return the damaged ones."""
+    state, directory = services.cluster.state, services.directory
+    progress = Progress(services.clock, services.settings.log_dir, len(folders))
+    damaged = {}
+    for number, (tp, topic_id) in enumerate(folders.items()):
+        topic = state.topics.get(tp.topic)
+        if topic is None or topic.id != topic_id or tp.partition >= len(topic.partitions):
+            continue
+        view = topic.partitions[tp.partition]
+        if services.node_id not in view.replicas or len(view.replicas) == 1:
+            continue
+        config = services.settings.topic_config(state.topic_config(tp.topic))
+        for size in directory.opening(tp, topic_id, config, replaceable=True):
+            await progress.at(number, size)
+        if directory.lacks_records(tp):
+            directory.health.damage_found(tp, 0, "it lacks records that were flushed")
+            damaged[tp] = topic_id
+        elif not _ends_well(directory.logs[tp], topic.partitions[tp.partition], services.node_id):
+            damaged[tp] = topic_id
+        await progress.at(number)
+    return damaged
+
+
+def reports(services: Services, damaged: dict[TopicPartition, UUID], *, crashed: bool) -> list[ReplicaReport]:
+    """Return the reports of the damaged logs, and after a crash those of all members' logs (rule 25a)."""
+    found = []
+    for topic, index, view in services.cluster.state.partitions() if crashed or damaged else ():
+        tp = TopicPartition(topic.name, index)
+        log = services.directory.logs.get(tp)
+        end = log.end if log is not None and log.topic_id == topic.id else 0
+        if damaged.get(tp) == topic.id:
+            end = end if log is not None and log.size else 0
+            found.append(ReplicaReport(topic.id, index, Finding.INCOMPLETE, view.leader_epoch, end))
+        elif crashed and len(view.replicas) > 1 and _is_counted_on(view, services.node_id):
+            found.append(ReplicaReport(topic.id, index, Finding.RECOVERED, view.leader_epoch, end))
+    return found
+
+
+def _ends_well(log: PartitionLog, view: PartitionState, node_id: int) -> bool:
+    """Check the batch that gives a log its end and its last epoch: other replicas are compared with both."""
+    try:
+        gap = check_last_batch(log, view.leader_epoch)
+        if gap is None or log.end <= log.saved_to:
+            return True
+        # Either its offset is damaged, or the crash has interrupted the copy of a compacted log.
+        if _is_counted_on(view, node_id):
+            log.health.damage_found(log.tp, 0, f"offsets from {gap} on are missing before its last batch")
+            return False
+        log.truncate_to(gap)
+    except KafkaError:  # the log has said why
+        return False
+    return True
+
+
+def _is_counted_on(view: PartitionState, node_id: int) -> bool:
+    return node_id in view.isr or node_id in (view.condition or SOUND).unproven

@@ -1,0 +1,280 @@
+"""`Repairs`: one broker's part in the repair of damaged replicas, and in elections that compare logs.
+
+A replica reports its damage and loses the lead. The new leader reads its own log. If that is whole, the damaged replica
+leaves the ISR, puts its folder aside and fetches like a new one. The old folder goes once the copy has been read too.
+Each step follows from the cluster's state and the disk, so a repair goes on after any restart.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+from uuid import UUID
+
+from kbroker.cluster import features
+from kbroker.cluster.commands import REPORTS_MAX, Finding, ReplicaReport, ReportReplicas
+from kbroker.cluster.condition import SOUND, Stage
+from kbroker.cluster.leadership import obstacle_to_repair
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.cluster.state import Change, Topic
+from kbroker.errors import KafkaError
+from kbroker.model import NO_BROKER, TopicPartition
+from kbroker.observe import logs
+from kbroker.replication.context import ReplicationContext
+from kbroker.replication.log_checks import LogCheck
+from kbroker.seams import Timer
+from kbroker.storage.directory import LogDirectory
+
+logger = logs.get_logger("replication")
+
+LOOK_SECONDS = 0.5  # between two looks at partitions that wait for something
+TELL_SECONDS = 5.0  # a wait that lasts so long gets a log line
+SPARE_SHARE = 100  # a copy leaves this fraction of the disk free for the other logs
+
+_Key = tuple[UUID, int]
+
+
+@dataclass(slots=True)
+class _Case:
+    """A partition that needs attention."""
+
+    topic: Topic
+    tp: TopicPartition
+    since: float
+    check: LogCheck | None = None
+    damaged_at_start: int | None = None  # the log start offset when the log was last known to be damaged
+    copy_bytes: int = 0  # the room that its copy needs
+    emptied: bool = False
+    told: str = ""
+
+
+class Repairs:
+    """Looks at the partitions in doubt, and reports each next step to the cluster."""
+
+    def __init__(self, context: ReplicationContext, log: ReplicatedLog, directory: LogDirectory) -> None:
+        self._context = context
+        self._log = log
+        self._directory = directory
+        self._cases: dict[_Key, _Case] = {}
+        self._copies: list[_Case] = []  # those that this broker makes now
+        self._broker_epoch: int | None = None  # None before the start and after the stop
+        self._proposing = False
+        self._timer: Timer | None = None
+        self._look_at = inf
+
+    def start(self, broker_epoch: int) -> None:
+        """Take up the repairs that the state and the disk name, and those of damage that is found from now on."""
+        self._broker_epoch = broker_epoch
+        self._directory.health.repair_with(self._damage_found)
+        for tp in sorted(self._directory.health.damaged):
+            self._damage_found(tp)
+        for topic, index, _ in self._context.state.partitions():
+            self._consider(topic, index)
+        for key in [each for each in self._directory.replaced if each not in self._cases]:
+            self._directory.drop_replaced(key, keep=key[0] not in self._context.state.deleted)
+
+    def stop(self) -> None:
+        """Report and change nothing more."""
+        self._broker_epoch = None
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def apply(self, change: Change) -> None:
+        """Follow a change of the cluster's state."""
+        for topic, index in change.partitions_changed if self._broker_epoch is not None else ():
+            self._consider(topic, index)
+
+    def _consider(self, topic: Topic, index: int) -> None:
+        view, replaced = topic.partitions[index], self._directory.replaced
+        if view.condition or view.leader == NO_BROKER or (replaced and (topic.id, index) in replaced):
+            self._open_case(topic, index)
+
+    def _damage_found(self, tp: TopicPartition) -> bool:
+        """Take up a damaged log. Return whether other replicas can repair it."""
+        state = self._context.state
+        topic = state.topics.get(tp.topic)
+        if topic is None or tp.partition >= len(topic.partitions):
+            return False
+        self._open_case(topic, tp.partition)
+        return len(topic.partitions[tp.partition].replicas) > 1 and state.feature_level >= features.REPAIR
+
+    def _open_case(self, topic: Topic, index: int) -> None:
+        if (topic.id, index) not in self._cases:
+            now = self._context.clock.monotonic()
+            self._cases[topic.id, index] = _Case(topic, TopicPartition(topic.name, index), now)
+        self._look_in(0)
+
+    # -- a look at all cases
+
+    def _look_in(self, seconds: float) -> None:
+        clock = self._context.clock
+        if self._broker_epoch is not None and clock.monotonic() + seconds < self._look_at:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._look_at = clock.monotonic() + seconds
+            self._timer = clock.call_at(self._look_at, self._look)
+
+    def _look(self) -> None:
+        self._timer, self._look_at = None, inf
+        if self._proposing or self._broker_epoch is None:
+            return
+        self._cases = {key: case for key, case in self._cases.items() if not self._close(key, case)}
+        if self._cases:
+            self._look_in(LOOK_SECONDS)
+        if self._context.state.feature_level < features.REPAIR or self._directory.health.failed is not None:
+            return
+        self._copies = list(filter(self._is_copied, self._cases.values()))
+        reports: list[ReplicaReport] = []
+        for case in list(self._cases.values()):
+            if len(reports) < REPORTS_MAX and (report := self._report_of(case)) is not None:
+                reports.append(report)
+        if reports:
+            self._proposing = True
+            self._log.propose(
+                ReportReplicas(self._context.node_id, self._broker_epoch, reports), self._reported
+            )
+
+    def _reported(self, result: object, error: BaseException | None) -> None:
+        self._proposing = False
+        self._look_in(LOOK_SECONDS)
+
+    def _close(self, key: _Key, case: _Case) -> bool:
+        """Close a case that needs no more attention, and return whether it was one."""
+        context, directory, view = self._context, self._directory, case.topic.partitions[key[1]]
+        if key[0] not in context.state.topics_by_id or context.node_id not in view.replicas:
+            directory.drop_replaced(key, keep=False)
+        elif (
+            view.condition or view.leader == NO_BROKER or key in directory.replaced or self._has_damage(case)
+        ):
+            return False
+        self._end_check(case)
+        return True
+
+    def _has_damage(self, case: _Case) -> bool:
+        return self._directory.health.is_damaged(case.tp)
+
+    def _is_copied(self, case: _Case) -> bool:
+        view = case.topic.partitions[case.tp.partition]
+        condition = view.condition or SOUND
+        begun = condition.repairs.get(self._context.node_id) in (Stage.RELEASED, Stage.COPYING)
+        return begun and view.leader != NO_BROKER and not condition.is_damaged(view.leader)
+
+    # -- one case
+
+    def _report_of(self, case: _Case) -> ReplicaReport | None:
+        try:
+            finding = self._next_step(case)
+        except (KafkaError, OSError) as error:
+            self._tell(case, "repair waits", str(error))
+            return None
+        if finding is None:
+            return None
+        index, log = case.tp.partition, self._directory.logs.get(case.tp)
+        epoch = case.topic.partitions[index].leader_epoch
+        return ReplicaReport(case.topic.id, index, finding, epoch, log.flushed if log and log.size else 0)
+
+    def _next_step(self, case: _Case) -> Finding | None:
+        own, view = self._context.node_id, case.topic.partitions[case.tp.partition]
+        condition = view.condition or SOUND
+        stage = condition.repairs.get(own)
+        if stage == Stage.RELEASED:
+            self._empty(case)
+            return Finding.EMPTIED
+        case.emptied = False
+        if stage != Stage.DAMAGED and self._has_damage(case):
+            self._end_check(case)
+            return Finding.DAMAGED if len(view.replicas) > 1 else None
+        if view.leader == NO_BROKER:
+            return self._without_leader(case)
+        if stage == Stage.DAMAGED:
+            return self._while_damaged(case)
+        if view.leader == own and condition.damaged and condition.source != own:
+            return Finding.WHOLE if self._is_whole(case) else None
+        if own not in view.isr or (case.topic.id, case.tp.partition) not in self._directory.replaced:
+            self._end_check(case)
+        elif self._is_whole(case):
+            self._finish(case)
+        return None
+
+    def _without_leader(self, case: _Case) -> Finding | None:
+        own, view = self._context.node_id, case.topic.partitions[case.tp.partition]
+        condition = view.condition or SOUND
+        if own in condition.unproven or condition.is_damaged(own):
+            absent = [
+                str(each) for each in view.isr or view.replicas if each not in self._context.state.unfenced
+            ]
+            self._tell(
+                case,
+                "partition has no leader: this replica may lack committed records",
+                f"start broker {' or '.join(absent)}, or accept a loss with unclean.leader.election.enable=true",
+            )
+        return None if condition.has_end_of(own) or own in condition.whole(view.isr) else Finding.OFFERED
+
+    def _while_damaged(self, case: _Case) -> Finding | None:
+        context, view = self._context, case.topic.partitions[case.tp.partition]
+        is_member, log = context.node_id in view.isr, context.replicas.hosted(*case.tp).log
+        obstacle = obstacle_to_repair(context.state, case.topic, view, context.node_id)
+        if obstacle is None and is_member and self._copies:
+            obstacle = "this broker repairs one replica at a time"
+        if obstacle is None and not self._has_room(log.size):
+            obstacle = (
+                "the disk has no room for a second copy: free some space, or stop and remove the folder"
+            )
+        if obstacle is None:
+            case.copy_bytes = log.size
+            self._copies.append(case)
+            return Finding.READY
+        self._tell(case, "repair waits", obstacle)
+        return Finding.WHOLE if is_member and self._has_healed(case, log.start) else None
+
+    def _has_room(self, size: int) -> bool:
+        disk, path = self._directory.disk, self._directory.path
+        needed = size + sum(each.copy_bytes for each in self._copies)
+        return disk.free_bytes(path) >= needed + min(needed, disk.total_bytes(path) // SPARE_SHARE)
+
+    def _has_healed(self, case: _Case, start: int) -> bool:
+        """Tell whether the damage is gone: retention has deleted it, or its file was restored before this start."""
+        if case.damaged_at_start is None and self._has_damage(case):
+            case.damaged_at_start = start
+        if case.damaged_at_start == start:
+            self._end_check(case)
+        elif self._is_whole(case):
+            self._directory.health.forget(case.tp)
+            case.damaged_at_start = None
+            return True
+        elif case.check is not None and case.check.whole is False:
+            case.damaged_at_start = start
+        return False
+
+    def _empty(self, case: _Case) -> None:
+        if not case.emptied:
+            self._end_check(case)
+            self._context.replicas.replace(case.topic, case.tp.partition)
+            case.emptied, case.damaged_at_start = True, None
+            logger.warning("repair begins: the replica is copied from its leader", partition=str(case.tp))
+
+    def _finish(self, case: _Case) -> None:
+        log = self._context.replicas.hosted(*case.tp).log
+        # Gaps in a topic that is not compacted may be records that only the old files hold.
+        keep = log.may_have_gaps and not log.config.compacted
+        self._directory.drop_replaced((case.topic.id, case.tp.partition), keep=keep)
+        self._end_check(case)
+        self._context.counters.repaired()
+        logger.info("replica repaired", partition=str(case.tp))
+
+    def _is_whole(self, case: _Case) -> bool:
+        """Have the whole log read, and tell whether that has ended without damage."""
+        if case.check is None:
+            partition = self._context.replicas.hosted(*case.tp)
+            case.check = self._context.checks.read_all(partition, lambda: self._look_in(0))
+        return bool(case.check.whole)
+
+    def _end_check(self, case: _Case) -> None:
+        if case.check is not None:
+            case.check.cancel()
+            case.check = None
+
+    def _tell(self, case: _Case, event: str, why: str) -> None:
+        if why != case.told and self._context.clock.monotonic() >= case.since + TELL_SECONDS:
+            case.told = why
+            logger.warning(event, partition=str(case.tp), why=why)

@@ -1,0 +1,55 @@
+"""Copies the end of a log into a `-stray` folder, before a truncation removes records that were committed."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
+
+from kbroker.seams import Disk, File
+from kbroker.storage import retention, scan
+from kbroker.storage.folder import name_beside
+from kbroker.storage.log import PartitionLog
+from kbroker.storage.removal import remove_tree
+from kbroker.storage.segment import STRAY, segment_name
+
+_Span = tuple[int, File, int, int]  # a base offset, a segment's file, and two positions in it
+
+
+def salvage(log: PartitionLog, offset: int, done: Callable[[str | None, BaseException | None], None]) -> None:
+    """Copy the batches from `offset` on in a thread. Call `done` with the new folder once it is durable."""
+    context, spans = log.context, []
+    try:
+        for segment in log.segments[retention.below(log.segments, offset) :]:
+            base, position = segment.base, 0
+            if offset > base:
+                with suppress(scan.Damaged):
+                    base, position = segment.boundary_of(offset)
+            if position < segment.file.size:
+                spans.append((base, segment.file, position, segment.file.size))
+    except OSError as error:
+        return done(None, error)
+    folder = f"{context.path}/{name_beside(log.tp, STRAY, context.random)}"
+    context.threads.run(partial(_copy, context.disk, spans, folder), done)
+
+
+def _copy(disk: Disk, spans: list[_Span], folder: str) -> str:
+    directory, size = folder.rpartition("/")[0], sum(end - at for _, _, at, end in spans)
+    if disk.free_bytes(directory) < size:
+        raise OSError(errno.ENOSPC, f"{size} bytes of committed records must be put aside: free some space")
+    disk.mkdir(folder)
+    try:
+        buffer = memoryview(bytearray(scan.SLICE_BYTES))
+        for base, source, at, end in spans:
+            with closing(disk.open(f"{folder}/{segment_name(base)}.log", create=True)) as copy:
+                while at < end and (count := source.read_into(buffer[: end - at], at)):
+                    copy.append([buffer[:count]])
+                    at += count
+                copy.sync()
+        disk.sync_dir(folder)
+        disk.sync_dir(directory)
+    except OSError:
+        remove_tree(disk, folder)
+        raise
+    return folder

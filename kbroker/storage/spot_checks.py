@@ -1,0 +1,91 @@
+"""Checks of the few batch headers on which a decision of replication rests. No CRC covers offsets, epochs or indexes.
+
+Each check reports the damage that it finds to its log, and raises that log's KafkaError.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import islice, pairwise
+
+from kbroker.storage import scan
+from kbroker.storage.log import PartitionLog
+from kbroker.storage.missing_segments import last_batches
+from kbroker.storage.region import Region, base_offset_at
+from kbroker.storage.segment import Segment
+
+
+def check_edges(log: PartitionLog, region: Region, offset: int, *, gaps: bool) -> None:
+    """Check that a reader from `offset` on skips no batch before a region or behind it. `gaps`: the log may have some."""
+    with _reporting(log):
+        number = _segment_of(log, offset)
+        if (base := base_offset_at(region.file, region.at)) > offset:
+            if not gaps:
+                raise scan.Damaged(region.at, f"offsets {offset} to {base - 1} are missing")
+            _check_gap(log.segments[number], offset)
+        while log.segments[number].file is not region.file:
+            number += 1
+        behind = list(islice(_headers(log.segments[number], region.at + region.size), 2))
+        end = log.segments[number + 1].base if number + 1 < len(log.segments) else log.end
+        if behind and behind[0].last >= (behind[1].base if behind[1:] else end):
+            raise scan.Damaged(behind[0].position, f"the batch at offset {behind[0].base} overlaps the next")
+
+
+def check_epochs(log: PartitionLog, *offsets: int) -> None:
+    """Check that the batches at these offsets have the leader epochs that `leader-epoch-checkpoint` gives them."""
+    with _reporting(log):
+        for offset in offsets:
+            region = log.read(offset, up_to=log.written, max_bytes=0) if offset >= log.start else None
+            if region is not None:
+                _check_epoch(log, next(scan.walk(region.file, region.at, region.at + region.size)))
+
+
+def check_last_batch(log: PartitionLog, leader_epoch: int) -> int | None:
+    """Check the epoch of a recovered log's last batch. Return the first offset of a gap before that batch, if any."""
+    segment = next((each for each in reversed(log.segments) if each.size), None)
+    if segment is None or log.start == log.end:
+        return None
+    with _reporting(log):
+        *before, last = last_batches(log.context.disk, *segment.paths[:2])
+        if last.last >= log.start:
+            _check_epoch(log, last)
+        if last.epoch > leader_epoch:
+            raise scan.Damaged(last.position, f"leader epoch {last.epoch} has not begun")
+    expected = before[0].last + 1 if before else segment.base
+    return expected if last.base > expected else None
+
+
+def _check_epoch(log: PartitionLog, batch: scan.BatchHeader) -> None:
+    for offset in (max(batch.base, log.start), batch.last):
+        if (noted := log.epochs.epoch_at(offset)) != batch.epoch:
+            why = f"offset {offset} has leader epoch {batch.epoch}, and leader-epoch-checkpoint says {noted}"
+            raise scan.Damaged(batch.position, why)
+
+
+def _check_gap(segment: Segment, offset: int) -> None:
+    """Check that the batches before a gap at `offset` rise: one with too low an offset would look like a gap."""
+    for batch, following in pairwise(_headers(segment, segment.indexed_position(offset - 1))):
+        if following.base <= batch.last or batch.base < segment.base:
+            raise scan.Damaged(following.position, f"offset {following.base} comes after {batch.last}")
+        if following.last >= offset:
+            return
+
+
+def _headers(segment: Segment, position: int) -> Iterator[scan.BatchHeader]:
+    return scan.walk(segment.file, position, min(segment.size, segment.file.size))
+
+
+def _segment_of(log: PartitionLog, offset: int) -> int:
+    return max(bisect_right(log.segments, offset, key=lambda each: each.base) - 1, 0)
+
+
+@contextmanager
+def _reporting(log: PartitionLog) -> Iterator[None]:
+    try:
+        yield
+    except scan.Damaged as error:
+        raise log.damaged(error) from error
+    except OSError as error:
+        raise log.unreadable(error) from error
