@@ -42,7 +42,7 @@ def stack():
 
 @pytest.fixture(scope="module")
 def unused_targets(tmp_path_factory):
-    with scraping(len(RULES) + 6, tmp_path_factory.mktemp("prometheus")) as targets:
+    with scraping(len(RULES) + 8, tmp_path_factory.mktemp("prometheus")) as targets:
         yield targets
 
 
@@ -293,6 +293,23 @@ def test_a_broker_that_stays_reports_the_loss_of_another_and_then_of_the_majorit
     eventually(lambda: prometheus.is_quiet("KbrokerNoController"), "two brokers have a controller")
     cluster.kill(1)
     assert "majority" in prometheus.fired("KbrokerNoController")
+
+
+def test_records_that_an_unclean_leader_lacks_are_put_aside(watched_cluster):
+    cluster, clients, targets = watched_cluster
+    cluster.create_topic("orders", 1, {"unclean.leader.election.enable": "true"}, replication_factor=2)
+    leader = cluster.leader_of("orders")
+    assert ErrorCode.NONE == produce(clients[leader], "orders", acks=-1)
+    [follower] = [id for id in range(3) if id != leader and (cluster[id].data_dir / "orders-0").exists()]
+    cluster.stop(leader)
+    cluster.stop(follower)
+    shutil.rmtree(cluster[follower].data_dir / "orders-0")
+    cluster.start(follower)
+    assert follower == cluster.leader_of("orders")
+
+    cluster.start(leader)
+
+    assert "committed offsets aside" in targets[leader].fired("KbrokerRecordsPutAside")
 
 
 def test_a_group_whose_leader_sends_no_assignment_keeps_rebalancing(watched):

@@ -143,12 +143,25 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A read has met a damaged segment
+          summary: A log is damaged
           description: >-
             {{ $labels.instance }} cannot read parts of {{ $value }} of its partitions.
           runbook: >-
-            The log names the partition. Check the disk, find the file with `kbroker dump-log --verify`, and restore a
-            backup or move consumers past the segment. The alert ends with a restart.
+            The log names the partition. Check the disk. A cluster repairs the replica, or logs `repair waits` with the fix.
+            With one replica, restore the file from a backup or move consumers past the segment, then restart.
+
+      - alert: KbrokerRecordsPutAside
+        expr: kbroker_committed_offsets_put_aside_total > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: A leader lacks committed records
+          description: >-
+            {{ $labels.instance }} has put {{ $value }} committed offsets aside.
+          runbook: >-
+            The line `committed records put aside` names the folder. Read it with `kbroker dump-log`, and produce again
+            what is needed. The alert ends with a restart.
 
       - alert: KbrokerCompactionStopped
         expr: kbroker_uncleanable_partitions > 0
