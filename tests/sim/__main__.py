@@ -8,73 +8,113 @@ import os
 import sys
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
-from tests.sim.runs.faults import KINDS
-from tests.sim.runs.run import FAULT_SECONDS, WORK, Outcome, run_seed
+from tests.sim.faults.damage import FILE_WEIGHTS, MOMENTS
+from tests.sim.faults.kinds import DEFAULT, GROUPS, KINDS, STAYING, kinds_named
+from tests.sim.runs.run import FAULT_SECONDS, STAYING_SHARE, WORK, Outcome, run_seed
 
-# Fewer seeds may miss a kind of fault by chance.
-COVERING_SEEDS_MIN = 50
+# Fewer seeds may miss a kind of fault or work by chance.
+COVERING_SEEDS_MIN = 150
+# The same for each kind of damaged file, and each kind of fault that stays.
+DETAILED_SEEDS_MIN = 1500
 PROGRESS_SEEDS = 50
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
-    parser.add_argument("--seeds", type=int, default=200, help="number of runs (default: 200)")
-    parser.add_argument("--first", type=int, default=0, help="the first seed (default: 0)")
-    parser.add_argument("--seed", type=int, help="run only this seed, and print its log")
-    parser.add_argument(
-        "--seconds", type=float, default=FAULT_SECONDS, help="simulated time of faults in each run"
-    )
-    parser.add_argument(
-        "--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)"
-    )
-    given = parser.parse_args()
-    if min(given.seeds, given.jobs) < 1:
-        parser.error("--seeds and --jobs must be at least 1")
-    began, run = time.monotonic(), partial(_run_and_collect, fault_seconds=given.seconds)
+    given = _arguments()
+    began = time.monotonic()
+    run = partial(run_seed, kinds=given.faults, fault_seconds=given.seconds, staying_share=given.staying)
     outcomes = []
     if given.seed is not None:
-        outcomes.append(run_seed(given.seed, fault_seconds=given.seconds, show_log=True))
+        outcomes.append(run(given.seed, show_log=True))
         print(f"digest of all traffic: {outcomes[0].digest}")
     else:
         with ProcessPoolExecutor(given.jobs, initializer=gc.freeze) as pool:
-            for outcome in pool.map(run, range(given.first, given.first + given.seeds)):
+            for outcome in pool.map(
+                partial(_run_and_collect, run), range(given.first, given.first + given.seeds)
+            ):
                 outcomes.append(outcome)
                 if outcome.failure:
                     print(f"seed {outcome.seed}: {outcome.failure}", flush=True)
                 if not len(outcomes) % PROGRESS_SEEDS:
                     print(f"{len(outcomes):,} of {given.seeds:,} seeds run", flush=True)
-    passed = report(outcomes, given.seconds)
+    passed = report(outcomes, given.faults, staying=given.staying > 0)
     print(f"{'passed' if passed else 'FAILED'} in {time.monotonic() - began:.0f} s")
     return 0 if passed else 1
 
 
-def report(outcomes: Sequence[Outcome], fault_seconds: float) -> bool:
+def report(outcomes: Sequence[Outcome], kinds: Sequence[str], *, staying: bool = True) -> bool:
     """Print the sums of all runs. Return whether none has failed, and no kind of fault or work is missing."""
     counts = sum((each.counts for each in outcomes), Counter())
-    for title, names in (
-        ("Faults that took effect while requests were under way", KINDS),
-        ("Work done", WORK),
+    stayed = [f"staying {kind}" for kind in kinds if staying and kind in STAYING]
+    damaged = [
+        f"damaged {each}" for each in (*MOMENTS, *FILE_WEIGHTS) if GROUPS["damage"].keys() <= set(kinds)
+    ]
+    missing = []
+    for title, names, seeds_min in (
+        ("Faults that took effect while requests were under way", kinds, COVERING_SEEDS_MIN),
+        ("Faults that stayed while liveness was checked", stayed, DETAILED_SEEDS_MIN),
+        ("Damage, by the broker's state and by file", damaged, DETAILED_SEEDS_MIN),
+        ("Work done", WORK if tuple(kinds) == DEFAULT else (), COVERING_SEEDS_MIN),
     ):
-        print(f"{title}:", *(f"{counts[name]:9,} {name}" for name in names), sep="\n")
+        missing += [name for name in names if not counts[name] and len(outcomes) >= seeds_min]
+        _print_counts(title, {name: counts.pop(name, 0) for name in names})
+    _print_counts("Also counted", dict(sorted(counts.items())))
     hours, steps = sum(each.seconds for each in outcomes) / 3600, sum(each.steps for each in outcomes)
     failed = [each.seed for each in outcomes if each.failure]
     print(f"seeds: {len(outcomes):,}, failed: {len(failed)}, simulated hours: {hours:.2f}, events: {steps:,}")
     if failed:
-        print(f"to see a log: python -m tests.sim --seed {failed[0]} --seconds {fault_seconds:g}")
-    missing = [name for name in (*KINDS, *WORK) if not counts[name] and len(outcomes) >= COVERING_SEEDS_MIN]
+        print(f"to see a log, add --seed {failed[0]} to the command: python -m tests.sim")
     if missing:
         print(f"never happened: {', '.join(missing)}")
     return not failed and not missing
 
 
-def _run_and_collect(seed: int, fault_seconds: float) -> Outcome:
+def _arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
+    add = parser.add_argument
+    add("--seeds", type=int, default=200, help="number of runs (default: 200)")
+    add("--first", type=int, default=0, help="the first seed (default: 0)")
+    add("--seed", type=int, help="run only this seed, and print its log")
+    add("--seconds", type=float, default=FAULT_SECONDS, help="simulated time of faults in each run")
+    add(
+        "--faults",
+        type=_kinds,
+        default=DEFAULT,
+        help=f"kinds of faults, with commas, or groups: {', '.join(GROUPS)}",
+    )
+    add(
+        "--staying",
+        type=float,
+        default=STAYING_SHARE,
+        help="share of the runs of three brokers that check liveness (default: %(default)s)",
+    )
+    add("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
+    given = parser.parse_args()
+    if min(given.seeds, given.jobs) < 1:
+        parser.error("--seeds and --jobs must be at least 1")
+    return given
+
+
+def _kinds(text: str) -> tuple[str, ...]:
+    try:
+        return kinds_named(name.strip() for name in text.split(","))
+    except KeyError as error:
+        raise argparse.ArgumentTypeError(f"{error} is none of: {', '.join([*GROUPS, *KINDS])}") from None
+
+
+def _print_counts(title: str, counts: dict[str, int]) -> None:
+    if counts:
+        print(f"{title}:", *(f"{count:9,} {name}" for name, count in counts.items()), sep="\n")
+
+
+def _run_and_collect(run: Callable[[int], Outcome], seed: int) -> Outcome:
     """Run a seed, and collect garbage only afterwards: nearly all objects live as long as their run."""
     gc.disable()
-    outcome = run_seed(seed, fault_seconds=fault_seconds)
+    outcome = run(seed)
     gc.collect()
     return outcome
 

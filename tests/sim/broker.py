@@ -60,6 +60,9 @@ class SimBroker:
         self.clock_rate = 1.0  # of the monotonic clock; read at each start
         self.observers: list[Callable[[SimBroker], None]] = []  # called after each event of the process
         self.lost_disks: list[SimDisk] = []  # as they were before each loss or damage
+        self.damaged: list[str] = []  # files that the checks must not trust until their repair has ended
+        self.on_failure: Callable[[SimBroker], None] | None = None  # the process has ended by itself
+        self._asked_to_stop = False
         self._network = network
         self._scheduler = network.scheduler
         self._random = network.scheduler.random
@@ -101,12 +104,13 @@ class SimBroker:
         self.threads = SimThreads(self.process, lambda: self._random.random() * self.disk_seconds / 2)
         self._stopping = asyncio.Event()
         self.node = self.process.inside(self._build)
-        self.running, self.error = True, None
+        self.running, self.error, self._asked_to_stop = True, None, False
         self.process.create_task(self._serve()).add_done_callback(self._exited)
 
     def stop(self) -> None:
         """Send SIGTERM. `running` is False when the broker has stopped."""
         self._note("SIGTERM")
+        self._asked_to_stop = True
         self._stopping.set()
 
     def kill(self) -> None:
@@ -273,6 +277,8 @@ class SimBroker:
         self.error = task.result()
         self._note(f"exit: {self.error or 'stopped'}")
         self._end(silently=False)
+        if self.on_failure is not None and not self._asked_to_stop:
+            self.on_failure(self)
 
     def _end(self, *, silently: bool) -> None:
         if not self.running:

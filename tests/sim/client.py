@@ -66,6 +66,8 @@ class SimClient:
         self.name = name
         self.timeout_seconds = 10.0  # of one request
         self.retry_seconds = 45.0  # of one call
+        self.takes_turns = False  # asks no broker for metadata twice in a row, as a client that backs off
+        self._last_asked: SimBroker | None = None
         self._net = net
         self._scheduler = net.network.scheduler
         self._brokers = brokers
@@ -136,7 +138,10 @@ class SimClient:
     def any_broker(self) -> SimBroker:
         """Return a broker whose process responds. Spares a run the time-outs by which a stock client finds one."""
         awake = [each for each in self._brokers if each.running and not each.paused]
-        return self._scheduler.random.choice(awake or self._brokers)
+        if self.takes_turns and self._last_asked in awake and len(awake) > 1:
+            awake.remove(self._last_asked)
+        self._last_asked = self._scheduler.random.choice(awake or self._brokers)
+        return self._last_asked
 
     def forget_routes(self) -> None:
         self._routes.clear()

@@ -11,7 +11,7 @@ import pytest
 
 from tests.sim.__main__ import COVERING_SEEDS_MIN, report
 from tests.sim.defects import planted
-from tests.sim.runs.faults import KINDS
+from tests.sim.faults.kinds import KINDS
 from tests.sim.runs.run import WORK, Outcome, run_seed
 
 
@@ -46,9 +46,9 @@ def test_a_seed_gives_the_same_traffic_in_another_process_with_other_hashes():
 def test_runs_fail_if_one_kind_of_fault_never_took_effect(capsys):
     counts = Counter([*KINDS, *WORK])
     outcomes = [Outcome(seed, 1.0, 1, counts, "", None) for seed in range(COVERING_SEEDS_MIN)]
-    assert report(outcomes, 1.0)
+    assert report(outcomes, KINDS)
 
     del counts["pause"]
 
-    assert not report(outcomes, 1.0)
+    assert not report(outcomes, KINDS)
     assert "never happened: pause" in capsys.readouterr().out

@@ -73,6 +73,7 @@ class MemoryFile:
     def append(self, parts: Sequence[Buffer]) -> None:
         raw = b"".join(parts)
         inode = self._open()
+        inode.data += bytes(max(0, self.size - len(inode.data)))  # pwrite leaves a hole in a shortened file
         disk = self._disk
         room = disk.capacity - disk.used() if disk.capacity is not None else len(raw)
         fits = raw[: max(room, 0)]

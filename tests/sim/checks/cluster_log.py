@@ -17,6 +17,7 @@ from tests.sim.cluster import SimCluster
 from tests.sim.world.scheduler import Violation, require
 
 JOURNAL_FOLDER, JOURNAL = "cluster", "raft.journal"
+JOURNAL_PATH = f"{JOURNAL_FOLDER}/{JOURNAL}"
 
 
 class StateCheck:
@@ -74,7 +75,7 @@ def checking_raft_messages(sim: SimCluster) -> Iterator[None]:
     def checked_transmit(outbox: Outbox, to: int, message: messages.Message) -> None:
         if isinstance(message, messages.Vote | messages.Appended) and sim.scheduler.current.alive:
             sender = next(each for each in sim.brokers if each.name == sim.scheduler.current.name)
-            if not _is_on_disk(sender, to, message):
+            if JOURNAL_PATH not in sender.damaged and not _is_on_disk(sender, to, message):
                 sim.scheduler.fail(Violation(f"sent before its fsync: {message} of {sender}"))
         transmit(outbox, to, message)
 

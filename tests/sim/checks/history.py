@@ -12,6 +12,7 @@ class History:
     def __init__(self, name: str, *, compacted: bool) -> None:
         self.name = name
         self.records: list[Record] = []  # the index is the offset
+        self.epochs: list[int] = []  # the leader epoch in the batch of each record
         self.deleted_before = 0  # a client has asked for that
         self.forfeited = False  # its only replica has lost its disk, so nothing is promised any more
         self.compacted = compacted
@@ -29,10 +30,12 @@ class History:
     def require(self, holds: object, harm: str, details: str) -> None:
         require(holds or self.forfeited, f"{harm}: {self.name}: {details}")
 
-    def commit(self, records: Sequence[Record], epoch: int) -> None:
+    def commit(self, records: Sequence[Record], written_in: int, epoch: int) -> None:
+        """Add the records of a batch, which the leader of `epoch` has committed."""
         for record in records:
             if record.offset == self.end:
                 self.records.append(record)
+                self.epochs.append(written_in)
                 self._last_offsets[record.key] = record.offset
                 self._ends[epoch] = self.end
 
@@ -47,6 +50,12 @@ class History:
                 self.require(self._may_be_gone(expected), "record lost", f"{reader} lacks {expected}")
             elif record != expected:
                 self.require(False, "two values at one offset", f"{reader} has {record}, not {expected}")
+
+    def check_values(self, reader: object, records: Sequence[Record]) -> None:
+        """Check that a whole compacted log gives each key its last value, and none to a deleted key."""
+        for key, value in {record.key: record.value for record in records}.items():
+            last = self.records[self._last_offsets[key]]
+            self.require(value == last.value, "deleted key is back", f"{reader} has {value} and lacks {last}")
 
     def check_acknowledged(self, offset: int, values: Sequence[bytes]) -> None:
         there = [record.value for record in self.records[offset : offset + len(values)]]

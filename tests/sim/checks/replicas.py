@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from struct import Struct
 
+from kbroker.errors import ProtocolError
 from kbroker.protocol.records import Record
 from kbroker.replication.partition import Partition
 from tests.sim.broker import DATA_DIR, SimBroker
+from tests.sim.checks.files import BATCH_HEAD, batches_in, has_damaged_segment, partition_of, segment_files
 from tests.sim.checks.history import History
 from tests.sim.client import records_in
 from tests.sim.cluster import SimCluster
-
-# Base offset, length of the rest, and last offset delta of a record batch.
-BATCH_HEAD = Struct(">qi11xi")
-LENGTH_END = 12
 
 
 class ReplicaCheck:
     """Records below a watermark are on a majority of disks and equal on all replicas. A new leader has all of them.
 
-    Topics are known by name, so a test that uses this check gives no name to two topics.
+    Topics are known by name, so a test that uses this check gives no name to two topics. A replica with a segment in
+    `SimBroker.damaged` is judged by what it commits and serves, and by its files only after its repair.
     """
 
     def __init__(self, sim: SimCluster) -> None:
@@ -35,10 +33,32 @@ class ReplicaCheck:
         """Check all that the replicas hold again: compaction or a truncation may have harmed what was checked."""
         for broker in self._sim.brokers:
             for partition in broker.node.partitions if broker.serving else ():
-                self._check_readable(broker, partition, 0)
+                history, records = self._history_of(partition), self._check_readable(broker, partition, 0)
+                if history.compacted and partition.high_watermark == history.end:
+                    history.check_values(broker, records)
+
+    def is_repaired(self, broker: SimBroker) -> bool:
+        """Tell whether the files of a broker's damaged replicas hold all committed records again, and no damage."""
+        for tp in filter(None, map(partition_of, broker.damaged)):
+            if (partition := broker.node.partitions.if_open(*tp)) is None:
+                continue
+            history, files = self._history_of(partition), segment_files(broker, tp)
+            batches = list(batches_in(files, 0, partition.log.end))
+            if list(map(len, files)) != [each.file.size for each in partition.log.segments]:
+                return False
+            if sum(map(len, batches)) != sum(map(len, files)):
+                return False
+            try:
+                records = [each for batch in batches for each in self._records_of(broker, history, batch)]
+                history.check_read(broker, records, 0, history.end)
+            except (AssertionError, ProtocolError):
+                return False
+            if partition.log.end < history.end and not history.forfeited:
+                return False
+        return True
 
     def _history_of(self, partition: Partition) -> History:
-        key = (partition.tp.topic, partition.tp.partition)
+        key = _key(partition)
         if key not in self.histories:
             self.histories[key] = History(str(partition.tp), compacted=partition.config.compacted)
         return self.histories[key]
@@ -60,26 +80,46 @@ class ReplicaCheck:
         history = self._history_of(partition)
         committed, end = history.end_before(partition.leader_epoch), partition.log.end
         history.require(
-            end >= committed, "record lost", f"{broker} leads with the end {end}, below {committed}"
+            end >= committed or has_damaged_segment(broker, _key(partition)),
+            "record lost",
+            f"{broker} leads with the end {end}, below {committed}",
         )
 
-    def _check_readable(self, broker: SimBroker, partition: Partition, start: int) -> None:
+    def _check_readable(self, broker: SimBroker, partition: Partition, start: int) -> list[Record]:
         history, end = self._history_of(partition), partition.high_watermark
         flushed = partition.log.flushed
         history.require(
             end <= flushed, "readable before its fsync", f"{broker} has flushed {flushed} of {end}"
         )
+        files: Iterable[bytes] = _open_segments(broker, partition, start)
+        if has_damaged_segment(broker, _key(partition)):
+            topic = broker.state.topics_by_id.get(partition.topic_id)
+            if end <= max(history.end, partition.log.start) or topic is None:
+                return []
+            members = set(topic.partitions[partition.tp.partition].isr) - {broker.id}
+            history.require(members, "not on a majority of disks", f"{broker} commits {end} alone")
+            start, files = history.end, segment_files(self._sim[min(members)], _key(partition))
         records: list[Record] = []
-        for batch in _batches(broker, partition, start, end):
-            found = [each for each in _decoded(batch) if max(start, partition.log.start) <= each.offset < end]
+        first = max(start, partition.log.start)
+        for batch in batches_in(files, start, end):
+            found = [each for each in self._records_of(broker, history, batch) if first <= each.offset < end]
             if found and found[-1].offset >= history.end:
                 self._check_durable(broker, partition, batch)
-                history.commit(found, partition.leader_epoch)
+                history.commit(found, BATCH_HEAD.unpack_from(batch)[2], partition.leader_epoch)
             records += found
         history.check_read(broker, records, start, end)
+        return records
+
+    def _records_of(self, broker: SimBroker, history: History, batch: bytes) -> list[Record]:
+        """Decode a batch, and check its leader epoch, which no CRC covers."""
+        base, _, epoch, _ = BATCH_HEAD.unpack_from(batch)
+        if 0 <= base < history.end and epoch != history.epochs[base]:
+            details = f"{broker} has the leader epoch {epoch} at {base}, not {history.epochs[base]}"
+            history.require(False, "two values at one offset", details)
+        return _decoded(batch)
 
     def _check_durable(self, broker: SimBroker, partition: Partition, batch: bytes) -> None:
-        """Check a batch that becomes readable. A copy on a disk that was lost since it was made counts."""
+        """Check a batch that becomes readable. A copy on a disk that was lost or damaged since it was made counts."""
         topic = broker.state.topics_by_id.get(partition.topic_id)
         if topic is None or any(each.opened and topic.id in each.state.deleted for each in self._sim.brokers):
             return
@@ -91,7 +131,8 @@ class ReplicaCheck:
         holders = [
             each.id
             for each in self._sim.brokers
-            if any(
+            if has_damaged_segment(each, _key(partition))
+            or any(
                 batch in data
                 for disk in (each.disk, *each.lost_disks)
                 for data in disk.synced_files(folder).values()
@@ -104,19 +145,15 @@ class ReplicaCheck:
         )
 
 
-def _batches(broker: SimBroker, partition: Partition, start: int, end: int) -> Iterator[bytes]:
-    """Yield the batches in a replica's files that hold offsets from `start` to `end`."""
+def _key(partition: Partition) -> tuple[str, int]:
+    return partition.tp.topic, partition.tp.partition
+
+
+def _open_segments(broker: SimBroker, partition: Partition, start: int) -> Iterator[bytes]:
+    """Yield the files of a replica's segments, from the one with the offset `start` on."""
     segments = partition.log.segments
     first = max((at for at, segment in enumerate(segments) if segment.base <= start), default=0)
-    for segment in segments[first:]:
-        data, at = broker.disk.read(segment.file.path) if segment.file.size else b"", 0
-        while at + BATCH_HEAD.size <= len(data):
-            base, length, delta = BATCH_HEAD.unpack_from(data, at)
-            if base >= end:
-                return
-            if base + delta >= start:
-                yield data[at : at + LENGTH_END + length]
-            at += LENGTH_END + length
+    return (broker.disk.read(each.file.path) for each in segments[first:] if each.file.size)
 
 
 _decoded = lru_cache(maxsize=1024)(records_in)

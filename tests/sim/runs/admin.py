@@ -89,9 +89,9 @@ class Moves(Workload):
 
     async def step(self) -> None:
         tp, at, kind = self.random.choice(self._partitions), self.client.any_broker(), self.random.random()
-        if kind < 0.4:
+        if kind < 0.4 and not self.stage.keeps_replicas:
             await self.attempt(self._reassign(tp), ErrorCode.INVALID_REPLICA_ASSIGNMENT)
-        elif kind < 0.6:
+        elif 0.4 <= kind < 0.6:
             cancel = self.client.reassign(*tp, None, at=at)
             await self.attempt(
                 cancel, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, ErrorCode.INVALID_REPLICA_ASSIGNMENT

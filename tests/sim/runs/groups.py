@@ -8,7 +8,7 @@ from functools import partial
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages import groups
-from tests.sim.client import EARLIEST, checked, records_in
+from tests.sim.client import EARLIEST, checked
 from tests.sim.runs.stage import Stage, Workload
 from tests.sim.world.scheduler import require
 
@@ -139,18 +139,14 @@ class Member(Workload):
         client, tp, position = self.client, (self._topic, partition), self._positions[partition]
         leader = await client.leader(*tp)
         try:
-            records = records_in(
-                (await client.fetch(*tp, position, wait_ms=100, at=leader)).records, position
-            )
+            records = await self.fetch(tp, position, leader, wait_ms=100)
         except KafkaError as error:
             if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise
             self._positions[partition] = await client.list_offset(*tp, EARLIEST, at=leader)
             return
         if records:
-            end = records[-1].offset + 1
-            self.stage.replicas.histories[tp].check_read(client.name, records, position, end)
             self.stage.counts["records consumed"] += len(records)
-            position = self._positions[partition] = end
+            position = self._positions[partition] = records[-1].offset + 1
         if records or self.stage.over:
             await client.commit(self._group, *tp, position, member=self._id, generation=self._generation)

@@ -8,7 +8,7 @@ from collections import deque
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.producers import InitProducerIdRequest, InitProducerIdResponse
 from kbroker.protocol.records import build_batch, record
-from tests.sim.client import checked, records_in
+from tests.sim.client import checked
 from tests.sim.runs.stage import PartitionWorkload, Stage
 
 KEYS = [b"a", b"b", b"c", b"d", b"e", b"f"]
@@ -41,7 +41,7 @@ class IdempotentProducer(PartitionWorkload):
         await self._write()
         history, end = self.history, self.history.end
         history.check_read(self.client.name, await self.client.read(*self.tp), 0, end)
-        written = [each.value for each in history.records if each.value.startswith(IDEMPOTENT)]
+        written = [each.value for each in history.records if each.value and each.value.startswith(IDEMPOTENT)]
         history.require(written == self._values, "lost, doubled or reordered", f"the log has {written}")
 
     async def _write(self) -> None:
@@ -109,7 +109,7 @@ class Reader(PartitionWorkload):
         )
         try:
             # Followers serve only clients with a rack. No broker has one, so none sends the client elsewhere.
-            fetched = await self.client.fetch(*self.tp, start, rack="any", at=replica)
+            records = await self.fetch(self.tp, start, replica, rack="any")
         except KafkaError as error:
             if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise
@@ -117,6 +117,5 @@ class Reader(PartitionWorkload):
             excused = start < history.deleted_before or replica.id != view.leader_id
             history.require(excused, "committed offset out of range", f"{start} at {replica}")
             return
-        if records := records_in(fetched.records, start):
+        if records:
             self.stage.counts["reads at followers"] += replica.id != view.leader_id
-            history.check_read(self.client.name, records, start, records[-1].offset + 1)

@@ -5,23 +5,30 @@ from __future__ import annotations
 import asyncio
 import traceback
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random
 from unittest.mock import patch
 
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cluster.raft import log as raft_log
+from kbroker.cluster.state import Topic
 from kbroker.errors import ErrorCode, KafkaError
 from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.cluster import SimCluster
+from tests.sim.faults.kinds import DEFAULT, STAYING
+from tests.sim.faults.schedule import overlapping_faults, staying_fault
 from tests.sim.runs.admin import Moves, Quotas, Topics
-from tests.sim.runs.faults import Faults, is_complete
 from tests.sim.runs.groups import Commits, Member
+from tests.sim.runs.liveness import SESSION_SECONDS
 from tests.sim.runs.records import CarelessProducer, IdempotentProducer, Reader
-from tests.sim.runs.stage import Stage, Workload
-from tests.sim.world.scheduler import require
+from tests.sim.runs.repairs import is_complete
+from tests.sim.runs.stage import REPLICATED, Stage, Workload
+from tests.sim.world.scheduler import Violation, require
 
 FAULT_SECONDS = 12.0
+# Of the runs with three brokers, so many spend the first half of that time on one fault that stays.
+STAYING_SHARE = 0.0
 HEAL_SECONDS_MAX = 90.0
 # Brokers, and how many of them vote.
 SHAPES = [(3, 3), (3, 3), (3, 3), (3, 3), (4, 3), (5, 5)]
@@ -37,6 +44,7 @@ OPTIONS = {
 }
 COMPACTED = {
     "cleanup.policy": "compact",
+    "delete.retention.ms": "100",
     "min.cleanable.dirty.ratio": "0.01",
     "internal.segment.bytes": "400",
 }
@@ -55,6 +63,8 @@ LOGGED = {
     "replicas moved away": "replica removed",
     "logs compacted": "log compacted",
 }
+# Only a broker with a damaged file may log these.
+DAMAGE_FOUND = ["segment is missing"]
 WORK = [
     "records acknowledged",
     "records consumed",
@@ -81,12 +91,21 @@ class Outcome:
     failure: str | None
 
 
-def run_seed(seed: int, *, fault_seconds: float = FAULT_SECONDS, show_log: bool = False) -> Outcome:
+def run_seed(
+    seed: int,
+    *,
+    kinds: Sequence[str] = DEFAULT,
+    fault_seconds: float = FAULT_SECONDS,
+    staying_share: float = STAYING_SHARE,
+    show_log: bool = False,
+) -> Outcome:
     random = Random(f"shape {seed}")
     size, voters = random.choice(SHAPES)
+    stays = random.random() < staying_share and size == 3 and any(kind in STAYING for kind in kinds)
+    options = OPTIONS | ({"broker.session.timeout.ms": f"{SESSION_SECONDS * 1000:.0f}"} if stays else {})
     failure = details = None
     with (
-        SimCluster(size, seed=seed, voters=voters, options=OPTIONS) as sim,
+        SimCluster(size, seed=seed, voters=voters, options=options, named=True) as sim,
         checking_raft_messages(sim),
         patch.object(raft_log, "JOURNAL_BYTES_MAX", random.choice((0, 0, 4096))),
     ):
@@ -94,7 +113,7 @@ def run_seed(seed: int, *, fault_seconds: float = FAULT_SECONDS, show_log: bool 
         sim.network.window_bytes = random.choice((300, 1 << 20, 1 << 20))
         stage = Stage(sim)
         try:
-            _play(stage, fault_seconds)
+            _play(stage, kinds, fault_seconds, stays=stays)
         except Exception as error:
             failure, details = f"{type(error).__name__}: {error}", traceback.format_exc()
         if show_log:
@@ -107,15 +126,17 @@ def run_seed(seed: int, *, fault_seconds: float = FAULT_SECONDS, show_log: bool 
         )
 
 
-def _play(stage: Stage, fault_seconds: float) -> None:
+def _play(stage: Stage, kinds: Sequence[str], fault_seconds: float, *, stays: bool) -> None:
     sim, workloads = stage.sim, _workloads(stage)
     for broker in sim.brokers:
         broker.start()
     working = stage.spawn(_work(stage, workloads))
-    sim.run(
-        sim.random.uniform(0, sim.random.choice((0.05, 2, 2, 2)))
-    )  # some faults meet a cluster that is forming
-    sim.wait(Faults(stage).run(fault_seconds), fault_seconds + 2 * HEAL_SECONDS_MAX)
+    if stays:
+        sim.wait(_with_three_replicas(stage, kinds), HEAL_SECONDS_MAX)
+        fault_seconds /= 2
+    else:  # some faults meet a cluster that is forming
+        sim.run(sim.random.uniform(0, sim.random.choice((0.05, 2, 2, 2))))
+    sim.wait(overlapping_faults(stage, kinds, fault_seconds), fault_seconds + 2 * HEAL_SECONDS_MAX)
     sim.log.note("-", "all faults are over")
     stage.over = True
     stage.stir(0)
@@ -126,12 +147,26 @@ def _play(stage: Stage, fault_seconds: float) -> None:
         sim.wait(verifying, HEAL_SECONDS_MAX)
     sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
     stage.replicas.check_whole_logs()
-    for broker in sim.brokers:  # no fault takes single segments
-        require(not broker.lines("segment is missing"), f"whole log taken for a damaged one: {broker}")
+    for broker in sim.others(*stage.repairs.ever_damaged):
+        for event in DAMAGE_FOUND:
+            require(not broker.lines(event), f"whole log taken for a damaged one: {broker}: {event}")
+
+
+async def _with_three_replicas(stage: Stage, kinds: Sequence[str]) -> None:
+    """Let one fault stay, once the replicated topics have their replicas and some records."""
+    stage.keeps_replicas = True
+    await asyncio.sleep(stage.sim.random.uniform(0.5, 2))
+    while not _is_settled(stage) or not _has_three_replicas(stage.states.state.topics.get(GROUPS_TOPIC)):
+        await asyncio.sleep(0.1)
+    await staying_fault(stage, kinds)
+    stage.keeps_replicas = False
+
+
+def _has_three_replicas(topic: Topic | None) -> bool:
+    return topic is not None and all(len(each.isr) == 3 for each in topic.partitions)
 
 
 def _workloads(stage: Stage) -> list[Workload]:
-    replicated = [("events", 0), ("events", 1), ("table", 0)]
     owners: dict[tuple[int, int], str] = {}
     choose = stage.sim.random.choice
     return [
@@ -139,14 +174,14 @@ def _workloads(stage: Stage) -> list[Workload]:
         IdempotentProducer(stage, "events", 1, deletes=True),
         IdempotentProducer(stage, "table", 0),
         IdempotentProducer(stage, "single", 0),
-        CarelessProducer(stage, *choose(replicated)),
-        Reader(stage, *choose(replicated)),
+        CarelessProducer(stage, *choose(REPLICATED)),
+        Reader(stage, *choose(REPLICATED)),
         Commits(stage, "events"),
         Member(stage, "first", "events", 2, owners),
         Member(stage, "second", "events", 2, owners),
         Topics(stage),
         Quotas(stage),
-        Moves(stage, [*replicated, (GROUPS_TOPIC, 0), (GROUPS_TOPIC, 1)]),
+        Moves(stage, [*REPLICATED, (GROUPS_TOPIC, 0), (GROUPS_TOPIC, 1)]),
     ]
 
 
@@ -164,7 +199,11 @@ async def _work(stage: Stage, workloads: list[Workload]) -> None:
 
 
 async def _until_settled(stage: Stage) -> None:
+    end = stage.sim.now + HEAL_SECONDS_MAX - 1
     while not _is_settled(stage):
+        if stage.sim.now > end:
+            damaged = {broker: broker.damaged for broker in stage.repairs.unfinished()}
+            raise Violation(f"no progress: the cluster does not settle; not repaired: {damaged}")
         await asyncio.sleep(0.1)
 
 
@@ -188,7 +227,7 @@ def _is_settled(stage: Stage) -> bool:
             replica = stage.sim[id].node.partitions.if_open(topic.name, index)
             if replica is None or not history.end == replica.high_watermark == replica.log.end:
                 return False
-    return True
+    return not stage.repairs.unfinished()
 
 
 def _described(stage: Stage) -> list[str]:

@@ -7,16 +7,22 @@ from collections import Counter
 from collections.abc import Awaitable, Coroutine
 from typing import Any, TypeVar
 
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.protocol.records import Record
+from tests.sim.broker import SimBroker
 from tests.sim.checks.cluster_log import StateCheck
+from tests.sim.checks.files import has_damaged_segment
 from tests.sim.checks.history import History
 from tests.sim.checks.replicas import ReplicaCheck
-from tests.sim.client import SimClient
+from tests.sim.client import SimClient, records_in
 from tests.sim.cluster import SimCluster
+from tests.sim.runs.repairs import Repairs
 
 T = TypeVar("T")
 
 REQUEST_TIMEOUT_SECONDS = 3.0
+TABLE = ("table", 0)  # compacted
+REPLICATED = [("events", 0), ("events", 1), TABLE]
 
 
 class Stage:
@@ -25,6 +31,9 @@ class Stage:
         self.states = StateCheck(sim)
         self.replicas = ReplicaCheck(sim)
         self.counts: Counter[str] = Counter()  # of faults that took effect, and of what the cluster did
+        self.repairs = Repairs(sim, self.states, self.replicas, self.counts)
+        self.struck: list[SimBroker] = []  # a fault is at work on them
+        self.keeps_replicas = False  # no partition is reassigned: liveness is promised for three replicas
         self.writers: list[SimClient] = []
         self.over = False  # the faults have ended, and workloads begin nothing new
         self._resting: list[asyncio.Event] = []
@@ -89,6 +98,22 @@ class Workload:
                 raise
             self.client.forget_routes()
             return None
+
+    async def fetch(self, tp: tuple[str, int], start: int, at: SimBroker, **options: Any) -> list[Record]:
+        """Read and check records. Only a replica with a damaged segment may serve others than those that were written."""
+        damaged = has_damaged_segment(at, tp)
+        fetched = await self.client.fetch(*tp, start, at=at, **options)
+        try:
+            if records := records_in(fetched.records, start):
+                self.stage.replicas.histories[tp].check_read(
+                    self.client.name, records, start, records[-1].offset + 1
+                )
+        except (AssertionError, ProtocolError):
+            if not damaged and not has_damaged_segment(at, tp):
+                raise
+            self.stage.counts["damaged batches served"] += 1
+            return []
+        return records
 
 
 class PartitionWorkload(Workload):

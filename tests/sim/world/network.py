@@ -46,7 +46,7 @@ class Network:
         self.rates: dict[Route, int] = {}  # bytes a second of each connection on a slow route
         self.ports = itertools.count(32768)
         self._cuts: set[Route] = set()
-        self._refused: set[Route] = set()
+        self.refused: set[Route] = set()
         self._stalled: set[Route] = set()
         self._without_power: set[str] = set()
         self._holds: list[Callable[[Socket], bool]] = []
@@ -58,14 +58,14 @@ class Network:
 
     def refuse(self, source: str, target: str) -> None:
         """Refuse the connections that `source` opens to `target` from now on."""
-        self._refused.add((source, target))
+        self.refused.add((source, target))
 
     def stall(self, source: str, target: str) -> None:
         """Let nothing pass, in either direction, on connections that `source` opens or has opened to `target`."""
         self._stalled.add((source, target))
 
     def mend(self, source: str, target: str) -> None:
-        for routes in self._cuts, self._refused, self._stalled:
+        for routes in self._cuts, self.refused, self._stalled:
             routes.discard((source, target))
         self.rates.pop((source, target), None)
         self._retransmit()
@@ -82,7 +82,7 @@ class Network:
 
     def heal(self) -> None:
         """End all faults of the network."""
-        for faults in self._cuts, self._refused, self._stalled, self.rates, self._holds:
+        for faults in self._cuts, self.refused, self._stalled, self.rates, self._holds:
             faults.clear()
         self._retransmit()
 
@@ -99,7 +99,7 @@ class Network:
         return target not in self._without_power
 
     def refuses(self, route: Route) -> bool:
-        return self._meets(route, self._refused)
+        return self._meets(route, self.refused)
 
     def stalls(self, route: Route) -> bool:
         return self._meets(route, self._stalled)

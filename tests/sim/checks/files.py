@@ -1,0 +1,50 @@
+"""Segment files as the checks read them: from the disk, without the broker's help."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from struct import Struct
+
+from tests.sim.broker import DATA_DIR, SimBroker
+
+# Base offset, length of the rest, leader epoch, and last offset delta of a record batch.
+BATCH_HEAD = Struct(">qii7xi")
+LENGTH_END = 12
+_IN_PARTITION = re.compile(r"([^/]+)-(\d+)/")
+
+
+def partition_of(name: str) -> tuple[str, int] | None:
+    """Return the partition in whose folder a file is."""
+    found = _IN_PARTITION.match(name)
+    return found and (found[1], int(found[2]))
+
+
+def has_damaged_segment(broker: SimBroker, tp: tuple[str, int]) -> bool:
+    return any(name.endswith(".log") and partition_of(name) == tp for name in broker.damaged)
+
+
+def segment_files(broker: SimBroker, tp: tuple[str, int]) -> list[bytes]:
+    folder = f"{DATA_DIR}/{tp[0]}-{tp[1]}"
+    names = broker.disk.list(folder) if broker.disk.exists(folder) else ()
+    return [broker.disk.read(f"{folder}/{name}") for name in names if name.endswith(".log")]
+
+
+def batch_positions(data: bytes) -> list[int]:
+    """Return where batches begin, up to the first one with an impossible length."""
+    found, at = [], 0
+    while at + BATCH_HEAD.size <= len(data) and (length := BATCH_HEAD.unpack_from(data, at)[1]) > 0:
+        found.append(at)
+        at += LENGTH_END + length
+    return found
+
+
+def batches_in(files: Iterable[bytes], start: int, end: int) -> Iterator[bytes]:
+    """Yield the batches that hold offsets from `start` to `end`."""
+    for data in files:
+        for at in batch_positions(data):
+            base, length, _, delta = BATCH_HEAD.unpack_from(data, at)
+            if base >= end:
+                return
+            if base + delta >= start:
+                yield data[at : at + LENGTH_END + length]

@@ -1,0 +1,78 @@
+"""The kinds of faults by name, in the groups that `--faults` takes too."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+
+from tests.sim.faults import damage, disks, losses, network, processes
+from tests.sim.faults.strike import Strike
+
+GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
+    "processes": {
+        "kill": processes.kill,
+        "clean stop": processes.clean_stop,
+        "pause": processes.pause,
+        "power cut": processes.power_cut,
+        "power cut of all": processes.power_cut_of_all,
+        "power cut with a torn write": processes.torn_write,
+        "skewed clock": processes.skew_clock,
+        "missed tombstone": processes.miss_tombstone,
+    },
+    "network": {
+        "one-way partition": partial(network.partition, both_ways=False),
+        "two-way partition": partial(network.partition, both_ways=True),
+        "broken connections": network.break_connections,
+        "refused connections": network.refuse,
+        "one-way connections": network.open_one_way,
+        "slow connections": network.slow,
+        "new address": network.new_address,
+    },
+    "disks": {
+        "slow disk": disks.slow,
+        "failing fsync": partial(disks.fail, code=errno.EIO, operations=("sync", "sync_dir")),
+        "failing write": partial(disks.fail, code=errno.EIO, operations=("append", "truncate", "rename")),
+        "full disk": partial(disks.fail, code=errno.ENOSPC, operations=("append", "create", "mkdir")),
+        "0 bytes free": disks.fill,
+    },
+    "losses": {
+        "wiped disk": losses.wipe,
+        "lost folder": losses.lose_folder,
+        "restored copy of a stopped broker": partial(losses.restore, copied_after_stop=True),
+        "restored copy of a running broker": partial(losses.restore, copied_after_stop=False),
+    },
+    "damage": {
+        "flipped bit": partial(damage.damage_file, damage=damage.flip_bit),
+        "zeroed block": partial(damage.damage_file, damage=damage.zero_block),
+        "shortened file": partial(damage.damage_file, damage=damage.shorten),
+        "missing file": partial(damage.damage_file, damage=damage.remove),
+        "older file": partial(damage.damage_file, damage=damage.set_back),
+    },
+}
+KINDS = {name: fault for group in GROUPS.values() for name, fault in group.items()}
+# The kinds that can stay on one broker, and how often each is chosen for that.
+STAYING = {
+    **dict.fromkeys(("kill", "pause", "power cut", "failing fsync", "failing write", *GROUPS["damage"]), 1),
+    **dict.fromkeys(("one-way partition", "two-way partition", "full disk", "0 bytes free"), 2),
+    **dict.fromkeys(("refused connections", "slow connections", "new address"), 2),
+    "one-way connections": 4,
+}
+# Brokers do not withstand these yet.
+UNMENDED = {
+    "missed tombstone",
+    "refused connections",
+    "one-way connections",
+    "slow connections",
+    "new address",
+    "0 bytes free",
+    *GROUPS["damage"],
+}
+DEFAULT = tuple(kind for kind in KINDS if kind not in UNMENDED)
+
+
+def kinds_named(names: Iterable[str]) -> tuple[str, ...]:
+    """Return the kinds with these names or in these groups. KeyError names one that is neither."""
+    known = {"all": KINDS} | GROUPS | {kind: [kind] for kind in KINDS}
+    chosen = {kind for name in names for kind in known[name]}
+    return tuple(kind for kind in KINDS if kind in chosen)

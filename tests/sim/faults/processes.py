@@ -1,0 +1,85 @@
+"""Faults of a process, its clock and its machine's power."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from contextlib import suppress
+
+from kbroker.errors import KafkaError
+from tests.sim.faults.strike import Strike
+from tests.sim.runs.stage import TABLE
+from tests.sim.world.scheduler import require
+
+SKEW_MS_MAX = 30 * 60_000  # brokers refuse timestamps that are an hour ahead
+# The first round of compaction removes a deleted key's value, and a later one its tombstone.
+COMPACTION_ROUNDS = 3
+
+
+async def kill(strike: Strike) -> bool:
+    strike.victim.kill()
+    return await strike.start_later()
+
+
+async def clean_stop(strike: Strike) -> bool:
+    await strike.stop()
+    return await strike.start_later()
+
+
+async def pause(strike: Strike) -> bool:
+    strike.victim.pause()
+    await strike.last()
+    strike.victim.resume()
+    return True
+
+
+async def power_cut(strike: Strike) -> bool:
+    strike.victim.power_cut(strike.random.choice(("none", "torn")))
+    return await strike.start_later()
+
+
+async def power_cut_of_all(strike: Strike) -> bool:
+    with strike.on_the_others() as others:
+        await asyncio.gather(*map(power_cut, (strike, *others)))
+    return len(others) + 1 == len(strike.sim.brokers)
+
+
+async def torn_write(strike: Strike) -> bool:
+    """Cut the power just before one of the next fsyncs, which may be one of a recovery."""
+    victim = strike.victim
+    if strike.random.random() < 0.3:
+        await kill(strike)
+    left = itertools.count(strike.random.randrange(8), -1)
+    victim.power_cut_at(lambda operation, _: operation.startswith("sync") and not next(left))
+    await strike.until(lambda: not victim.running, 2.0)
+    victim.mend_disk()
+    require(victim.error is None, f"ended by itself: {victim}: {victim.error}")
+    return not victim.running and await strike.start_later()
+
+
+async def skew_clock(strike: Strike) -> bool:
+    victim = strike.victim
+    victim.wall_skew_ms = strike.random.randint(-SKEW_MS_MAX, SKEW_MS_MAX)
+    victim.clock_rate = strike.random.uniform(0.95, 1.05)
+    strike.sim.log.note(victim.name, f"clock is off by {victim.wall_skew_ms} ms")
+    return victim.serving
+
+
+async def miss_tombstone(strike: Strike) -> bool:
+    """Keep a broker away while a key is deleted, and for longer than `delete.retention.ms`."""
+    client, key = strike.sim.new_client("tombstones"), b"deleted %d" % strike.random.getrandbits(32)
+    client.timeout_seconds = client.retry_seconds = 1.0
+    expired = False
+    try:
+        await client.produce(*TABLE, b"to be deleted", key=key)
+    except KafkaError:
+        return False
+    await strike.stop_or_kill()
+    with suppress(KafkaError):
+        await client.produce(*TABLE, None, key=key)
+        for _ in range(COMPACTION_ROUNDS):
+            await client.produce(*TABLE, b"fills a segment " * 18, key=b"filler")
+            await asyncio.sleep(1.1)
+        expired = True
+    strike.victim.start()
+    return expired

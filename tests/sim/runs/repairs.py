@@ -1,0 +1,100 @@
+"""`Repairs`: keeps losses and damage to one broker at a time, and acts as the operator of a broker that ends."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from kbroker.errors import DiskFailed
+from tests.sim.broker import DATA_DIR, SimBroker
+from tests.sim.checks.cluster_log import StateCheck
+from tests.sim.checks.replicas import ReplicaCheck
+from tests.sim.cluster import SimCluster
+from tests.sim.world.scheduler import Violation, require
+
+# The fixes that a failed start may name.
+REMOVE_FILE = re.compile(rf"{DATA_DIR}/([^\s:,]+).*(move it away|or remove it)", re.DOTALL)
+EMPTY_DIRECTORY = re.compile(r"an empty data directory|use another data directory")
+EXITS_PER_DAMAGE_MAX = 3
+
+
+class Repairs:
+    def __init__(
+        self, sim: SimCluster, states: StateCheck, replicas: ReplicaCheck, counts: Counter[str]
+    ) -> None:
+        self.ever_damaged: set[SimBroker] = set()
+        self._states = states
+        self._replicas = replicas
+        self._counts = counts
+        self._unfinished = list(sim.brokers)  # have yet to fill an empty, outdated or damaged disk
+        self._postponed: list[SimBroker] = []
+        self._exits_left: Counter[SimBroker] = Counter()
+        for broker in sim.brokers:
+            broker.on_failure = self._restart
+
+    def unfinished(self) -> list[SimBroker]:
+        """Return the brokers that are not whole yet."""
+        for broker in self._unfinished[:]:
+            if broker not in self._postponed and is_complete(broker) and self._replicas.is_repaired(broker):
+                self._unfinished.remove(broker)
+                broker.damaged.clear()
+        return self._unfinished
+
+    def may_damage(self, broker: SimBroker) -> bool:
+        return self.unfinished() in ([], [broker])
+
+    def expects_exit(self, broker: SimBroker) -> bool:
+        """Tell whether a broker has damage that may end it."""
+        return broker in self.unfinished() and bool(broker.damaged)
+
+    @contextmanager
+    def postponed(self, broker: SimBroker) -> Iterator[None]:
+        """Let no repair of a broker end: it may not have read its damaged file yet."""
+        self._postponed.append(broker)
+        yield
+        self._postponed.remove(broker)
+
+    def note_damage(self, broker: SimBroker, name: str) -> None:
+        self._unfinished = [broker]
+        self._exits_left[broker] = EXITS_PER_DAMAGE_MAX * (1 + len(broker.damaged))
+        self.ever_damaged.add(broker)
+        broker.damaged.append(name)
+
+    def note_loss(self, broker: SimBroker) -> None:
+        """Give up the promise for the partitions that have no other replica."""
+        self._unfinished = [broker]
+        for topic, index, partition in self._states.state.partitions():
+            history = self._replicas.histories.get((topic.name, index))
+            if history is not None and partition.replicas == (broker.id,):
+                history.forfeited = True
+
+    def _restart(self, broker: SimBroker) -> None:
+        """Start a damaged broker again, after the fix that its error names."""
+        if not broker.damaged:
+            return
+        error = str(broker.error)
+        self._exits_left[broker] -= 1
+        require(self._exits_left[broker] >= 0, f"ends again and again: {broker}: {error}")
+        if isinstance(broker.error, DiskFailed) or "cannot be used" in error:
+            self._counts["restarts after damage"] += 1
+        elif named := REMOVE_FILE.search(error):
+            self._counts["files removed by the operator"] += 1
+            broker.remove(named[1])
+        elif EMPTY_DIRECTORY.search(error):
+            self._counts["disks replaced by the operator"] += 1
+            self.note_loss(broker)
+            broker.wipe()
+        else:
+            raise Violation(f"no fix for the damage is named: {broker}: {error}")
+        broker.start()
+
+
+def is_complete(broker: SimBroker) -> bool:
+    """Return whether a broker serves, has its vote, and is in the in-sync set of all its partitions."""
+    if not broker.serving or broker.node.cluster.status.learning:
+        return False
+    return all(
+        broker.id in each.isr for _, _, each in broker.state.partitions() if broker.id in each.replicas
+    )
