@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import itertools
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, TypeVar
@@ -56,6 +57,10 @@ class SimCluster:
 
     def __enter__(self) -> SimCluster:
         self._outlet_before, logs._outlet = logs._outlet, self.log
+        # Nearly all objects live as long as their cluster, so collections meanwhile would find nothing.
+        self._collected_before = gc.isenabled()
+        gc.collect(1)
+        gc.disable()
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -64,6 +69,8 @@ class SimCluster:
         for process in self.scheduler.processes:
             process.close()
         logs._outlet = self._outlet_before
+        if self._collected_before:
+            gc.enable()
         if error is not None:
             print(self.log)
 

@@ -66,7 +66,7 @@ class ReplicaCheck:
     def _observe(self, broker: SimBroker) -> None:
         if not broker.opened:
             return
-        for partition in broker.node.partitions:
+        for partition in broker.node.partitions._by_name.values():  # a copy costs too much for every event
             watermark, epoch = self._seen.get(partition, (0, -1))
             if partition.high_watermark == watermark and partition.leader_epoch == epoch:
                 continue

@@ -112,7 +112,8 @@ class Network:
         return self.reaches(*sender.route)
 
     def delay(self) -> float:
-        return self.scheduler.random.uniform(*self.latency)
+        least, most = self.latency
+        return least + (most - least) * self.scheduler.random.random()
 
     def retry_when_changed(self, call: Callable[[], None]) -> None:
         self._retries[call] = None

@@ -50,6 +50,7 @@ class Scheduler:
         self.now = 0.0
         self.steps = 0
         self.current: Process | None = None  # whose event runs
+        self.loop: Process | None = None
         self.processes: list[Process] = []  # the dead ones too
         self._queue: list[tuple[float, int, Event]] = []
         self._numbers = itertools.count()
@@ -74,7 +75,18 @@ class Scheduler:
 
     def run(self, seconds: float, until: Callable[[], object] | None = None) -> bool:
         """Run events for `seconds`. Return True as soon as `until()` holds, which is asked after each event."""
-        deadline, queue = self.now + seconds, self._queue
+        try:
+            return self._run(self.now + seconds, until)
+        finally:
+            self.enter_loop(self.current)
+
+    def enter_loop(self, process: Process | None) -> None:
+        """Make a process asyncio's running loop. That takes a system call, so the last one stays between events."""
+        self.loop = process
+        asyncio._set_running_loop(process)
+
+    def _run(self, deadline: float, until: Callable[[], object] | None) -> bool:
+        queue = self._queue
         while True:
             if self._failure is not None:
                 failure, self._failure = self._failure, None
@@ -122,10 +134,16 @@ class Process(asyncio.AbstractEventLoop):
         if self.paused or not self.alive:
             self._put_aside.append(event)
             return
+        scheduler = self.scheduler
+        scheduler.current = self
+        if scheduler.loop is not self:
+            scheduler.enter_loop(self)
         try:
-            self.inside(event.call)
+            event.call()
         except Crashed:
             return  # the power went in the middle of the event
+        finally:
+            scheduler.current = None
         if self.after_event is not None and self.alive:
             self.after_event()
 
@@ -133,12 +151,12 @@ class Process(asyncio.AbstractEventLoop):
         """Call `call` now, as code of this process."""
         scheduler = self.scheduler
         outer, scheduler.current = scheduler.current, self
-        asyncio._set_running_loop(self)
+        scheduler.enter_loop(self)
         try:
             return call()
         finally:
             scheduler.current = outer
-            asyncio._set_running_loop(outer)
+            scheduler.enter_loop(outer)
 
     def resume(self) -> None:
         self.paused = False
