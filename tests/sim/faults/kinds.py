@@ -59,15 +59,7 @@ STAYING = {
     "one-way connections": 4,
 }
 # Brokers do not withstand these yet.
-UNMENDED = {
-    "missed tombstone",
-    "refused connections",
-    "one-way connections",
-    "slow connections",
-    "new address",
-    "0 bytes free",
-    *GROUPS["damage"],
-}
+UNMENDED = GROUPS["damage"]
 DEFAULT = tuple(kind for kind in KINDS if kind not in UNMENDED)
 
 

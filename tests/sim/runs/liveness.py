@@ -62,15 +62,22 @@ class Probe(Workload):
         self.client.takes_turns = self.reader.client.takes_turns = True
         self.waits_for = ""
         self._numbers = itertools.count()
+        self._written: int | None = None  # the last offset
 
     async def step(self) -> None:
-        number = next(self._numbers)
         self.waits_for = "write"
+        writing = asyncio.create_task(self._insist(next(self._numbers)))
+        while not (await asyncio.wait([writing], timeout=2 * RETRY_SECONDS))[0]:
+            if self._written is not None:  # a consumer polls meanwhile, and finds a new leader as early
+                await self.reader.attempt(self.read(self._written))
+        self.waits_for, self._written = "read", writing.result()
+        while not await self.reader.attempt(self.read(self._written)):
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def _insist(self, number: int) -> int:
         while (offset := await self.attempt(self.write(number))) is None:
             await asyncio.sleep(RETRY_SECONDS)
-        self.waits_for = "read"
-        while not await self.reader.attempt(self.read(offset)):
-            await asyncio.sleep(RETRY_SECONDS)
+        return offset
 
     async def write(self, number: int) -> int:
         raise NotImplementedError

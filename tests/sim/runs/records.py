@@ -45,8 +45,7 @@ class IdempotentProducer(PartitionWorkload):
         history.require(written == self._values, "lost, doubled or reordered", f"the log has {written}")
 
     async def _write(self) -> None:
-        # A broker accepts any first sequence number, as Kafka does, so the first batch goes alone.
-        batches = self.random.choice((1, 1, 2, 4)) if self._identity else 1
+        batches = self.random.choice((1, 1, 2, 4))
         if self._identity is None:
             request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)
             self._identity = await self.client.call(request)

@@ -5,16 +5,18 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
-from kbroker.errors import DiskFailed
+from kbroker.errors import KafkaError
 from tests.sim.broker import DATA_DIR, SimBroker
 from tests.sim.checks.cluster_log import StateCheck
+from tests.sim.checks.files import has_damaged_segment
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.cluster import SimCluster
 from tests.sim.world.scheduler import Violation, require
 
-# The fixes that a failed start may name.
+# The fixes that a broker may name when it ends.
+START_AGAIN = re.compile(rf"directory {DATA_DIR} (failed|cannot be used)")
 REMOVE_FILE = re.compile(rf"{DATA_DIR}/([^\s:,]+).*(move it away|or remove it)", re.DOTALL)
 EMPTY_DIRECTORY = re.compile(r"an empty data directory|use another data directory")
 EXITS_PER_DAMAGE_MAX = 3
@@ -25,6 +27,7 @@ class Repairs:
         self, sim: SimCluster, states: StateCheck, replicas: ReplicaCheck, counts: Counter[str]
     ) -> None:
         self.ever_damaged: set[SimBroker] = set()
+        self._sim = sim
         self._states = states
         self._replicas = replicas
         self._counts = counts
@@ -70,6 +73,16 @@ class Repairs:
             if history is not None and partition.replicas == (broker.id,):
                 history.forfeited = True
 
+    async def add_missing_replicas(self) -> None:
+        """Give a third replica to each damaged partition with two, as its broker asks: no repair stops the writes."""
+        sim = self._sim
+        for topic, index, view in self._states.state.partitions():
+            holders = [sim[id] for id in view.replicas]
+            if len(holders) == 2 and any(has_damaged_segment(each, (topic.name, index)) for each in holders):
+                with suppress(KafkaError):
+                    replicas = [*view.replicas, sim.others(*holders)[0].id]
+                    await sim.client.reassign(topic.name, index, replicas, at=sim.client.any_broker())
+
     def _restart(self, broker: SimBroker) -> None:
         """Start a damaged broker again, after the fix that its error names."""
         if not broker.damaged:
@@ -77,7 +90,7 @@ class Repairs:
         error = str(broker.error)
         self._exits_left[broker] -= 1
         require(self._exits_left[broker] >= 0, f"ends again and again: {broker}: {error}")
-        if isinstance(broker.error, DiskFailed) or "cannot be used" in error:
+        if START_AGAIN.search(error):
             self._counts["restarts after damage"] += 1
         elif named := REMOVE_FILE.search(error):
             self._counts["files removed by the operator"] += 1

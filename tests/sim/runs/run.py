@@ -28,11 +28,11 @@ from tests.sim.world.scheduler import Violation, require
 
 FAULT_SECONDS = 12.0
 # Of the runs with three brokers, so many spend the first half of that time on one fault that stays.
-STAYING_SHARE = 0.0
+STAYING_SHARE = 0.35
 HEAL_SECONDS_MAX = 90.0
 # Brokers, and how many of them vote.
 SHAPES = [(3, 3), (3, 3), (3, 3), (3, 3), (4, 3), (5, 5)]
-# Sessions end, and checkpoints, compaction and deletion happen, within a run.
+# Sessions end, and checkpoints, compaction, scrubbing and deletion happen, within a run.
 OPTIONS = {
     "broker.session.timeout.ms": "2000",
     "offsets.topic.num.partitions": "2",
@@ -40,6 +40,8 @@ OPTIONS = {
     "log.flush.offset.checkpoint.interval.ms": "2000",
     "log.retention.check.interval.ms": "3000",
     "log.cleaner.backoff.ms": "1000",
+    "kbroker.scrub.interval.ms": "3000",
+    "kbroker.scrub.bytes.per.second": "100000000",
     "log.segment.delete.delay.ms": "500",
 }
 COMPACTED = {
@@ -61,10 +63,11 @@ LOGGED = {
     "diverged logs truncated": "log truncated",
     "slow followers taken out": "slow follower",
     "replicas moved away": "replica removed",
+    "absent replicas copied anew": "replica is copied anew",
     "logs compacted": "log compacted",
 }
 # Only a broker with a damaged file may log these.
-DAMAGE_FOUND = ["segment is missing"]
+DAMAGE_FOUND = ["segment is missing", "log damaged", "Raft journal is damaged", "its file is damaged"]
 WORK = [
     "records acknowledged",
     "records consumed",
@@ -102,7 +105,9 @@ def run_seed(
     random = Random(f"shape {seed}")
     size, voters = random.choice(SHAPES)
     stays = random.random() < staying_share and size == 3 and any(kind in STAYING for kind in kinds)
-    options = OPTIONS | ({"broker.session.timeout.ms": f"{SESSION_SECONDS * 1000:.0f}"} if stays else {})
+    options = OPTIONS | {"kbroker.replica.absence.max.ms": random.choice(("500", "86400000"))}
+    if stays:
+        options["broker.session.timeout.ms"] = f"{SESSION_SECONDS * 1000:.0f}"
     failure = details = None
     with (
         SimCluster(size, seed=seed, voters=voters, options=options, named=True) as sim,
@@ -204,6 +209,7 @@ async def _until_settled(stage: Stage) -> None:
         if stage.sim.now > end:
             damaged = {broker: broker.damaged for broker in stage.repairs.unfinished()}
             raise Violation(f"no progress: the cluster does not settle; not repaired: {damaged}")
+        await stage.repairs.add_missing_replicas()
         await asyncio.sleep(0.1)
 
 
