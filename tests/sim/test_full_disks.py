@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from contextlib import suppress
+from itertools import count
 
 import pytest
 
@@ -46,7 +47,7 @@ def load(sim, batches):
 
 def fill(*brokers):
     for broker in brokers:
-        broker.disk.capacity = broker.disk.used()
+        broker.fill_disk()
 
 
 def try_to_write(sim):
@@ -127,6 +128,25 @@ def test_brokers_start_on_full_disks_and_free_them(size, killed):
         lower_retention_ms(sim)
 
         must_be_freed(sim)
+
+
+def test_a_power_cut_at_any_step_of_freeing_loses_no_offset_and_the_next_start_completes_it():
+    for steps in count():
+        with SimCluster(1, voters=0, seed=steps) as sim:
+            load(sim, 2)
+            fill(sim[0])
+            lower_retention_ms(sim)
+            left = count(steps, -1)
+            sim[0].power_cut_at(lambda *_, left=left: not next(left), keep=("none", "all")[steps % 2])
+            sim.run(FREED_SECONDS)
+            if sim[0].running:
+                break
+
+            sim.start()
+
+            assert 2 == replica(sim[0]).log.end
+            must_be_freed(sim)
+    assert steps > 10
 
 
 def test_the_removal_of_a_deleted_topic_is_tried_again():

@@ -142,6 +142,21 @@ def test_a_leader_keeps_tombstones_below_the_bound_for_a_copy(sim, monkeypatch):
     assert 1 == leader < follower
 
 
+def test_a_round_of_compaction_replaces_nothing_once_a_copy_has_lowered_its_limit(sim, monkeypatch):
+    compact(sim)
+    sim.run(2)
+    rounds, log = sim[0].node._parts.cleaner._rounds, replica(sim[0]).log
+    write(sim, b"filler", key=b"filler")
+    sim.until(lambda: rounds)
+    before = list(log.segments)
+
+    monkeypatch.setattr(sim[0].node.partitions.replicator.tombstones, "limit", lambda partition: 0)
+    sim.until(lambda: not rounds)
+
+    assert before == log.segments
+    sim.until(lambda: before != log.segments, what="the next round")
+
+
 def test_tombstones_stay_until_all_brokers_are_upgraded(sim, monkeypatch):
     sim.stop(sim[2])
     with monkeypatch.context() as older:
