@@ -6,6 +6,7 @@ import gc
 import logging
 import os
 import sys
+import tarfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -28,6 +29,10 @@ settings.register_profile(
 # pytest --hypothesis-profile=search tries new examples in each run
 settings.register_profile("search", settings.get_profile("kbroker"), derandomize=False, max_examples=600)
 settings.load_profile("kbroker")
+
+# Python 3.12 and 3.13 warn of an extraction without a filter, and there are none before 3.11.4.
+if hasattr(tarfile, "data_filter"):
+    tarfile.TarFile.extraction_filter = staticmethod(tarfile.data_filter)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
