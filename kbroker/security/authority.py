@@ -85,8 +85,29 @@ class Authority:
         return self._issue(old.subject, kept, now, days)
 
     def prolonged(self, *, now: datetime, days: int) -> Authority:
-        """Return the authority with a new certificate for its key, under which all that it has issued stay valid."""
-        return _self_signed(self.identity.certificate.subject, self.identity.key, now, days)
+        """Return the CA with a certificate that differs only in its dates, so it vouches for the same certificates.
+
+        The serial number stays too: an authorityKeyIdentifier may name the issuer by it. ValueError if it cannot stay.
+        """
+        key, old = self.identity.key, self.identity.certificate
+        builder = (
+            x509.CertificateBuilder(
+                old.subject, old.subject, key.public_key(), extensions=list(old.extensions)
+            )
+            .serial_number(old.serial_number)
+            .not_valid_before(now - CLOCK_SKEW)
+            .not_valid_after(now + timedelta(days=days))
+        )
+        if old.version is x509.Version.v1:  # a CA without saying so, which version 3 must
+            builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        digest = old.signature_hash_algorithm
+        kept = digest if isinstance(digest, hashes.SHA384 | hashes.SHA512) else hashes.SHA256()
+        return Authority(Identity(key, builder.sign(key, kept)))
+
+    def may_revoke(self) -> bool:
+        """Tell whether verifiers accept a revocation list of this CA."""
+        values = (each.value for each in self.identity.certificate.extensions)
+        return all(value.crl_sign for value in values if isinstance(value, x509.KeyUsage))
 
     def revocation_list(self, revoked: Mapping[int, datetime], *, now: datetime) -> bytes:
         """Return a CRL of these serial numbers in PEM. It lasts as long as the authority: an outdated one admits nobody."""
@@ -125,7 +146,9 @@ def new_authority(*, now: datetime, days: int = AUTHORITY_DAYS) -> Authority:
     """Create an authority. Its name ends in a hash of its key, so that an old and a new one differ in a truststore."""
     key = _new_key()
     suffix = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest[:4].hex()
-    return _self_signed(_named(f"kbroker authority {suffix}"), key, now, days)
+    name = _named(f"kbroker authority {suffix}")
+    builder = _builder(name, key, now, now + timedelta(days=days), signs=True).issuer_name(name)
+    return Authority(Identity(key, builder.sign(key, hashes.SHA256())))
 
 
 def broker_name(node_id: int | None) -> str:
@@ -149,11 +172,6 @@ def alternative_name(host: str) -> x509.DNSName | x509.IPAddress:
             f"{host!r} is no host name or IP address: write it in ASCII without scheme and port, as in kafka.example.com"
         )
     return x509.DNSName(name)
-
-
-def _self_signed(name: x509.Name, key: Key, now: datetime, days: int) -> Authority:
-    builder = _builder(name, key, now, now + timedelta(days=days), signs=True).issuer_name(name)
-    return Authority(Identity(key, builder.sign(key, hashes.SHA256())))
 
 
 def _builder(

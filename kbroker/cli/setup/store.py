@@ -29,7 +29,8 @@ from kbroker.security.authority import Authority, Identity, Key, new_authority
 
 AUTHORITY = "ca"
 
-_CRL = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)
+_CRL = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----\s*", re.DOTALL)
+_CERTIFICATE = re.compile(rb"-----BEGIN (X509 )?CERTIFICATE-----.*?CERTIFICATE-----\s*", re.DOTALL)
 
 
 class Store:
@@ -39,8 +40,7 @@ class Store:
         self._folder = folder
         self._now = now
         self.authority = _load_authority(folder)
-        subject = self.authority.identity.certificate.subject
-        lists = [each for each in revocation_lists(self.path(AUTHORITY)) if each.issuer == subject]
+        lists = filter(self._is_own, revocation_lists(self.path(AUTHORITY)))
         self._revoked = {entry.serial_number: entry.revocation_date_utc for each in lists for entry in each}
 
     def path(self, name: str) -> Path:
@@ -70,7 +70,7 @@ class Store:
             )
         return self.authority
 
-    def add(self, name: str, identity: Identity, *, replace: bool = False) -> None:
+    def add(self, name: str, identity: Identity, *, replace: bool = False, chain: bytes = b"") -> None:
         """Write a keystore, and record its certificate."""
         path = self.path(name)
         exists = os.path.lexists(path)
@@ -79,9 +79,9 @@ class Store:
         record = self._folder / "issued" / name / f"{identity.certificate.serial_number:x}.crt"
         files.create(record, identity.certificate_pem(), files.PUBLIC)
         if exists:
-            files.replace(path, identity.pem())
+            files.replace(path, identity.pem() + chain)
         else:
-            files.create(path, identity.pem(), files.PRIVATE)
+            files.create(path, identity.pem() + chain, files.PRIVATE)
 
     def renew(self, name: str, days: int) -> None:
         """Replace the certificate of a name, or the authority's own."""
@@ -93,10 +93,20 @@ class Store:
         if old.serial_number in self._revoked:
             raise Failure(f"{name} is revoked: to admit it again, issue a new certificate with --force")
         if name == AUTHORITY:
-            self.authority = self.authority.prolonged(now=self._now, days=days)
-            self._write_truststore()
+            try:
+                self.authority = self.authority.prolonged(now=self._now, days=days)
+            except (ValueError, NotImplementedError) as error:
+                raise Failure(
+                    f"{self.path(name)} cannot be renewed unchanged ({error}): renew it with the tool that made it"
+                ) from None
+            self._write_truststore(old)
         else:
-            self.add(name, self.issuer().renew(old, now=self._now, days=days), replace=True)
+            self.add(
+                name,
+                self.issuer().renew(old, now=self._now, days=days),
+                replace=True,
+                chain=self._chain(name),
+            )
 
     def revoke(self, name: str) -> int:
         """Revoke every certificate that was issued for a name. Return their number."""
@@ -114,11 +124,16 @@ class Store:
         records = list((self._folder / "issued" / name).glob("*.crt"))
         for record in records:
             self._revoked.setdefault(certificates(record)[0].serial_number, self._now)
-        self._write_truststore()
+        self._write_truststore(self.certificate(AUTHORITY))
         return len(records)
 
     def revocation_list(self) -> bytes:
         """Return the authority's revocation list in PEM. It may be empty."""
+        if not self.authority.may_revoke():
+            raise Failure(
+                f"the keyUsage of {self.path(AUTHORITY)} lacks cRLSign, so its revocation list would lock out every "
+                "client: deny the principal with `kbroker acl deny`, or change to another CA"
+            )
         return self.issuer().revocation_list(self._revoked, now=self._now)
 
     def _check_known(self, name: str) -> None:
@@ -129,16 +144,34 @@ class Store:
                 printable(f"the authority in {self._folder} has issued no certificate for {name}{hint}")
             )
 
-    def _write_truststore(self) -> None:
-        """Write ca.pem anew. Certificates and lists of other authorities in it stay."""
-        path, subject = self.path(AUTHORITY), self.certificate(AUTHORITY).subject
-        pem = serialization.Encoding.PEM
-        blocks = [self.authority.pem()]
-        blocks += [each.public_bytes(pem) for each in certificates(path) if each.subject != subject]
-        blocks += [each.public_bytes(pem) for each in revocation_lists(path) if each.issuer != subject]
-        if self._revoked or revocation_lists(path):
-            blocks.append(self.revocation_list())
-        files.replace(path, b"".join(blocks))
+    def _chain(self, name: str) -> bytes:
+        """Return the certificates that follow a keystore's own, with the CA's as it is now."""
+        own = self.certificate(AUTHORITY)
+        chain = [
+            own if (each.issuer, each.public_key()) == (own.issuer, own.public_key()) else each
+            for each in certificates(self.path(name))[1:]
+        ]
+        return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in chain)
+
+    def _is_own(self, crl: x509.CertificateRevocationList) -> bool:
+        own = self.authority.identity
+        return crl.issuer == own.certificate.subject and crl.is_signature_valid(own.key.public_key())
+
+    def _write_truststore(self, old: x509.Certificate) -> None:
+        """Replace the CA's certificate `old` and its revocation list in ca.pem. Everything else in the file stays."""
+        path, new = self.path(AUTHORITY), self.authority.pem()
+        content, count = _CERTIFICATE.subn(
+            lambda block: new if x509.load_pem_x509_certificate(block[0]) == old else block[0],
+            files.read(path),
+        )
+        if not count:  # the file was in DER
+            content = new
+        if self._revoked or (revocation_lists(path) and self.authority.may_revoke()):
+            content = _CRL.sub(
+                lambda block: b"" if self._is_own(x509.load_pem_x509_crl(block[0])) else block[0], content
+            )
+            content = content.rstrip() + b"\n" + self.revocation_list()
+        files.replace(path, content)
 
 
 def create_authority(folder: Path, now: datetime, days: int) -> None:
