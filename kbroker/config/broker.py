@@ -557,6 +557,10 @@ class BrokerOptions:
         "allow.everyone.if.no.acl.found", BOOLEAN, False, lenient=True,
         doc="Whether every client may use a resource that no ACL names.",
     )  # fmt: skip
+    kbroker_adopt_without_acls: bool = option(
+        "kbroker.adopt.without.acls", BOOLEAN, False,
+        doc="Whether a log directory of Apache Kafka is taken over even if clients that its ACLs denied are then served.",
+    )  # fmt: skip
     kbroker_audit_log: str | None = option(
         "kbroker.audit.log", STRING, None,
         doc="Destination of audit lines: `stderr`, `off` or a file's absolute path. Not set: stderr, with an authorizer.",

@@ -18,6 +18,7 @@ from kbroker.config import Settings
 from kbroker.cooperative import breathe
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, Endpoint, TopicPartition
+from kbroker.node import adopted_acls
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk
 from kbroker.server.services import Services
@@ -79,6 +80,7 @@ async def open_storage(
         opened = await _open_directory(directory, settings, disk)
         folder = f"{settings.log_dir}/{CLUSTER_FOLDER}"
         if not disk.exists(folder):
+            adopted_acls.checked(settings, disk, opened.partitions)  # now, since Kafka refuses this folder
             disk.mkdir(folder)
             disk.sync_dir(settings.log_dir)
         return Storage(directory, open_log(folder, opened), opened)
@@ -139,12 +141,15 @@ def disk_refusal(error: BaseException, log_dir: str) -> str:
 
 
 async def adopt(services: Services, folders: dict[TopicPartition, UUID]) -> bool:
-    """Create the topics of a log directory that comes without cluster state: Apache Kafka wrote it.
+    """Create the ACLs and topics of a log directory that comes without cluster state: Apache Kafka wrote it.
 
     Repeated until a broker has registered: a start that was cut short may have adopted the topics and not recovered
     them, and the next would take every folder for a deleted topic's.
     """
-    if services.cluster.state.brokers or not folders:
+    if services.cluster.state.brokers:
+        return False
+    await adopted_acls.take_over(services, folders)
+    if not folders:
         return False
     log_dir = services.settings.log_dir
     topics = adopted_topics(folders, services.directory.noted_epoch, path=log_dir)
@@ -153,7 +158,7 @@ async def adopt(services: Services, folders: dict[TopicPartition, UUID]) -> bool
         "log directory of Apache Kafka adopted without its topics' configs: nothing is deleted by age or size",
         directory=log_dir,
         topics=len(topics),
-        cure="set retention.ms, retention.bytes and what else the topics had anew (kafka-configs.sh --alter)",
+        cure="set retention.ms, other topic configs and quotas (kbroker import), and SCRAM users (kbroker user create)",
     )
     return True
 

@@ -88,6 +88,11 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.max.unauthenticated.connections.per.ip",
         "kbroker.fsync.before.ack",
         "kbroker.audit.log",
+        "kbroker.repair.bytes.per.second",
+        "kbroker.replica.absence.max.ms",
+        "kbroker.scrub.bytes.per.second",
+        "kbroker.scrub.interval.ms",
+        "kbroker.adopt.without.acls",
         "kbroker.replica.slow.ms",
         "leader.replication.throttled.rate",  # Kafka lists these two only while they are set
         "follower.replication.throttled.rate",

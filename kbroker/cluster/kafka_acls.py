@@ -1,0 +1,118 @@
+"""Reads the ACLs from Apache Kafka's metadata log: its newest snapshot, then the segments. Writes nothing."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from typing import NamedTuple
+from uuid import UUID
+
+from kbroker.errors import KafkaError, ProtocolError
+from kbroker.model import TopicPartition
+from kbroker.protocol.codec import decode
+from kbroker.protocol.messages.metadata_records import (
+    AccessControlEntryRecord,
+    RemoveAccessControlEntryRecord,
+    TopicRecord,
+)
+from kbroker.protocol.records import RecordBatch, decode_records
+from kbroker.seams import Disk
+from kbroker.security.acls import Acl, Operation, Pattern, Permission, Resource
+from kbroker.storage import scan
+
+# A record's value begins with three varints, each of one byte so far: this frame, the record's type, its version.
+_FRAME = 1
+_BODY_AT = 3
+_TOPIC, _ACL, _REMOVE_ACL, _ABORT_TRANSACTION = 2, 18, 19, 25
+_SNAPSHOT_FOOTER = b"\x00\x00\x00\x04"  # the key of that control record
+
+_SNAPSHOT = re.compile(r"\d{20}-\d{10}\.checkpoint")
+_SEGMENT = re.compile(r"\d{20}\.log")
+
+
+class KafkaAcls(NamedTuple):
+    """The ACLs that were found. With a `fault` there may be others, and these may have been deleted."""
+
+    acls: list[Acl]
+    fault: str | None
+
+
+def read_acls(disk: Disk, folder: str, partitions: Mapping[TopicPartition, UUID]) -> KafkaAcls:
+    """Read the metadata log in `folder`. It must know the topics of `partitions`, or it is not the current one."""
+    acls: dict[bytes, Acl] = {}
+    unknown = {topic_id.bytes: tp.topic for tp, topic_id in partitions.items()}
+    try:
+        for batch in _log(disk, folder):
+            for record in () if batch.is_control else decode_records(batch):
+                _replay(record.value or b"", acls, unknown)
+    except OSError as error:
+        fault = error.strerror or str(error)
+    except (ValueError, ProtocolError, KafkaError) as error:
+        fault = str(error)
+    else:
+        fault = f"it does not know the topic {min(unknown.values())}" if unknown else ""
+    return KafkaAcls(sorted(set(acls.values())), fault or None)
+
+
+def _replay(value: bytes, acls: dict[bytes, Acl], unknown_topics: dict[bytes, str]) -> None:
+    if len(value) < _BODY_AT or value[0] != _FRAME or (value[1] in (_TOPIC, _ACL, _REMOVE_ACL) and value[2]):
+        raise ValueError("it holds a record of an unknown version")
+    kind = value[1]
+    if kind == _TOPIC:
+        unknown_topics.pop(decode(TopicRecord, 0, value, _BODY_AT).topic_id, None)
+    elif kind == _ACL:
+        entry = decode(AccessControlEntryRecord, 0, value, _BODY_AT)
+        resource = Resource(entry.resource_type), entry.resource_name, Pattern(entry.pattern_type)
+        effect = Operation(entry.operation), Permission(entry.permission_type)
+        acls[entry.id] = Acl(*resource, entry.principal, entry.host, *effect)
+    elif kind == _REMOVE_ACL:
+        acls.pop(decode(RemoveAccessControlEntryRecord, 0, value, _BODY_AT).id, None)
+    elif kind == _ABORT_TRANSACTION:
+        raise ValueError("it holds an aborted migration from ZooKeeper")
+
+
+def _log(disk: Disk, folder: str) -> Iterator[RecordBatch]:
+    """Yield the batches that make up the present state. ValueError if some are missing."""
+    names = disk.list(folder)
+    segments = list(filter(_SEGMENT.fullmatch, names))
+    if not segments:
+        raise ValueError("it holds no segment")
+    offset = 0
+    if snapshot := max(filter(_SNAPSHOT.fullmatch, names), default=None):
+        offset = int(snapshot[:20])
+        complete = False
+        for batch in _batches(disk, folder, snapshot, 0):
+            complete = batch.is_control and any(
+                each.key == _SNAPSHOT_FOOTER for each in decode_records(batch)
+            )
+            yield batch
+        if not complete:
+            raise ValueError(f"{snapshot} is cut off")
+    first = max((name for name in segments if int(name[:20]) <= offset), default=segments[0])
+    for name in segments[segments.index(first) :]:
+        _check_no_gap(offset, int(name[:20]))
+        for batch in _batches(disk, folder, name, offset):
+            _check_no_gap(offset, batch.base_offset)
+            offset = batch.next_offset
+            yield batch
+    if not offset:
+        raise ValueError("it is empty")
+
+
+def _check_no_gap(expected_offset: int, found_offset: int) -> None:
+    if found_offset > expected_offset:
+        raise ValueError(f"it lacks the offsets {expected_offset} to {found_offset - 1}")
+
+
+def _batches(disk: Disk, folder: str, name: str, from_offset: int) -> Iterator[RecordBatch]:
+    with closing(disk.open(f"{folder}/{name}")) as file:
+        try:
+            for header in scan.walk(file, 0, file.size):
+                if header.base + header.last_offset_delta >= from_offset:
+                    batch = RecordBatch(scan.read_batch(file, header))
+                    if not batch.crc_ok:
+                        raise scan.Damaged(header.position, "wrong CRC")
+                    yield batch
+        except scan.Damaged as damage:
+            raise ValueError(f"{name} is damaged at byte {damage.position}") from None
