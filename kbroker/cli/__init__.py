@@ -43,6 +43,12 @@ VERBS = {
     "certs": Verb("kbroker.cli.setup.certs", "certs", "Create, renew, revoke and show TLS certificates."),
     "init": Verb("kbroker.cli.setup.init", "init", "Write ready settings for brokers and their clients."),
     "acl": Verb("kbroker.cli.acl", "acl", "Allow and deny operations to users, list and remove ACLs."),
+    "export": Verb(
+        "kbroker.cli.moving.commands", "export", "Write a cluster's topics, ACLs and quotas to a file."
+    ),
+    "import": Verb(
+        "kbroker.cli.moving.commands", "import_", "Apply a file of `kbroker export` to a cluster."
+    ),
     "doctor": Verb(
         "kbroker.cli.doctor",
         "doctor",

@@ -1,0 +1,1 @@
+"""`kbroker export` and `kbroker import`: topics, their configs, ACLs and quotas of any Kafka. Knows no records."""

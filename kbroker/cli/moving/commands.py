@@ -1,0 +1,179 @@
+"""`kbroker export` and `kbroker import`: their options and output."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from kbroker.cli import GivenPath
+from kbroker.cli.common import Failure, Session, remote
+from kbroker.cli.moving import applying
+from kbroker.cli.moving.definitions import REPLICAS_MAX, Definitions, WrongDefinition, decode, encode
+from kbroker.cli.moving.plan import MIN_ISR, Choices, Plan, pairs, plan_import
+from kbroker.cli.moving.reading import SectionRefused, read_cluster
+from kbroker.cli.output import printable
+from kbroker.cli.setup import files
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError
+from kbroker.errors import KafkaError
+
+SECTIONS = Definitions.__slots__
+# Some 300,000 entries. A larger file was named by mistake.
+FILE_BYTES_MAX = 64 << 20
+
+_without = click.option(
+    "--without", type=click.Choice(SECTIONS), multiple=True, help="Leave out this section. Repeatable."
+)
+
+
+@click.command()
+@click.argument("file", required=False, type=GivenPath(path_type=Path, dir_okay=False, allow_dash=True))
+@click.option("--force", is_flag=True, help="Replace FILE if it exists.")
+@_without
+@remote
+async def export(session: Session, file: Path | None, force: bool, without: tuple[str, ...]) -> None:
+    """Write a cluster's topics, ACLs and quotas to a file.
+
+    FILE [default: stdout] is JSON for `kbroker import`. It has the configs that were set on topics and the names of SCRAM
+    users, but no passwords, records or offsets. Log in as a super user: a cluster hides topics from other users.
+    """
+    sections = [each for each in SECTIONS if each not in without]
+    async with session.cluster() as cluster:
+        try:
+            reading = await read_cluster(cluster, sections)
+        except SectionRefused as error:
+            raise _refused(error) from None
+    content = encode(reading.definitions).encode()
+    if file is None or file == Path("-"):
+        click.echo(content, nl=False)
+    else:
+        _write(file, content, force=force)
+        counts = {each: len(getattr(reading.definitions, each)) for each in sections}
+        session.done(printable(f"wrote {file}: {pairs(counts)}"), {"file": str(file), **counts})
+    if reading.lacks_authorizer:
+        _warn("the cluster has no authorizer, so the file has no ACLs")
+    # Kafka 4 reports this one as set on every cluster, and a majority is the better default.
+    if inherited := {name: value for name, value in reading.inherited.items() if name != MIN_ISR}:
+        _warn(f"topics inherit {pairs(inherited)} from their brokers: give the new brokers the same defaults")
+
+
+@click.command("import")
+@click.argument("file", type=GivenPath(dir_okay=False, allow_dash=True))
+@click.option("--dry-run", is_flag=True, help="Check the file and print the changes, without making them.")
+@click.option("--alter-existing", is_flag=True, help="Set configs and add partitions of topics that exist.")
+@click.option(
+    "--allow-low-min-isr", is_flag=True, help=f"Accept a {MIN_ISR} below a majority of the replicas."
+)
+@click.option(
+    "-r",
+    "--replication-factor",
+    type=click.IntRange(1, REPLICAS_MAX),
+    metavar="N",
+    help="Replicas of new topics [default: as in the file].",
+)
+@click.option(
+    "--skip-config",
+    multiple=True,
+    metavar="NAME",
+    help="Leave out this topic config, or 'PREFIX*'. Repeatable.",
+)
+@_without
+@remote
+async def import_(session: Session, file: str, dry_run: bool, without: tuple[str, ...], **flags: Any) -> None:
+    """Apply a file of `kbroker export` to a cluster.
+
+    The whole FILE (-: stdin) is checked first. Then come denying ACLs, allowing ACLs, topics and quotas, in this order.
+    Nothing is deleted, and the command can be repeated.
+    """
+    try:
+        whole = decode(_read(file))
+        wanted = Definitions(**{each: getattr(whole, each) for each in SECTIONS if each not in without})
+        async with session.cluster() as cluster:
+            present = await _present(cluster, wanted)
+            brokers = len((await cluster.metadata([])).brokers)
+            plan = plan_import(wanted, present, Choices(**flags), brokers=brokers)
+            await applying.validate(cluster, plan)
+            if not dry_run:
+                await _apply(cluster, plan)
+    except SectionRefused as error:
+        raise _refused(error) from None
+    except WrongDefinition as error:
+        raise Failure(
+            printable(f"nothing was imported from {'stdin' if file == '-' else file}: {error}")
+        ) from None
+    _report(session, plan, sorted({*wanted.users} - {*present.users}), dry_run=dry_run)
+
+
+def _write(file: Path, content: bytes, *, force: bool) -> None:
+    if not file.exists():
+        files.create(file, content, files.PRIVATE)
+    elif not file.is_file():
+        raise Failure(printable(f"{file} is no regular file: leave it out to write to stdout"))
+    elif force:
+        files.replace(file, content)
+    else:
+        raise Failure(printable(f"{file} exists: name another file, or give --force to replace it"))
+
+
+def _read(file: str) -> bytes:
+    try:
+        with click.open_file(file, "rb") as stream:
+            content: bytes = stream.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise WrongDefinition(f"{error.strerror}: give a file that `kbroker export` wrote") from None
+    if len(content) > FILE_BYTES_MAX:
+        raise WrongDefinition(
+            f"it is larger than {FILE_BYTES_MAX >> 20} MiB: split it, with the ACLs in the first part"
+        )
+    return content
+
+
+async def _present(cluster: Cluster, wanted: Definitions) -> Definitions:
+    """Read as much of the cluster as the file concerns."""
+    sections = [each for each in SECTIONS if getattr(wanted, each)]
+    reading = await read_cluster(cluster, sections, {topic.name for topic in wanted.topics})
+    if reading.lacks_authorizer:
+        raise WrongDefinition(
+            "it has ACLs, which this cluster would not enforce: set authorizer.class.name on every broker, "
+            "or give --without acls to open the topics to every client"
+        )
+    return reading.definitions
+
+
+async def _apply(cluster: Cluster, plan: Plan) -> None:
+    try:
+        await applying.apply(cluster, plan)
+    except (KafkaError, ClientError):
+        _warn("the import is incomplete: remove the cause below and repeat it before any records are copied")
+        raise
+
+
+def _report(session: Session, plan: Plan, users: list[str], *, dry_run: bool) -> None:
+    changes = list(plan.changes())
+    lines = [
+        *changes,
+        f"{len(changes)} change{'s' * (len(changes) != 1)} {'to make (dry run)' if dry_run else 'made'}",
+    ]
+    if users:
+        lines.append(
+            f"set the passwords of these users anew, with `kbroker user create NAME`: {', '.join(users)}"
+        )
+    document = {
+        "dry_run": dry_run,
+        "changes": changes,
+        "warnings": plan.warnings,
+        "users_without_password": users,
+    }
+    session.done("\n".join(map(printable, lines)), document)
+    for warning in plan.warnings:
+        _warn(warning)
+
+
+def _refused(error: SectionRefused) -> Failure:
+    return Failure(printable(f"{error}; --without {error.section} leaves them out"))
+
+
+def _warn(sentence: str) -> None:
+    click.echo(f"warning: {printable(sentence)}", err=True)

@@ -1,0 +1,130 @@
+"""Reads the definitions of a running cluster. Changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TypeVar
+
+from kbroker.cli.moving.definitions import Definitions, Quota, Topic
+from kbroker.client import acls, admin, users
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
+from kbroker.protocol.messages.metadata import MetadataResponseTopic
+from kbroker.protocol.messages.quotas import DescribeClientQuotasRequest
+from kbroker.security.acls import Acl, AclFilter
+
+T = TypeVar("T")
+
+# Entries in one request. Brokers take 10,000 changes in one, and a topic's configs count too.
+BATCH_MAX = 200
+
+_SET_ON_TOPIC, _SET_ON_BROKER = 1, (2, 3, 4)  # sources of a config
+# These name the brokers of a reassignment in the source.
+_THROTTLES = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
+
+
+class SectionRefused(ClientError):
+    """The cluster does not list the entries of a section."""
+
+    def __init__(self, section: str, why: str) -> None:
+        super().__init__(f"the cluster does not list its {section}: {why}")
+        self.section = section
+
+
+@dataclass(slots=True)
+class Reading:
+    """A cluster's definitions, and what a file does not hold."""
+
+    definitions: Definitions = field(default_factory=Definitions)
+    inherited: dict[str, str] = field(default_factory=dict)  # topic configs that were set on the brokers
+    lacks_authorizer: bool = False
+
+
+async def read_cluster(
+    cluster: Cluster, sections: Collection[str], topics: Collection[str] | None = None
+) -> Reading:
+    """Read these sections, and of the topics those that are named (None: all)."""
+    reading = Reading()
+    found = reading.definitions
+    for section in sections:
+        try:
+            if section == "topics":
+                found.topics.extend(await cluster.retry(partial(_topics, cluster, topics, reading.inherited)))
+            elif section == "acls":
+                found.acls.extend(await _acls(cluster))
+            elif section == "quotas":
+                found.quotas.extend(await _quotas(cluster))
+            else:
+                found.users.extend(await users.describe_users(cluster))
+        except TooOld as error:
+            raise SectionRefused(section, str(error)) from None
+        except KafkaError as error:
+            if error.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+                raise SectionRefused(section, "this user is denied, so log in as a super user") from None
+            if error.code != ErrorCode.SECURITY_DISABLED:
+                raise
+            reading.lacks_authorizer = True
+    return reading
+
+
+def batches(entries: Sequence[T]) -> Iterator[Sequence[T]]:
+    """Split entries into those of single requests."""
+    return (entries[at : at + BATCH_MAX] for at in range(0, len(entries), BATCH_MAX))
+
+
+async def _topics(cluster: Cluster, names: Collection[str] | None, inherited: dict[str, str]) -> list[Topic]:
+    listed = (await cluster.metadata(None)).topics
+    chosen = [each for each in listed if (not each.is_internal if names is None else each.name in names)]
+    topics = {topic.name: topic for topic in map(_topic, chosen)}
+    for batch in batches(list(topics)):
+        resources = [
+            DescribeConfigsResource(resource_type=admin.TOPIC, resource_name=name, configuration_keys=None)
+            for name in batch
+        ]
+        response = await (await cluster.any()).ask(DescribeConfigsRequest(resources=resources), oldest=1)
+        for result in response.results:
+            if error := error_of(result):
+                raise KafkaError(error.code, f"the configs of topic {result.resource_name} cannot be read")
+            for config in sorted(result.configs, key=lambda config: config.name):
+                if config.value is None or config.name in _THROTTLES:
+                    continue
+                if config.config_source == _SET_ON_TOPIC:
+                    topics[result.resource_name].configs[config.name] = config.value
+                elif config.config_source in _SET_ON_BROKER:
+                    inherited[config.name] = config.value
+    return [topics[name] for name in sorted(topics)]
+
+
+def _topic(listed: MetadataResponseTopic) -> Topic:
+    raise_error(listed)
+    replicas = min(len(each.replica_nodes) for each in listed.partitions)  # one that is being moved has more
+    return Topic(listed.name or "", len(listed.partitions), replicas)
+
+
+async def _acls(cluster: Cluster) -> list[Acl]:
+    found = await acls.describe(cluster, [AclFilter()])
+    for acl in found:
+        try:
+            acl.in_words()
+        except ValueError as error:
+            raise SectionRefused(
+                "acls", f"one of {acl.principal} is of a kind that kbroker lacks ({error})"
+            ) from None
+    return found
+
+
+async def _quotas(cluster: Cluster) -> list[Quota]:
+    response = await (await cluster.any()).ask(DescribeClientQuotasRequest(components=[], strict=False))
+    raise_error(response)
+    quotas = [
+        Quota(
+            dict(sorted((each.entity_type, each.entity_name) for each in entry.entity)),
+            dict(sorted((each.key, each.value) for each in entry.values)),
+        )
+        for entry in response.entries or ()
+    ]
+    return sorted(quotas, key=str)

@@ -1,0 +1,257 @@
+"""`kbroker export` and `kbroker import`, with the example file of docs/moving.md."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kbroker.cli.moving import commands
+from kbroker.cli.moving.definitions import Definitions, Quota, Topic, WrongDefinition, decode, encode
+from kbroker.cli.moving.plan import Choices, plan_import
+from kbroker.client.connection import Connection
+from kbroker.client.errors import ClientError
+from kbroker.testing import Broker
+from tests.support.acls import AUTHORIZER, PASSWORD, allow, deny
+
+PAGE = (Path(__file__).parents[2] / "docs/moving.md").read_text()
+(EXAMPLE,) = re.findall(r"```json\n(.*?)```", PAGE, re.DOTALL)
+EMPTY = {"format": 1, "topics": [], "acls": [], "quotas": [], "users": []}
+OPTIONS = AUTHORIZER | {"super.users": "User:ANONYMOUS", "kbroker.audit.log": "off"}
+
+
+@pytest.fixture
+def broker(request):
+    with Broker(config=getattr(request, "param", OPTIONS)) as running:
+        yield running
+
+
+@pytest.fixture
+def imported(cli, tmp_path, monkeypatch):
+    """Run `kbroker import` on a file with this text."""
+    monkeypatch.chdir(tmp_path)
+
+    def run(text, *options, code=0, **saving):
+        Path("cluster.json").write_text(text, **saving)
+        return cli("import", "cluster.json", *options, code=code)
+
+    return run
+
+
+@pytest.mark.parametrize("encoding, newline", [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n")])
+def test_an_imported_file_is_exported_as_it_was(cli, imported, encoding, newline):
+    done = imported(EXAMPLE, encoding=encoding, newline=newline)
+    Path("password").write_text(PASSWORD)
+    cli("user", "create", "anne", "--password-file", "password")
+
+    assert done.out.endswith("`kbroker user create NAME`: anne\n")
+    assert EXAMPLE == cli("export").out
+    assert "0 changes made\n" == imported(EXAMPLE).out
+
+
+def test_a_dry_run_prints_the_changes_and_makes_none(cli, imported):
+    assert [
+        "create ACL DENY User:guest from * ALL on LITERAL TOPIC orders",
+        "create ACL ALLOW User:* from * READ on LITERAL TOPIC orders",
+        "create topic orders: partitions=2 replication_factor=1 retention.ms=86400000",
+        "set quota of client-id <default>, user anne: producer_byte_rate=1048576",
+    ] == imported(EXAMPLE, "--dry-run", "-o", "json").json["changes"]
+    assert EMPTY == cli("export").json
+
+
+@pytest.mark.parametrize("made", range(4))
+def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_next(
+    cli, imported, monkeypatch, made
+):
+    ask, changes = Connection.ask, []
+
+    async def failing(connection, request, **options):
+        if type(request).__name__.startswith(("Create", "Alter")) and not getattr(
+            request, "validate_only", False
+        ):
+            if len(changes) == made:
+                raise ClientError("the network is down")
+            changes.append(request)
+        return await ask(connection, request, **options)
+
+    with monkeypatch.context() as broken:
+        broken.setattr(Connection, "ask", failing)
+        assert "the import is incomplete" in imported(EXAMPLE, code=1).err
+
+    held = cli("export").json
+    names = {acl["permission"] for acl in held["acls"]} | {topic["name"] for topic in held["topics"]}
+    assert set(["DENY", "ALLOW", "orders"][:made]) == names
+    assert 4 - made == len(imported(EXAMPLE, "-o", "json").json["changes"])
+
+
+@pytest.mark.parametrize(
+    "right, wrong, message",
+    [
+        ('"format": 1', '"format": 2', "the kbroker that wrote it"),
+        ('"format": 1,', "", "give a file that `kbroker export` wrote"),
+        ('"acls"', '"acl"', "did you mean acls?"),
+        ('"users"', '"acls": [], "users"', "'acls' twice"),
+        ('"partitions": 2,', '"partitions": 2', "line 4, column 40 is not JSON"),
+        ('"partitions": 2', '"partitions": 0', "entry 1 of \"topics\" ('orders')"),
+        ('"partitions": 2', '"partitions": 2000000000', "topic orders is refused"),
+        ('"configs"', '"config"', "unknown field `config`"),
+        ('"name": "orders"', '"name": "my orders"', "topic my orders is refused"),
+        ('"name": "orders"', r'"name": "\ud800"', "no Unicode text"),
+        pytest.param("guest", "g" * 40_000, "at most 32,767 bytes", id="long"),
+        pytest.param('"users": [', '"users": ' + "[" * 200_000, "huge value", id="deep"),
+        (
+            '"topics": [',
+            '"topics": [{"name": "orders", "partitions": 1, "replication_factor": 1},',
+            "collides",
+        ),
+        ('"replication_factor": 1', '"replication_factor": 3', "give --replication-factor 1"),
+        ("retention.ms", "message.format.version", "--skip-config"),
+        ("86400000", "1 day", "retention.ms"),
+        ("DENY", "FORBID", "choose among DENY, ALLOW"),
+        ("User:guest", "guest", "write User:guest"),
+        ("User:guest", "Group:guests", "would deny nothing"),
+        ("User:guest", "User:guest ", "would deny nothing"),
+        ('guest", "host": "*"', 'guest", "host": "10.0.0.0/8"', "would deny nothing"),
+        ('"resource": "orders"', '"resource": "orders*"', "would deny nothing"),
+        ("TOPIC", "CLUSTER", "write kafka-cluster"),
+        ("producer_byte_rate", "producer_rate", "user anne is refused"),
+        ("1048576.0", "-1", "greater than 0"),
+    ],
+)
+def test_a_wrong_entry_is_named_in_one_line_and_nothing_is_changed(cli, imported, right, wrong, message):
+    (line,) = imported(EXAMPLE.replace(right, wrong), code=1).err.splitlines()
+
+    assert line.startswith("Error: nothing was imported from cluster.json: ")
+    assert message in line
+    assert EMPTY == cli("export").json
+
+
+def test_a_missing_or_oversized_file_is_refused(cli, imported, monkeypatch):
+    monkeypatch.setattr(commands, "FILE_BYTES_MAX", 100)
+
+    assert "larger than" in imported(EXAMPLE, code=1).err
+    assert "other.json: No such file" in cli("import", "other.json", code=1).err
+
+
+def test_flags_fit_the_topics_of_another_cluster_to_this_one(cli, imported):
+    text = EXAMPLE.replace('1, "configs": {', '3, "configs": {"confluent.tier.enable": true, ')
+
+    imported(text.replace('"86400000"', "86400000"), "-r", 1, "--skip-config", "confluent.*")
+
+    assert json.loads(EXAMPLE)["topics"] == cli("export").json["topics"]
+
+
+@pytest.mark.parametrize("existing", [("--partitions", 2), ("--config", "retention.ms=86400000")])
+def test_an_existing_topic_changes_only_with_the_flag_and_nothing_is_deleted(cli, imported, existing):
+    cli("topic", "create", "orders", "--config", "segment.ms=60000", *existing)
+    cli("topic", "create", "other")
+    cli("acl", "allow", "bob", "read", "--topic", "other")
+    before = cli("export").json
+
+    assert "give --alter-existing" in imported(EXAMPLE, code=1).err
+    imported(EXAMPLE, "--alter-existing", "--dry-run")
+    assert before == cli("export").json
+    assert "it keeps segment.ms=60000" in imported(EXAMPLE, "--alter-existing").err
+
+    after = decode(cli("export").out.encode())
+    configs = {"retention.ms": "86400000", "segment.ms": "60000"}
+    assert [Topic("orders", 2, 1, configs), Topic("other", 1, 1)] == after.topics
+    assert allow("READ", "TOPIC", "other", user="bob") in after.acls
+
+
+def test_a_config_that_the_broker_spells_otherwise_does_not_stop_a_second_import(imported):
+    configs = {
+        "cleanup.policy": "compact, delete",
+        "min.cleanable.dirty.ratio": "0.00010",
+        "preallocate": "TRUE",
+    }
+    text = encode(Definitions([Topic("orders", 1, 1, configs)]))
+    imported(text)
+
+    assert "0 changes made\n" == imported(text).out
+
+
+def test_more_partitions_and_acls_than_one_request_takes_are_imported(cli, imported):
+    topics = [Topic(f"t{number:03}", 60, 1) for number in range(210)]
+    wanted = Definitions(topics, [deny("READ", "GROUP", f"g{number:05}") for number in range(10_001)])
+
+    imported(encode(wanted))
+
+    assert wanted == decode(cli("export").out.encode())
+
+
+@pytest.mark.parametrize("broker", [{"log.retention.hours": "-1"}], indirect=True)
+def test_a_cluster_without_an_authorizer_gets_protected_topics_only_on_request(cli, imported, broker):
+    assert "set authorizer.class.name" in imported(EXAMPLE, code=1).err
+    assert [] == broker.topics()
+
+    imported(EXAMPLE, "--without", "acls")
+
+    assert ["orders"] == broker.topics()
+    assert "no authorizer" in cli("export").err
+
+
+@pytest.mark.parametrize("broker", [OPTIONS | {"log.retention.ms": "-1"}], indirect=True)
+def test_an_export_names_inherited_configs_and_leaves_out_throttles_and_internal_topics(cli):
+    cli("topic", "create", "orders", "--config", "leader.replication.throttled.replicas=0:7")
+    cli("consume", "orders", "--group", "billing", "--stop-at-end")
+
+    done = cli("export")
+
+    assert [{"name": "orders", "partitions": 1, "replication_factor": 1}] == done.json["topics"]
+    assert "retention.ms=-1" in done.err
+
+
+@pytest.mark.parametrize("broker", [OPTIONS | {"super.users": "User:admin"}], indirect=True)
+def test_a_user_who_may_not_read_the_acls_gets_no_file_without_them(cli, tmp_path):
+    assert "log in as a super user" in cli("export", tmp_path / "cluster.json", code=1).err
+    assert [] == list(tmp_path.iterdir())
+
+
+def test_an_export_replaces_a_file_only_with_force(cli, tmp_path):
+    file = tmp_path / "cluster.json"
+    file.write_text("edited")
+
+    assert "--force" in cli("export", file, code=1).err
+    assert "edited" == file.read_text()
+    cli("export", file, "--force")
+    assert EMPTY == json.loads(file.read_text())
+
+
+def planned(topic, *present, low=False, replicas=None, skip=()):
+    choices = Choices(
+        alter_existing=True, allow_low_min_isr=low, replication_factor=replicas, skip_config=skip
+    )
+    return plan_import(Definitions([topic]), Definitions(list(present)), choices, brokers=5)
+
+
+@pytest.mark.parametrize(
+    "in_file, min_isr, by_flag, present",
+    [(3, 1, None, []), (2, 1, None, []), (5, 2, None, []), (1, 1, 3, []), (1, 1, None, [Topic("t", 1, 3)])],
+)
+def test_min_insync_replicas_below_a_majority_of_the_resulting_replicas_needs_a_flag(
+    in_file, min_isr, by_flag, present
+):
+    topic = Topic("t", 1, in_file, {"min.insync.replicas": str(min_isr)})
+
+    with pytest.raises(WrongDefinition, match="--allow-low-min-isr"):
+        planned(topic, *present, replicas=by_flag)
+    assert "min.insync" in "".join(planned(topic, *present, replicas=by_flag, low=True).changes())
+    assert "min.insync" not in "".join(planned(topic, *present, replicas=by_flag, skip=["min.*"]).changes())
+
+
+def test_a_new_topic_that_can_lose_no_broker_is_named():
+    assert "can lose no broker" in planned(Topic("t", 1, 2)).warnings[0]
+    assert [] == planned(Topic("t", 1, 3, {"min.insync.replicas": "2"})).warnings
+
+
+@given(st.text(min_size=1))
+def test_any_name_survives_the_file(name):
+    topic, quota = Topic(name, 1, 1, {name: name}), Quota({"user": name}, {name: 0.5})
+    written = Definitions([topic], [deny("READ", "GROUP", name, user=name)], [quota], [name])
+
+    assert written == decode(encode(written).encode())

@@ -1,0 +1,34 @@
+"""Mutated input for the two files that a move from Kafka reads. Seeded; `make fuzz` runs many rounds from a new seed."""
+
+import random
+
+from kbroker.cli.moving.definitions import WrongDefinition, decode, encode
+from kbroker.cluster.kafka_acls import read_acls
+from kbroker.storage.disk import RealDisk
+from tests.cli.test_moving import EXAMPLE
+from tests.security.test_fuzz import ROUNDS, SEED, mutated
+from tests.support.acls import allow
+from tests.test_adopted_acls import FIRST, batch, only_hr_reads
+
+
+def test_an_import_file_is_refused_or_can_be_written_again():
+    chance = random.Random(SEED)
+    for _ in range(ROUNDS):
+        try:
+            read = decode(mutated(chance, EXAMPLE.encode()))
+        except WrongDefinition:
+            continue
+        assert read == decode(encode(read).encode())
+
+
+def test_a_damaged_metadata_log_gives_its_acl_or_a_fault(tmp_path):
+    chance, disk, value = random.Random(SEED), RealDisk(), only_hr_reads("plain", 1)
+
+    def read(content):
+        (tmp_path / FIRST).write_bytes(content)
+        return read_acls(disk, str(tmp_path), {})
+
+    for _ in range(ROUNDS):
+        acls, fault = read(mutated(chance, batch(0, value)))
+        assert fault or [allow("READ", "TOPIC", "plain", user="hr")] == acls
+        assert len(read(batch(0, mutated(chance, value))).acls) <= 1
