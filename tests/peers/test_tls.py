@@ -9,6 +9,8 @@ from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.peers import dialer
 from kbroker.security import watched_tls
+from tests.security.test_reloads import MIDDLE, ROOT, Files, crl
+from tests.security.test_trust import issue as issue_by
 from tests.support.broker_certificates import BrokerCertificates
 
 
@@ -154,3 +156,20 @@ def test_links_follow_the_files_while_no_link_opens(stage, certificates, caplog,
     certificates.truststore.unlink()
 
     stage.until(lambda: "from brokers" in caplog.text)
+
+
+@pytest.mark.parametrize("revoked_end", ["acceptor", "opener"])
+def test_a_broker_below_a_revoked_ca_gets_no_link(stage, tmp_path, caplog, revoked_end):
+    def start(node_id, end):
+        (tmp_path / end).mkdir()
+        files = Files(tmp_path / end)
+        files.trust(ROOT, crl(ROOT, MIDDLE), crl(MIDDLE))
+        if end == revoked_end:
+            files.show(issue_by("broker", MIDDLE), MIDDLE)
+        stores = {name: value for name, value in files.options.items() if name.startswith("ssl.")}
+        return stage.start(node_id, stores | {"kbroker.cluster.certificate.names": "broker"}, protocol="SSL")
+
+    acceptor, opener = start(0, "acceptor"), start(3, "opener")
+
+    stage.until(lambda: "certificate revoked: cn=middle" in caplog.text + opener.links.why_missing(0))
+    assert [] == acceptor.events == opener.events
