@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kbroker.cli.setup.store import certificates
+from kbroker.cli.setup.store import certificates, revocation_lists
 from kbroker.config import Settings
 from kbroker.security.tls import build_server_context
 from tests.support import clients
@@ -92,6 +92,23 @@ def test_a_renewal_leaves_the_rest_of_the_truststore_as_it_is(certs):
 
     assert TRUSTED.read_text().startswith(rest)
     assert 2 == len(certificates(TRUSTED))
+
+
+@pytest.mark.parametrize("signer, digest, lists", [("ca", "sha1", [[9]]), ("earlier", "sha256", [[9], []])])
+def test_a_renewal_keeps_the_revocations_of_the_root_and_of_a_namesake(certs, signer, digest, lists):
+    make("ca", CA)
+    make("earlier", CA, subject="ca", serial=6)
+    Path("index").write_text("R\t400101000000Z\t200101000000Z\t09\tunknown\t/CN=app\n")
+    Path("config").write_text(
+        "[ours]\ndatabase=index\ncrl_extensions=list\n[list]\nauthorityKeyIdentifier=keyid\n"
+    )
+    signing = f"-config config -name ours -crldays 9 -md {digest} -cert {signer}.pem -keyfile {signer}.key"
+    lines = f"cat earlier.pem >> ca.pem; openssl ca -gencrl {signing} >> ca.pem"
+    subprocess.run(["sh", "-ec", lines], check=True, capture_output=True, timeout=60)
+
+    certs("renew", "ca")
+
+    assert lists == [[entry.serial_number for entry in each] for each in revocation_lists(TRUSTED)]
 
 
 def test_a_renewed_keystore_keeps_its_chain(certs):

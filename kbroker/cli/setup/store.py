@@ -20,6 +20,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from kbroker.cli.common import Failure
 from kbroker.cli.output import did_you_mean, printable
@@ -154,8 +155,15 @@ class Store:
         return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in chain)
 
     def _is_own(self, crl: x509.CertificateRevocationList) -> bool:
-        own = self.authority.identity
-        return crl.issuer == own.certificate.subject and crl.is_signature_valid(own.key.public_key())
+        """Tell the CA's list from that of a namesake. One that cannot be verified, as with SHA-1, keeps its entries."""
+        own = self.certificate(AUTHORITY)
+        keys = (each.public_key() for each in certificates(self.path(AUTHORITY)))
+        others = (
+            key
+            for key in keys
+            if key != own.public_key() and isinstance(key, ec.EllipticCurvePublicKey | rsa.RSAPublicKey)
+        )
+        return crl.issuer == own.subject and not any(map(crl.is_signature_valid, others))
 
     def _write_truststore(self, old: x509.Certificate) -> None:
         """Replace the CA's certificate `old` and its revocation list in ca.pem. Everything else in the file stays."""
