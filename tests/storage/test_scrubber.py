@@ -152,6 +152,18 @@ def test_the_rate_is_kept_and_can_be_changed_while_the_broker_runs():
     assert one.scrubber.passes
 
 
+def test_a_changed_interval_applies_to_the_next_pass():
+    one = Scrubbed()
+    one.finish_pass()
+
+    one.settings.apply_dynamic("", {"kbroker.scrub.interval.ms": "60000"})
+
+    one.run(50)
+    assert 1 == one.scrubber.passes
+    one.run(20)
+    assert 2 == one.scrubber.passes
+
+
 def test_the_default_rate_covers_100_gb_in_a_week():
     assert Settings.load({}).kbroker_scrub_bytes_per_second * 7 * 86_400 > 100e9
 
