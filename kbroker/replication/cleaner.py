@@ -452,6 +452,7 @@ def _job_for(dirty: DirtyLog, settings: Settings, now_ms: int, tombstones_below:
         else transactions.aborted.within(segments[dirty.first].base, upper),
         buffer_bytes=settings.log_cleaner_dedupe_buffer_size // max(settings.log_cleaner_threads, 1),
         decompressed_max=settings.kbroker_batch_decompressed_bytes_max,
+        epochs=plog.epochs.pairs if dirty.partition.is_replicated else [],
         keeps_epochs=dirty.partition.is_replicated,
         tombstones_below=tombstones_below,
     )

@@ -32,7 +32,7 @@ INVITATION: Final = Struct(">16sii")
 PART: Final = Struct(">qbiqqqi")
 
 # Kinds of a PART. The last two end the fetch.
-RECORDS: Final = 0  # batches below `offset`, or none
+RECORDS: Final = 0  # batches below `offset`, or none. All have `epoch`, unless that is -1
 THROTTLED_RECORDS: Final = 1  # the same, and they count against follower.replication.throttled.rate
 DIVERGED: Final = 2  # `epoch` ends at `offset` in the leader's log
 RESTART: Final = 3  # drop the log and begin at `offset`

@@ -207,9 +207,9 @@ def _answer_duplicates_at_once(when, partition, appended, durability, timeout_ms
 
 
 @_wraps("22", Following, "take")
-def _take_batches_of_the_next_epoch(take, following, *arguments):
+def _take_batches_of_the_next_epoch(take, following, records, epoch, *arguments):
     with patch.object(following.partition, "leader_epoch", following.partition.leader_epoch + 1):
-        take(following, *arguments)
+        take(following, records, -1, *arguments)
 
 
 @_wraps("23", Following, "settle")

@@ -84,6 +84,36 @@ def test_a_new_follower_that_meets_damage_copies_the_whole_replica(sim, policy, 
     assert set() == sim[0].node.directory.health.damaged
 
 
+def test_a_wrong_epoch_that_fits_between_its_neighbours_is_not_copied(sim):
+    fill(sim)
+    sim.stop(sim[0])
+    sim.wait(sim.client.produce("t", 0, b"of epoch 1"))
+    until_whole(sim)
+    whole = stored(sim[1])
+    flip(sim[1], 29, EPOCH)
+    sim.stop(sim[2])
+    sim[2].wipe()
+
+    until_whole(sim)
+
+    assert [whole] * 3 == [stored(each) for each in sim.brokers]
+
+
+@pytest.mark.parametrize(
+    "sim", [{"log.initial.task.delay.ms": "0", "log.cleaner.backoff.ms": "500"}], indirect=True
+)
+@pytest.mark.parametrize("field, bit", [(OFFSET, 1), (OFFSET - 4, 2), (EPOCH, 0), (VALUE, 0)])
+def test_compaction_has_a_damaged_log_repaired_and_hides_nothing(sim, field, bit):
+    fill(sim, keys=[*VALUES[:5], *[b"same"] * 15, *VALUES[20:]])
+    flip(sim[0], 4, field, bit)
+
+    sim.wait(sim.client.set_config("t", "cleanup.policy", "compact"))
+    sim.run(5)
+
+    assert sim[0].lines("replica repaired")
+    assert_all_serve(sim, VALUES[:5] + VALUES[19:])
+
+
 def test_a_repair_touches_no_other_partition(sim):
     fill(sim)
     fill(sim, "other")

@@ -165,7 +165,7 @@ class Fetcher:
             elif kind == RESTART:
                 following.restart(offset)
             else:
-                following.take(frame[at - size : at], offset, watermark, start)
+                following.take(frame[at - size : at], epoch, offset, watermark, start)
                 if following.partition.log.is_congested(0):
                     self._congested.append(following.partition.log)
         if total:

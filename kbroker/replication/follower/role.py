@@ -153,8 +153,8 @@ class Following:
 
     # -- answers
 
-    def take(self, records: memoryview, below: int, watermark: int, start: int) -> None:
-        """Append the leader's batches, which lie below offset `below`, and take its watermark and log start."""
+    def take(self, records: memoryview, epoch: int, below: int, watermark: int, start: int) -> None:
+        """Append the leader's batches of `epoch` below offset `below`, and take its watermark and log start."""
         partition = self.partition
         if partition.log.end != self._end:  # rule 14: the answer was made for another end
             return self.fetch_again()
@@ -162,23 +162,21 @@ class Following:
         partition.log_moved()
         if len(records):
             try:
-                self._append(records, below)
+                self._append(records, epoch, below)
             except (KafkaError, ProtocolError) as error:
                 self._fail(error)
 
-    def _append(self, records: memoryview, below: int) -> None:
-        log, leader_epoch = self.partition.log, self.partition.leader_epoch
+    def _append(self, records: memoryview, named_epoch: int, below: int) -> None:
+        log, newest = self.partition.log, self.partition.leader_epoch
         epoch, end, batches = log.epochs.last, log.end, split_batches(records)
+        if named_epoch >= 0:
+            epoch, newest = max(epoch, named_epoch), min(newest, named_epoch)
         # All before the first is appended: too high an offset looks like a gap until the next batch is read.
         for batch in batches:
             if not batch.crc_ok:
                 raise ProtocolError(f"the batch at offset {batch.base_offset} has a wrong CRC")
             # the CRC covers neither
-            if (
-                batch.base_offset < end
-                or batch.next_offset > below
-                or not epoch <= batch.epoch <= leader_epoch
-            ):
+            if batch.base_offset < end or batch.next_offset > below or not epoch <= batch.epoch <= newest:
                 raise ProtocolError(f"the batch after offset {end} has a wrong offset or epoch")
             epoch, end = batch.epoch, batch.next_offset
         for batch in batches:

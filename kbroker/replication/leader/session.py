@@ -35,7 +35,7 @@ from kbroker.replication.frames import (
 from kbroker.replication.leader.divergence import Fetch, check_grounds, correction
 from kbroker.replication.leader.role import Feed, Leading, role_of
 from kbroker.replication.leader.tombstones import admit
-from kbroker.storage.region import Region
+from kbroker.storage.region import Region, base_offset_at
 from kbroker.storage.spot_checks import check_edges
 
 logger = logs.get_logger("replication")
@@ -273,7 +273,7 @@ class FollowerSession:
             if portion <= 0 and feed.next_offset < log.written:
                 return self._hold(feed)
             room = min(room, portion)
-        offset, region = feed.next_offset, None
+        offset, region, epoch = feed.next_offset, None, partition.leader_epoch
         try:
             if offset < log.start and offset < log.first_batch_offset():
                 return self._restart(feed, answer)
@@ -281,6 +281,8 @@ class FollowerSession:
                 first = max(offset, log.start)
                 region = log.read(first, up_to=log.written, max_bytes=room, min_one=not answer.record_bytes)
                 if region is not None:
+                    if first < feed.leading.epoch_start:
+                        region, epoch = _within_one_epoch(feed.leading, region, first)
                     offset = log.end_of(region, first)
                     # The follower checks the order within a part. The newest batches are found without their headers.
                     if offset != log.written or first < max(
@@ -307,7 +309,7 @@ class FollowerSession:
             kind = THROTTLED_RECORDS if by_follower else RECORDS
             start = feed.leading.in_sync.start_for(self.broker, log.start)
             answer.add(
-                PART.pack(feed.number, kind, -1, offset, partition.high_watermark, start, size), region
+                PART.pack(feed.number, kind, epoch, offset, partition.high_watermark, start, size), region
             )
         return answer.record_bytes < ANSWER_BYTES_MAX
 
@@ -330,6 +332,21 @@ class FollowerSession:
         answer.add(PART.pack(feed.number, RESTART, -1, first, 0, 0, 0), None)
         self.remove(feed)
         return True
+
+
+def _within_one_epoch(leading: Leading, region: Region, offset: int) -> tuple[Region, int]:
+    """Cut a region at the end of its first leader epoch, and return that epoch too: no CRC covers a batch's own."""
+    log = leading.partition.log
+    try:
+        epoch = log.epochs.epoch_at(max(offset, base_offset_at(region.file, region.at)))
+    except OSError as error:
+        raise log.unreadable(error) from error
+    if epoch < 0 or leading.is_damaged:
+        return region, -1
+    end = log.epochs.end_of(epoch, log.end)[1]
+    if end < log.end_of(region, offset):
+        region = log.read(offset, up_to=end, max_bytes=region.size) or region
+    return region, epoch
 
 
 def _is_repair(feed: Feed) -> bool:

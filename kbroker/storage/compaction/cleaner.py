@@ -11,6 +11,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Generator, Iterator
+from operator import itemgetter
 from struct import Struct
 
 import msgspec
@@ -83,6 +84,7 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     keeps_epochs: bool = False
     # Rule 31a: tombstones and transaction markers from this offset on stay, however old they are.
     tombstones_below: int = OFFSET_MAX
+    epochs: list[tuple[int, int]] = []  # of a replicated log, with their first offsets: each batch is checked
 
 
 class Cleaned(msgspec.Struct, frozen=True, tag="cleaned"):
@@ -219,7 +221,7 @@ class _Round:
                 if output is None:
                     output = _Output(self._disk, job, base, self._pace)
                 output.replace(base, size)
-                self._copy(base, size, output)
+                self._copy(base, size, beyond, output)
             if output is not None:
                 yield from self._finish(output)
                 output = None
@@ -233,8 +235,11 @@ class _Round:
             self.bytes_written += cleaned.size
             yield cleaned
 
-    def _copy(self, base: int, size: int, output: _Output) -> None:
+    def _copy(self, base: int, size: int, beyond: int, output: _Output) -> None:
+        end = base
         for batch in self._read(base, size):
+            self._check(batch, end, beyond)
+            end = batch.next_offset
             begins_epoch, self._epoch = batch.epoch != self._epoch, batch.epoch
             if batch.base_offset >= self.end:
                 output.copy(batch)
@@ -251,6 +256,15 @@ class _Round:
                     output.write(batch, empty_batch(batch))
             else:
                 output.drop(batch)
+
+    def _check(self, batch: RecordBatch, first: int, beyond: int) -> None:
+        """Refuse a damaged batch: once its neighbours or the batch itself are dropped, nothing shows the damage."""
+        base, epochs = batch.base_offset, self._job.epochs
+        if not first <= base < batch.next_offset <= beyond:
+            raise Uncleanable(f"{self._job.folder}: the batch after offset {first} has offset {base}")
+        at = bisect_right(epochs, base, key=itemgetter(1)) if epochs else 0
+        if at and (batch.epoch != epochs[at - 1][0] or not batch.crc_ok):
+            raise Uncleanable(f"{self._job.folder}: the epoch or the CRC of the batch at {base} is wrong")
 
     def _kept(self, batch: RecordBatch) -> bytes | None:
         """Return the batch with the records that are kept; None when all of them are, empty when none is."""
