@@ -409,14 +409,19 @@ class LogDirectory:
         *,
         replaceable: bool,
     ) -> Work[None]:
+        unsaved = replaceable and not self._clean and trusted <= start < found.end
+        if unsaved and not any(each.size for each in found.segments):
+            # A follower began anew and did not save its start, or the segments before this empty one are lost.
+            yield from opened.open(found, start=start, trusted=trusted)
+            return opened.restart_at(start)
         if replaceable and start > found.end:
             # The checkpoint may be the only sign of the loss: it stays until the cluster has heard of that.
             found.lost, start = True, 0
         elif replaceable or (not self._alone and opened.may_have_gaps):  # it may get replicas later
-            gaps = yield from gaps_between(self.disk, found.segments, start=start, point=trusted)
+            gaps = yield from gaps_between(self.disk, found.segments, start=start)
             if opened.may_have_gaps:
                 compacted = self.checkpoints.compacted.offsets.get(opened.tp, 0)
-                unlisted = compacted if self.checkpoints.had_checksums else found.end
+                unlisted = compacted if self.checkpoints.had_checksums else max(compacted, trusted)
                 gaps = not_of_compaction(self.disk, opened.folder, gaps, unlisted_below=unlisted)
             if gaps and replaceable:
                 found.lost = True

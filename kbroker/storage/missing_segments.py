@@ -22,14 +22,10 @@ GAPS_FILE = "compacted-gaps"  # rising pairs of numbers, in the format of the le
 Gap = tuple[int, int]  # the first offset without a record, and the base offset of the next segment
 
 
-def gaps_between(disk: Disk, segments: list[Segment], *, start: int, point: int) -> Work[list[Gap]]:
-    """Return the offsets that no segment covers.
-
-    `start` and `point` are the log start offset and the recovery point of the checkpoints.
-    """
+def gaps_between(disk: Disk, segments: list[Segment], *, start: int) -> Work[list[Gap]]:
+    """Return the offsets that no segment covers, from the log start offset `start` of the checkpoint on."""
     segments, gaps = segments[retention.below(segments, start) :], []
-    # A follower that begins anew lowers its recovery point first, and saves its new start last.
-    if segments and start < min(segments[0].base, point):
+    if segments and start < segments[0].base:
         gaps.append((start, segments[0].base))
     for segment, following in pairwise(segments):
         yield 0

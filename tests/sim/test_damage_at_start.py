@@ -6,6 +6,7 @@ import pytest
 
 from kbroker.model import NO_BROKER
 from kbroker.storage.offset_checkpoints import STARTS_FILE
+from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 from tests.sim.damaged import (
     EPOCH,
@@ -29,8 +30,16 @@ LOSSES = {
     "bit in an epoch": lambda broker: flip(broker, 23, EPOCH, 6),
     "zeroed block": lambda broker: broker.zero(segment(10), 512, 512),
     "older segment": lambda broker: broker.shorten(segment(20), position(broker, 25)),
-    "missing segment": lambda broker: broker.remove(segment(20)),
+    "missing first segment": lambda broker: broker.remove(segment(0)),
+    "only an empty segment": lambda broker: leave_empty_segment(broker),
+    "missing last segment": lambda broker: broker.remove(segment(20)),
 }
+
+
+def leave_empty_segment(broker):
+    broker.disk.open(f"{DATA_DIR}/{segment(30)}", create=True).close()
+    for base in (0, 10, 20):
+        broker.remove(segment(base))
 
 
 def crash(*brokers):

@@ -103,6 +103,11 @@ class Following:
         if log.unsynced.has_cut:
             self._waits_for_sync = True
             return None
+        if log.truncations and not log.size and log.saved_start < log.start:
+            # The log has begun anew. Records above an older start on the disk would look like a lost first segment.
+            clock = self._context.clock
+            clock.call_at(clock.monotonic(), self._save_new_start)
+            return None
         last_epoch = log.epochs.epoch_at(log.end - 1) if log.end > log.start else -1
         self.number, self._end, self._reported = number, log.end, log.flushed
         return FETCH.pack(
@@ -115,6 +120,16 @@ class Following:
             log.flushed,
             self._saved_start,
         )
+
+    def _save_new_start(self) -> None:
+        if self._fetcher is not None:
+            self.partition.log.delete_before(self.partition.log.start, self._new_start_saved)
+
+    def _new_start_saved(self, error: BaseException | None) -> None:
+        if error is None:
+            self.fetch_again()
+        else:
+            self._fail(error)
 
     def progress(self) -> bytes:
         """Return the PROGRESS entry: the flushed end, never the appended one (rule 1a)."""
