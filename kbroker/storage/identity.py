@@ -54,13 +54,16 @@ def claim(
         return identity
     try:
         values = read_properties(disk, meta)
+        if not values.get("version", "1").isdigit():
+            raise ValueError("its version is no number")
     except ValueError as error:
         raise StartError(
             f"{meta} cannot be read ({error}): restore it, or start with an empty data directory"
         ) from error
     if values.get("version", "1") not in ("0", "1"):
         raise StartError(
-            f"{meta} has version {values['version']}, 1 is known: start the version that wrote it"
+            f"{meta} has version {values['version']}, 1 is known: start the version that wrote it. "
+            "If the file is damaged, restore it, or start with an empty data directory"
         )
     found_node = values.get("node.id", values.get("broker.id", str(node_id)))
     if found_node != str(node_id) and not _is_unused(disk, path, values):

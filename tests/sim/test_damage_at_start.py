@@ -4,6 +4,7 @@ import errno
 
 import pytest
 
+from kbroker.errors import StartError
 from kbroker.model import NO_BROKER
 from kbroker.storage.offset_checkpoints import STARTS_FILE
 from tests.sim.broker import DATA_DIR
@@ -113,6 +114,21 @@ def test_committed_records_that_the_leader_lacks_are_put_aside_once_there_is_roo
     assert lost == stored(sim[2], "t-0.*-stray")
     assert "offsets=15-29" in sim[2].lines("committed records put aside")[0]
     assert 15 == sim[2].node.partitions.replicator.counters.salvaged_offsets
+
+
+@pytest.mark.parametrize("version", [b"3", b"\0\0"])
+def test_a_damaged_version_in_meta_properties_ends_the_start_with_a_fix_that_works(sim, version):
+    fill(sim)
+    sim.stop(sim[0])
+    sim[0].rewrite(
+        "meta.properties", sim[0].read("meta.properties").replace(b"version=1", b"version=" + version)
+    )
+    with pytest.raises(StartError, match="an empty data directory"):
+        sim.start()
+
+    sim[0].wipe()
+
+    assert_all_serve(sim)
 
 
 def test_a_wrong_bit_in_the_log_start_checkpoint_deletes_nothing(sim):
