@@ -13,7 +13,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
 from tests.sim.faults.damage import FILE_WEIGHTS, MOMENTS
-from tests.sim.faults.kinds import DEFAULT, GROUPS, KINDS, STAYING, kinds_named
+from tests.sim.faults.kinds import ALL, GROUPS, KINDS, STAYING, kinds_named
 from tests.sim.runs.run import FAULT_SECONDS, STAYING_SHARE, WORK, Outcome, run_seed
 
 # Fewer seeds may miss a kind of fault or work by chance.
@@ -58,7 +58,7 @@ def report(outcomes: Sequence[Outcome], kinds: Sequence[str], *, staying: bool =
         ("Faults that took effect while requests were under way", kinds, COVERING_SEEDS_MIN),
         ("Faults that stayed while liveness was checked", stayed, DETAILED_SEEDS_MIN),
         ("Damage, by the broker's state and by file", damaged, DETAILED_SEEDS_MIN),
-        ("Work done", WORK if tuple(kinds) == DEFAULT else (), COVERING_SEEDS_MIN),
+        ("Work done", WORK if tuple(kinds) == ALL else (), COVERING_SEEDS_MIN),
     ):
         missing += [name for name in names if not counts[name] and len(outcomes) >= seeds_min]
         _print_counts(title, {name: counts.pop(name, 0) for name in names})
@@ -83,7 +83,7 @@ def _arguments() -> argparse.Namespace:
     add(
         "--faults",
         type=_kinds,
-        default=DEFAULT,
+        default=ALL,
         help=f"kinds of faults, with commas, or groups: {', '.join(GROUPS)}",
     )
     add(

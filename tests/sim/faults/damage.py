@@ -22,6 +22,8 @@ FILE_WEIGHTS = {
     "recovery-point-offset-checkpoint": 1,
     "replication-offset-checkpoint": 1,
     "cleaner-offset-checkpoint": 1,
+    "compacted-gaps": 1,
+    "cluster/raft.synced.*": 1,
     "*.index": 1,
     "*.timeindex": 1,
     "*.snapshot": 1,

@@ -58,9 +58,7 @@ STAYING = {
     **dict.fromkeys(("refused connections", "slow connections", "new address"), 2),
     "one-way connections": 4,
 }
-# Brokers do not withstand these yet.
-UNMENDED = GROUPS["damage"]
-DEFAULT = tuple(kind for kind in KINDS if kind not in UNMENDED)
+ALL = tuple(KINDS)
 
 
 def kinds_named(names: Iterable[str]) -> tuple[str, ...]:

@@ -105,9 +105,11 @@ class Repairs:
 
 
 def is_complete(broker: SimBroker) -> bool:
-    """Return whether a broker serves, has its vote, and is in the in-sync set of all its partitions."""
+    """Return whether a broker serves, has its vote, is in the ISR of all its partitions, and repairs none."""
     if not broker.serving or broker.node.cluster.status.learning:
         return False
     return all(
-        broker.id in each.isr for _, _, each in broker.state.partitions() if broker.id in each.replicas
-    )
+        broker.id in each.isr and not (each.condition and broker.id in each.condition.repairs)
+        for _, _, each in broker.state.partitions()
+        if broker.id in each.replicas
+    ) and not any(name.endswith("-damaged") for name in broker.disk.list(DATA_DIR))

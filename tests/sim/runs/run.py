@@ -16,7 +16,7 @@ from kbroker.cluster.state import Topic
 from kbroker.errors import ErrorCode, KafkaError
 from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.cluster import SimCluster
-from tests.sim.faults.kinds import DEFAULT, STAYING
+from tests.sim.faults.kinds import ALL, STAYING
 from tests.sim.faults.schedule import overlapping_faults, staying_fault
 from tests.sim.runs.admin import Moves, Quotas, Topics
 from tests.sim.runs.groups import Commits, Member
@@ -43,6 +43,7 @@ OPTIONS = {
     "kbroker.scrub.interval.ms": "3000",
     "kbroker.scrub.bytes.per.second": "100000000",
     "log.segment.delete.delay.ms": "500",
+    "log.index.interval.bytes": "200",
 }
 COMPACTED = {
     "cleanup.policy": "compact",
@@ -64,10 +65,17 @@ LOGGED = {
     "slow followers taken out": "slow follower",
     "replicas moved away": "replica removed",
     "absent replicas copied anew": "replica is copied anew",
+    "replicas repaired": "replica repaired",
     "logs compacted": "log compacted",
 }
 # Only a broker with a damaged file may log these.
-DAMAGE_FOUND = ["segment is missing", "log damaged", "Raft journal is damaged", "its file is damaged"]
+DAMAGE_FOUND = [
+    "segment is missing",
+    "log damaged",
+    "Raft journal is damaged",
+    "its file is damaged",
+    "committed records put aside",
+]
 WORK = [
     "records acknowledged",
     "records consumed",
@@ -97,7 +105,7 @@ class Outcome:
 def run_seed(
     seed: int,
     *,
-    kinds: Sequence[str] = DEFAULT,
+    kinds: Sequence[str] = ALL,
     fault_seconds: float = FAULT_SECONDS,
     staying_share: float = STAYING_SHARE,
     show_log: bool = False,
