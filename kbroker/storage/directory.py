@@ -572,6 +572,7 @@ class LogDirectory:
             name = old.removesuffix("-damaged") + ("-stray" if keep else "-delete")
             try:
                 self.disk.rename(f"{self.path}/{old}", f"{self.path}/{name}")
+                self.disk.sync_dir(self.path)  # without its files, no start could tell whose folder it is
             except OSError as error:
                 logger.warning("not removed; the next start tries again", what=old, error=str(error))
                 continue

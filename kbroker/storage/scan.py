@@ -110,8 +110,10 @@ def walk_produced(file: File, at: int, end: int) -> Iterator[BatchHeader]:
     return (batch for batch in walk_produced_in_slices(file, at, end) if batch is not None)
 
 
-def walk_produced_in_slices(file: File, at: int, end: int) -> Iterator[BatchHeader | None]:
-    """Yield batch headers as `walk_produced` does, and None after each SLICE_BYTES of the file."""
+def walk_produced_in_slices(
+    file: File, at: int, end: int, *, strict: bool = False
+) -> Iterator[BatchHeader | None]:
+    """Yield batch headers as `walk_produced` does, and None after each SLICE_BYTES. `strict` raises Damaged."""
     unpack = _PRODUCED.unpack_from
     stop = at + SLICE_BYTES
     buffer = memoryview(bytearray(min(_HEADERS_CHUNK, max(end - at, 0))))
@@ -122,17 +124,19 @@ def walk_produced_in_slices(file: File, at: int, end: int) -> Iterator[BatchHead
             from_, start = at, 0
             have = file.read_into(buffer[: end - at], at)
             if have < HEADER_SIZE:
-                return
+                break
             if at >= stop:
                 yield None
                 stop = at + SLICE_BYTES
         length, magic, producer_id = unpack(buffer, start)
         if magic != 2 or length < _LENGTH_AT_LEAST or at + 12 + length > end:
             logger.error("scan ended at damage", file=file.path, position=at)
-            return
+            break
         if producer_id >= 0:
             yield BatchHeader(at, *_HEADER.unpack_from(buffer, start))
         at += 12 + length
+    if strict and at < end:
+        raise Damaged(at, "no whole batch begins here")
 
 
 def seek(file: File, at: int, end: int, offset: int, *, wait: bool = True) -> tuple[int, int] | None:

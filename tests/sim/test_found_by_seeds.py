@@ -2,6 +2,10 @@
 
 import errno
 
+import pytest
+
+from kbroker.protocol.records import build_batch, record
+from tests.sim import damaged
 from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.cluster import SimCluster
 
@@ -63,3 +67,56 @@ def test_a_follower_that_drops_its_log_on_a_full_disk_rejoins_when_there_is_room
 
     sim.until(lambda: follower.id in sim[0].state.topics["t"].partitions[0].isr)
     assert 3 == follower.node.partitions.get("t", 0).log.flushed
+
+
+def test_a_diverged_log_is_copied_anew_when_the_leaders_start_lies_within_a_batch(sim):
+    client = sim.client
+    sim.wait(client.create_topic("t", replicas=[[0, 1, 2]], config={"internal.segment.bytes": "100"}))
+    sim.wait(client.produce("t", 0, b"shared"))
+    sim.isolate(sim[0])
+    for _ in range(3):
+        sim.wait(client.produce("t", 0, b"diverged", acks=1, at=sim[0]))
+    sim.until(lambda: sim.leader_of("t") is sim[1])
+    sim.wait(client.produce("t", 0, b"one", b"two", b"three"))
+    sim.wait(client.delete_records("t", 0, 2))
+
+    sim.heal()
+    damaged.until_whole(sim)
+
+    assert [] == sim[0].lines("records of the leader not copied")
+    assert damaged.stored(sim[1]) == damaged.stored(sim[0])
+
+
+def test_a_power_cut_after_a_repair_brings_no_emptied_folder_back(sim):
+    damaged.fill(sim)
+    sim.stop(sim[2])
+    sim[2].remove(damaged.segment(10))
+    sim.start()
+    sim.until(lambda: sim[2].lines("replica repaired"))
+
+    sim[2].power_cut("none")
+
+    assert [] == [name for name in sim[2].disk.list("/data") if name.endswith("-damaged")]
+
+
+@pytest.mark.parametrize("byte", [16, 50, 56], ids=["magic", "producer id", "sequence"])
+def test_a_replica_that_reads_its_producers_from_a_damaged_batch_does_not_end_them(sim, byte):
+    def send(sequence):
+        records = [record(b"%d" % sequence, timestamp=sim.client.now_ms)]
+        batch = build_batch(records, producer_id=7, producer_epoch=0, base_sequence=sequence)
+        return sim.wait(sim.client.produce_batch("t", 0, batch))
+
+    sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 2]], config={"index.interval.bytes": "1"}))
+    send(0)
+    send(1)
+    for _ in range(5):
+        sim.wait(sim.client.produce("t", 0, b"later"))
+    sim.run(70)  # the recovery point passes them
+    sim[1].kill()
+    damaged.flip(sim[1], 1, byte)
+    sim.start()
+    sim.run(5)
+
+    sim.stop(sim[0])
+
+    assert 7 == send(2)

@@ -34,8 +34,8 @@ def correction(partition: Partition, fetch: Fetch, *, in_sync: bool) -> tuple[in
         if fetch.end < first or (empty and fetch.end > log.end):
             return RESTART, -1, first
         # A member keeps its end, which was counted. Any other replica copies all that the leader has, unless it can
-        # show that it holds it.
-        unproven = fetch.end > first if empty else fetch.end == first
+        # show that it holds it. Records below the leader's start cannot be compared.
+        unproven = fetch.end > first or not empty
         if not in_sync and unproven:
             return RESTART, -1, first
         if empty:

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from kbroker.protocol.records import RecordBatch
-    from kbroker.seams import Disk, File
+    from kbroker.seams import File
+    from kbroker.storage.folder import LogFolder
     from kbroker.storage.segment import Segment
 
 logger = logs.get_logger("storage")
@@ -41,9 +42,11 @@ _TRANSACTIONAL = 0x10
 class Snapshots:
     """The producer snapshot files of one partition, by offset."""
 
-    __slots__ = ("_disk", "_folder", "_fsync", "_went", "offsets")
+    __slots__ = ("_disk", "_folder", "_fsync", "_owner", "_went", "offsets")
 
-    def __init__(self, disk: Disk, folder: str, *, fsync: bool) -> None:
+    def __init__(self, owner: LogFolder) -> None:
+        disk, folder, fsync = owner.context.disk, owner.path, owner.context.fsync
+        self._owner = owner
         self._disk = disk
         self._folder = folder
         self._fsync = fsync
@@ -92,7 +95,7 @@ class Snapshots:
         if states.producers:
             states.recall_with(partial(_recall, segments, offset))
         if offset < end:
-            yield from _scan(states, segments, offset, end)
+            yield from _scan(states, segments, offset, end, self._owner)
         states.mark_written()
         return states
 
@@ -195,19 +198,32 @@ def took_header(states: ProducerStates, batch: scan.BatchHeader, file: File) -> 
     )
 
 
-def _scan(states: ProducerStates, segments: list[Segment], offset: int, end: int) -> Work[None]:
-    """Bring `states` up to date with the producers' batches from `offset` to below `end`."""
+def _scan(
+    states: ProducerStates, segments: list[Segment], offset: int, end: int, folder: LogFolder
+) -> Work[None]:
+    """Bring `states` up to date with the producers' batches from `offset` to below `end`.
+
+    Damage is reported: a leader with wrong sequence numbers would end its producers, or store their retries twice.
+    """
     for number, segment in enumerate(segments):
         next_base = segments[number + 1].base if number + 1 < len(segments) else end
         if next_base <= offset or segment.base >= end:
             continue
         size = segment.file.size
         at = segment.indexed_position(offset) if offset > segment.base and segment.index is not None else 0
-        for batch in scan.walk_produced_in_slices(segment.file, at, size):
-            if batch is None:
-                yield SLICE_BYTES
-            elif offset <= batch.base < end:
-                took_header(states, batch, segment.file)
+        newest: dict[int, scan.BatchHeader] = {}  # by producer id
+        try:
+            for batch in scan.walk_produced_in_slices(segment.file, at, size, strict=True):
+                if batch is None:
+                    yield SLICE_BYTES
+                elif offset <= batch.base < end:
+                    took_header(states, batch, segment.file)
+                    newest[batch.producer_id] = batch
+            for batch in newest.values():
+                next(scan.check(segment.file, batch.position, batch.position + batch.size))
+                yield batch.size
+        except scan.Damaged as error:
+            folder.context.health.damage_found(folder.tp, error.position, f"{segment.file.path}: {error.why}")
 
 
 def _recall(segments: list[Segment], offset: int, states: ProducerStates) -> None:

@@ -62,8 +62,7 @@ class DerivedState:
         """Return the producer snapshots in the folder."""
         snapshots = self._snapshots
         if snapshots is None:
-            context = self._folder.context
-            snapshots = self._snapshots = Snapshots(context.disk, self._folder.path, fsync=context.fsync)
+            snapshots = self._snapshots = Snapshots(self._folder)
         return snapshots
 
     def recover(self, found: RecoveredLog, trusted: int) -> Work[list[File]]:

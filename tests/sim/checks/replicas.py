@@ -91,7 +91,7 @@ class ReplicaCheck:
         history.require(
             end <= flushed, "readable before its fsync", f"{broker} has flushed {flushed} of {end}"
         )
-        files: Iterable[bytes] = _open_segments(broker, partition, start)
+        files: Iterable[bytes] = _open_segments(broker, partition, max(start, partition.log.start))
         if has_damaged_segment(broker, _key(partition)):
             topic = broker.state.topics_by_id.get(partition.topic_id)
             if end <= max(history.end, partition.log.start) or topic is None:
