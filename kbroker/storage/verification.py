@@ -32,6 +32,7 @@ class Stretch(NamedTuple):
     complete: bool  # the batch that ends at `size` ends at `end`, unless there are `gaps`
     gaps: bool  # the log is or was compacted
     epochs: EpochCache  # a copy that nothing changes
+    closed: bool = False  # the file ends at `size`
 
 
 class Verified(NamedTuple):
@@ -60,6 +61,7 @@ def stretch_at(log: PartitionLog, segment: Segment, position: int, offset: int) 
         complete=complete,
         gaps=log.may_have_gaps,
         epochs=EpochCache(log.epochs.pairs),
+        closed=not is_last,
     )
 
 
@@ -86,6 +88,9 @@ def verify(disk: Disk, stretch: Stretch, size_min: int = 1) -> Verified:
     try:
         while check.position < min(stretch.size, stretch.position + size_min):
             check.read_and_check()
+        # A file from before a compaction may begin with the same batches, and bring deleted keys back at the next start.
+        if stretch.closed and check.position == stretch.size and disk.size(stretch.path) > stretch.size:
+            raise Damaged(check.position, "the file is longer than it was")
     except Damaged as error:
         return Verified(check.position, check.offset, error.why)
     except OSError as error:

@@ -120,3 +120,18 @@ def test_a_replica_that_reads_its_producers_from_a_damaged_batch_does_not_end_th
     sim.stop(sim[0])
 
     assert 7 == send(2)
+
+
+def test_a_segment_from_before_its_compaction_is_repaired_although_it_begins_the_same():
+    with SimCluster(3, options={"kbroker.scrub.interval.ms": "1000"}) as sim:
+        sim.start()
+        config = {"cleanup.policy": "compact", "internal.segment.bytes": "1800"}
+        damaged.fill(sim, config=config, keys=[b"stays"] + [b"changes"] * 29)
+        name = damaged.segment(0)
+        older = sim[1].read(name)
+        sim.until(lambda: sim[1].lines("log compacted"))
+        assert older.startswith(sim[1].read(name))
+
+        sim[1].rewrite(name, older)
+
+        sim.until(lambda: sim[1].lines("replica repaired"))
