@@ -39,8 +39,8 @@ class Leaders:
 
 
 @contextmanager
-def opened(data):
-    with testing.Cluster(3, OPTIONS | MECHANISMS, data_dir=data) as cluster, ExitStack() as stack:
+def opened(data, **options):
+    with testing.Cluster(3, OPTIONS | MECHANISMS, data_dir=data, **options) as cluster, ExitStack() as stack:
         yield cluster, [stack.enter_context(Wire(each.bootstrap_servers)) for each in cluster.brokers]
 
 
