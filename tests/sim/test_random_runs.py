@@ -6,12 +6,13 @@ import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from tests.sim.__main__ import COVERING_SEEDS_MIN, report
 from tests.sim.defects import planted
-from tests.sim.faults.kinds import KINDS
+from tests.sim.faults.kinds import GROUPS, KINDS, kinds_named
 from tests.sim.runs.run import WORK, Outcome, run_seed
 
 
@@ -26,6 +27,23 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
 def test_a_planted_defect_is_found_within_50_seeds(defect, harm):
     with planted(defect):
         assert any(re.search(harm, run_seed(seed).failure or "") for seed in range(50))
+
+
+@pytest.mark.parametrize(
+    "switched_off, kinds, harm",
+    [
+        ("kbroker.cluster.isolation.Isolation._is_cut_off", ["two-way partition"], "outage"),
+        ("kbroker.storage.health.DirectoryHealth.damage_found", ["flipped bit"], "not repaired"),
+    ],
+)
+def test_a_fault_that_the_brokers_do_not_notice_is_found_within_50_seeds(switched_off, kinds, harm):
+    with patch(switched_off, return_value=False):
+        runs = (run_seed(seed, kinds=kinds, fault_seconds=2, staying_share=1) for seed in range(50))
+        assert any(harm in (each.failure or "") for each in runs)
+
+
+def test_faults_are_chosen_by_kind_and_by_group():
+    assert ("kill", *GROUPS["damage"]) == kinds_named(["damage", "kill"])
 
 
 def test_a_seed_gives_the_same_traffic_in_another_process_with_other_hashes():
