@@ -20,6 +20,7 @@ from kbroker.storage.segment import (
     CLEANED,
     DELETED,
     GAP_IN_SEGMENT_MAX,
+    INT32_MAX,
     OFFSET_MAX,
     SNAPSHOT,
     Segment,
@@ -216,7 +217,7 @@ def _check(
         for at, size, base, last, epoch, max_timestamp, attributes in scan.check(
             segment.file, position, segment.size
         ):
-            if base != expected and not (gaps and base > expected):
+            if base != expected and not (gaps and base > expected and last - segment.base <= INT32_MAX):
                 return scan.Damaged(at, f"its offset is {base}, {expected} is next")
             if epoch != newest:
                 if epoch < newest:

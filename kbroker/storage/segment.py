@@ -522,7 +522,7 @@ class Segment:
                 if batch.base >= below:
                     return end, batch.position
                 # a torn batch may be whole but for its offset, which the CRC does not cover either
-                if batch.base < end:
+                if batch.base < end or batch.last - self.base > INT32_MAX:
                     raise scan.Damaged(batch.position, f"offset {batch.base} comes after {end - 1}")
                 # an emptied batch keeps the time of what it held, which no record has any more
                 newest = batch.max_timestamp if batch.records else -1

@@ -135,3 +135,14 @@ def test_a_segment_from_before_its_compaction_is_repaired_although_it_begins_the
         sim[1].rewrite(name, older)
 
         sim.until(lambda: sim[1].lines("replica repaired"))
+
+
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_an_offset_beyond_the_range_of_the_index_is_taken_for_damage(sim, end):
+    damaged.fill(sim, config={"cleanup.policy": "compact", "index.interval.bytes": "1"})
+    getattr(sim[1], end)()
+    sim.until(lambda: not sim[1].running)
+
+    damaged.flip(sim[1], 29, field=1)
+
+    damaged.assert_all_serve(sim)
