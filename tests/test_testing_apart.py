@@ -355,12 +355,12 @@ with Broker() as broker:
 
 
 @pytest.mark.parametrize("inside", [False, True], ids=["its-own-process", "the-tests-process"])
-def test_a_disk_that_fails_is_raised_in_the_next_calls(inside):
-    with Broker() as broker:
+def test_a_disk_that_fails_is_raised_in_the_next_calls(inside, tmp_path):
+    with Broker(data_dir=tmp_path / "data") as broker:
         name = broker.create_topic("t")
         if inside:
             broker.call(id)
-        shutil.rmtree(broker.data_dir)
+        broker.data_dir.rename(tmp_path / "gone")  # in one step: the broker still makes files there
         assert ErrorCode.KAFKA_STORAGE_ERROR == write(broker, name, record(b"v", timestamp=1))
 
         for _ in range(2):

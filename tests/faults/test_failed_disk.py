@@ -75,7 +75,8 @@ def test_a_broker_notices_by_itself_that_the_folder_of_a_partition_is_gone(broke
     wire = broker.wire()
     assert [0, 0] == [send(wire, "swept", b"lost"), send(wire, "other", b"kept")]
     wire.close()
-    shutil.rmtree(broker.data / "swept-0")
+    # In one step first: the broker may still make files there.
+    shutil.rmtree((broker.data / "swept-0").rename(broker.data.with_name("swept")))
 
     assert f"{broker.data}/swept-0/" in ended(broker)
 
