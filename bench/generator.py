@@ -332,6 +332,7 @@ def end_to_end(address: Address, topic: str, *, per_second: int, seconds: float)
                 sent += 1
                 continue
             wait = max(0.0, when - now) if sent < count else SILENCE_S_MAX
+            # poll and epoll would round the wait to a millisecond. This process has few descriptors.
             ready, _, _ = select.select([producer, consumer], [], [], wait)
             if not ready and sent == count:
                 raise TimeoutError(f"{count - len(delays)} records never came back")

@@ -84,8 +84,10 @@ def try_command(kbroker: Path, folder: Path, *, compiled: bool) -> None:
     environment = {**_environment(), "KBROKER_LOG_LEVEL": "warning"}
     with subprocess.Popen(start, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True) as broker:
         try:
-            ready, _, _ = select.select([broker.stdout], [], [], BROKER_LIMIT_S)
-            serving = re.search(r"serving on ([^,]+),", ready[0].readline() if ready else "")
+            output = select.poll()
+            output.register(broker.stdout, select.POLLIN)
+            line = broker.stdout.readline() if output.poll(BROKER_LIMIT_S * 1000) else ""
+            serving = re.search(r"serving on ([^,]+),", line)
             if serving is None:
                 raise SystemExit("the installed broker did not start")
             topic = ("greetings", "-b", serving[1])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import select
 import socket
 import subprocess
 import sys
@@ -12,6 +11,7 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from tests.support import clients
+from tests.support.peers import line_within
 from tools import kafka
 
 LIMIT_S = 90
@@ -62,8 +62,7 @@ def deploy(tmp_path):
             brokers.append(running.enter_context(broker))
             running.callback(broker.kill)
         for broker in brokers:
-            assert select.select([broker.stdout], [], [], LIMIT_S)[0]
-            assert b"serving" in broker.stdout.readline()
+            assert b"serving" in line_within(broker, LIMIT_S)
         return folder
 
     clients.require("kcat", "apt-get install kcat")

@@ -38,7 +38,9 @@ def report(event, error, message):
 def produce():
     producer = Producer(SETTINGS)
     number = 0
-    while not select.select([sys.stdin], [], [], 0.005)[0]:
+    stdin = select.poll()
+    stdin.register(sys.stdin, select.POLLIN)
+    while not stdin.poll(5):
         producer.produce(
             "load", f"{NAME}-{number}", key=str(number), on_delivery=partial(report, "acknowledged")
         )

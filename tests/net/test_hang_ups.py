@@ -91,8 +91,9 @@ class House:
 
     def sleeps(self) -> bool:
         """Return whether the loop would wait now: no socket has an event."""
-        ready, _, _ = select.select([self.loop._selector], [], [], 0)
-        return not ready
+        events = select.poll()
+        events.register(self.loop._selector, select.POLLIN)
+        return not events.poll(0)
 
     def close(self) -> None:
         self.connection.close()

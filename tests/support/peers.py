@@ -184,7 +184,7 @@ class KbrokerPeer(Peer):
             self._process = subprocess.Popen(
                 self.argv(properties), stdout=subprocess.PIPE, stderr=log, stdin=subprocess.DEVNULL, cwd=ROOT
             )
-        if not _line_within(self._process, START_LIMIT_S):
+        if not line_within(self._process, START_LIMIT_S):
             self.stop()
             raise AssertionError(
                 f"kbroker said nothing on stdout within {START_LIMIT_S} s:\n{self.log_tail()}"
@@ -245,7 +245,7 @@ def free_ports(count: int) -> list[int]:
     return [free_port() for _ in range(count)]
 
 
-def _line_within(process: subprocess.Popen[bytes], limit_s: float) -> bytes:
+def line_within(process: subprocess.Popen[bytes], limit_s: float) -> bytes:
     """The first line on stdout, or b"" when the process ended or said nothing in time."""
     assert process.stdout is not None
     with selectors.DefaultSelector() as selector:

@@ -6,6 +6,7 @@ import asyncio
 import fcntl
 import itertools
 import os
+import re
 import resource
 from pathlib import Path
 
@@ -13,7 +14,6 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-import kbroker
 from kbroker.cli.records import lines
 from tests.cli.conftest import LIMIT_S
 
@@ -74,9 +74,10 @@ async def test_an_error_of_the_reading_thread_reaches_the_consumer_of_lines(monk
 
 def test_select_is_used_nowhere():
     """It fails as soon as a process has a thousand files open."""
-    root = Path(kbroker.__file__).parent
+    root = Path(__file__).parents[3]
+    paths = [path for folder in ("kbroker", "tests", "tools") for path in (root / folder).rglob("*.py")]
 
-    assert [] == [path.name for path in root.rglob("*.py") if "select.select(" in path.read_text()]
+    assert [] == [path.name for path in paths if re.search(r"select\.select\(", path.read_text())]
 
 
 def read_pieces(monkeypatch, pieces, **options):
