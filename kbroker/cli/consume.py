@@ -10,13 +10,13 @@ import click
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, topic_argument
 from kbroker.cli.common import Session, remote
-from kbroker.client.positions import BEGINNING, END, Position, offsets_of
+from kbroker.client.isolation import LEVELS
+from kbroker.client.positions import BEGINNING, END, Position
 
 if TYPE_CHECKING:
     from kbroker.cli.reading import Reader
     from kbroker.cli.records.sinks import Sink
     from kbroker.client.admin import Place
-    from kbroker.client.cluster import Cluster
 
 
 @click.command()
@@ -35,6 +35,13 @@ if TYPE_CHECKING:
     metavar="GROUP",
     shell_complete=complete_groups,
     help="As a member of this group, which remembers how far it came.",
+)
+@click.option(
+    "--isolation",
+    type=click.Choice(list(LEVELS)),
+    default="read_uncommitted",
+    show_default=True,
+    help="With read_committed: leave aborted transactions out, and wait for open ones.",
 )
 @click.option(
     "-K", "--key-separator", metavar="TEXT", help="Print keys too, with this between key and value."
@@ -56,6 +63,7 @@ async def consume(
     max_records: int | None,
     stop_at_end: bool,
     group: str | None,
+    isolation: str,
     key_separator: str | None,
     form: str | None,
     raw: bool,
@@ -84,25 +92,23 @@ async def consume(
         for partition in partitions:
             if partition not in known:
                 raise click.UsageError(f"topic {topic} has no partition {partition}: it has {len(known)}")
-        reader = Reader(cluster, printing, max_records=max_records)
+        reader = Reader(cluster, printing, max_records=max_records, isolation=LEVELS[isolation])
         if group is not None:
             from kbroker.cli.reading import read_as_member
 
             await read_as_member(reader, group, [topic], where, stop_at_end=stop_at_end)
         else:
             chosen = [(topic, partition) for partition in partitions or known]
-            await assigned(cluster, reader, chosen, where or BEGINNING, stop_at_end)
+            await assigned(reader, chosen, where or BEGINNING, stop_at_end)
 
 
-async def assigned(
-    cluster: Cluster, reader: Reader, chosen: list[Place], where: Position, stop_at_end: bool
-) -> None:
+async def assigned(reader: Reader, chosen: list[Place], where: Position, stop_at_end: bool) -> None:
     """Read these partitions."""
-    starts = await offsets_of(cluster, chosen, where)
+    starts = await reader.offsets_of(chosen, where)
     words = positions.beyond(where, starts)
     if words:
         click.echo(words, err=True)
-    ends = await offsets_of(cluster, chosen, END) if stop_at_end else None
+    ends = await reader.offsets_of(chosen, END) if stop_at_end else None
     await reader.read(starts, ends)
 
 

@@ -48,7 +48,7 @@ ELSEWHERE = {
     "--since": _TIMES,
     "--offset-reset": "--from says where to begin",
     "--tail": "--from -N begins N records before the end",
-    "--isolation-level": "consume prints the records of aborted transactions, too",
+    "--isolation-level": "say --isolation read_committed",
     "--retention": "say -c retention.ms=MILLISECONDS, a day being 86400000",
     "--override": "say --set NAME=VALUE",
     "--properties": "say --config FILE",

@@ -17,6 +17,7 @@ from kbroker.client.admin import Place
 from kbroker.client.batches import body_of, records_of
 from kbroker.client.cluster import Cluster
 from kbroker.client.consumer import Chunk, Consumer, Gap, name_of
+from kbroker.client.isolation import READ_UNCOMMITTED
 from kbroker.client.membership import Member, Rebalance
 from kbroker.client.positions import BEGINNING, END, Position, offsets_of
 from kbroker.client.tasks import until_one_ends
@@ -30,9 +31,16 @@ class Reader:
     """Writes records to a sink until there are enough."""
 
     def __init__(
-        self, cluster: Cluster, sink: Sink, *, max_records: int | None, progress: bool = True
+        self,
+        cluster: Cluster,
+        sink: Sink,
+        *,
+        max_records: int | None,
+        isolation: int = READ_UNCOMMITTED,
+        progress: bool = True,
     ) -> None:
         self.cluster = cluster
+        self._isolation = isolation
         self.left = max_records  # records still wanted; None: all
         self.written: dict[Place, int] = {}  # the offset after the last one written
         self._sink = sink
@@ -41,11 +49,17 @@ class Reader:
         # what is printed on the same terminal would go through the progress line
         self._progress = Progress("reading", wanted=progress and not sys.stdout.isatty())
 
+    async def offsets_of(self, places: list[Place], where: Position) -> dict[Place, int]:
+        """Return the offset of a position in each partition, as this reader's isolation level sees it."""
+        return await offsets_of(self.cluster, places, where, isolation=self._isolation)
+
     async def read(self, starts: Mapping[Place, int], ends: Mapping[Place, int] | None) -> None:
         """Read from these offsets, to the ends or on and on."""
         open_places = {place for place in starts if ends is None or starts[place] < ends[place]}
         self.written = dict(starts)
-        consumer = Consumer(self.cluster, {place: starts[place] for place in open_places})
+        consumer = Consumer(
+            self.cluster, {place: starts[place] for place in open_places}, isolation=self._isolation
+        )
         if not open_places:
             return
         with self._progress as progress:
@@ -77,7 +91,7 @@ class Reader:
         for batch in chunk.batches:
             if self.left == 0 or (end is not None and batch.base_offset >= end):
                 break
-            if not batch.is_control:
+            if not batch.is_control and batch.base_offset not in chunk.aborted:
                 self._write_batch(chunk, batch, end)
             if self.left != 0:
                 self.written[chunk.place] = batch.next_offset
@@ -124,10 +138,10 @@ async def read_as_member(
             assignment = await member.join()
             known = await groups.committed(cluster, group, assignment) if assignment else {}
             committed = {place: each.offset for place, each in known.items()}
-            starts = await _starts(cluster, assignment, committed, where)
+            starts = await _starts(reader, assignment, committed, where)
             ends = None
             if stop_at_end:
-                ends = await offsets_of(cluster, assignment, END)
+                ends = await reader.offsets_of(assignment, END)
             try:
                 await _read_generation(reader, member, starts, ends, committed)
             except Rebalance:
@@ -136,11 +150,11 @@ async def read_as_member(
 
 
 async def _starts(
-    cluster: Cluster, assignment: list[Place], committed: Mapping[Place, int], where: Position | None
+    reader: Reader, assignment: list[Place], committed: Mapping[Place, int], where: Position | None
 ) -> dict[Place, int]:
     """Return each partition's start: the group's committed offset or, if there is none, the position given by --from."""
     new = [place for place in assignment if place not in committed]
-    begin = await offsets_of(cluster, new, where or BEGINNING) if new else {}
+    begin = await reader.offsets_of(new, where or BEGINNING) if new else {}
     words = positions.beyond(where, begin)
     if words:
         click.echo(words, err=True)

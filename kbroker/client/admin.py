@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import error_about, error_of, raise_error
+from kbroker.client.isolation import READ_UNCOMMITTED
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.configs import (
     DescribeConfigsRequest,
@@ -136,8 +137,13 @@ async def alter_configs(
     raise_error(answer.responses[0])
 
 
-async def offsets_at(cluster: Cluster, wanted: Mapping[Place, int]) -> dict[Place, OffsetAtTime]:
-    """The first offset at or after a time, or at a special one, in each of the partitions."""
+async def offsets_at(
+    cluster: Cluster, wanted: Mapping[Place, int], *, isolation: int = READ_UNCOMMITTED
+) -> dict[Place, OffsetAtTime]:
+    """The first offset at or after a time, or at a special one, in each of the partitions.
+
+    Under read_committed LATEST is the last stable offset.
+    """
 
     async def ask_all() -> dict[Place, OffsetAtTime]:
         by_leader: dict[int, list[Place]] = defaultdict(list)
@@ -145,7 +151,7 @@ async def offsets_at(cluster: Cluster, wanted: Mapping[Place, int]) -> dict[Plac
             by_leader[await cluster.leader_id(*place)].append(place)
         answers = await asyncio.gather(
             *(
-                _offsets_of(cluster, node, {place: wanted[place] for place in places})
+                _offsets_of(cluster, node, {place: wanted[place] for place in places}, isolation)
                 for node, places in by_leader.items()
             )
         )
@@ -154,12 +160,15 @@ async def offsets_at(cluster: Cluster, wanted: Mapping[Place, int]) -> dict[Plac
     return await cluster.retry(ask_all)
 
 
-async def _offsets_of(cluster: Cluster, node: int, wanted: Mapping[Place, int]) -> dict[Place, OffsetAtTime]:
+async def _offsets_of(
+    cluster: Cluster, node: int, wanted: Mapping[Place, int], isolation: int
+) -> dict[Place, OffsetAtTime]:
     topics: dict[str, list[ListOffsetsPartition]] = defaultdict(list)
     for (topic, partition), when in wanted.items():
         topics[topic].append(ListOffsetsPartition(partition_index=partition, timestamp=when))
     request = ListOffsetsRequest(
         replica_id=-1,
+        isolation_level=isolation,
         topics=[ListOffsetsTopic(name=name, partitions=parts) for name, parts in topics.items()],
     )
     answer = await (await cluster.broker(node)).ask(request, newest=7)

@@ -1,18 +1,20 @@
 """Reading records of assigned partitions: one Fetch in flight per leader, the next asked before an answer is looked at.
 
-What comes out is whole batches as they lie on the broker's disk; whoever reads them skips what is before its offset.
+What comes out is whole batches as they lie on the broker's disk; the caller skips what is before its offset,
+markers, and the batches that a chunk names as aborted.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Set
 from typing import NamedTuple
 
 from kbroker.client.admin import EARLIEST, Place, offsets_at
 from kbroker.client.cluster import PAUSE_SECONDS_MAX, Cluster
 from kbroker.client.errors import ClientError, Disconnected, Unreachable, error_about, raise_error
+from kbroker.client.isolation import READ_UNCOMMITTED, aborted_batches, aborted_in
 from kbroker.client.tasks import until_one_ends
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
@@ -37,6 +39,7 @@ class Chunk(NamedTuple):
     start: int
     batches: list[RecordBatch]
     high_watermark: int
+    aborted: Set[int]  # base offsets of batches of aborted transactions; none under read_uncommitted
 
 
 class Gap(NamedTuple):
@@ -60,9 +63,12 @@ class _Answer:
 class Consumer:
     """Reads partitions from offsets on, until somebody stops asking."""
 
-    def __init__(self, cluster: Cluster, positions: Mapping[Place, int]) -> None:
+    def __init__(
+        self, cluster: Cluster, positions: Mapping[Place, int], *, isolation: int = READ_UNCOMMITTED
+    ) -> None:
         self.positions = dict(positions)  # the next offset to be given out
         self._cluster = cluster
+        self._isolation = isolation
         self._asked = dict(positions)  # the next offset to be asked for
         self._ready: asyncio.Queue[tuple[Chunk | Gap | Exception, _Answer | None]] = asyncio.Queue()
 
@@ -155,6 +161,7 @@ class Consumer:
             max_wait_ms=WAIT_MS,
             min_bytes=1,
             max_bytes=ANSWER_BYTES,
+            isolation_level=self._isolation,
             topics=[FetchTopic(topic=name, partitions=parts) for name, parts in topics.items()],
         )
 
@@ -178,12 +185,13 @@ class Consumer:
         except ProtocolError as error:
             raise ClientError(f"{name_of(place)} holds what cannot be read here: {error}") from None
         start = self._asked[place]
+        aborted = aborted_batches(batches, aborted_in(part))
         batches = [batch for batch in batches if batch.next_offset > start]
         if not batches:
             return
         self._asked[place] = batches[-1].next_offset
         answer.chunks += 1
-        self._ready.put_nowait((Chunk(place, start, batches, part.high_watermark), answer))
+        self._ready.put_nowait((Chunk(place, start, batches, part.high_watermark, aborted), answer))
 
 
 def name_of(place: Place) -> str:

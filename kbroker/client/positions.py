@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from kbroker.client.admin import EARLIEST, LATEST, Place, offsets_at
 from kbroker.client.cluster import Cluster
+from kbroker.client.isolation import READ_UNCOMMITTED
 
 
 class Position(NamedTuple):
@@ -20,9 +21,17 @@ class Position(NamedTuple):
 BEGINNING, END = Position(time_ms=EARLIEST), Position(time_ms=LATEST)
 
 
-async def offsets_of(cluster: Cluster, places: Iterable[Place], where: Position) -> dict[Place, int]:
-    """The offset in each partition, inside of what there is. A time after the last record means the end."""
+async def offsets_of(
+    cluster: Cluster, places: Iterable[Place], where: Position, *, isolation: int = READ_UNCOMMITTED
+) -> dict[Place, int]:
+    """The offset in each partition, inside of what there is. A time after the last record means the end.
+
+    Under read_committed END is the last stable offset, and the last records are those before it.
+    """
     places = list(places)
+    if where == END:
+        ends = await offsets_at(cluster, dict.fromkeys(places, LATEST), isolation=isolation)
+        return {place: ends[place].offset for place in places}
     if where.time_ms is not None:
         found = await offsets_at(cluster, dict.fromkeys(places, where.time_ms))
         missing = [place for place in places if found[place].offset < 0]
@@ -30,7 +39,7 @@ async def offsets_of(cluster: Cluster, places: Iterable[Place], where: Position)
         return {place: (ends if place in ends else found)[place].offset for place in places}
     if where.last is None:
         return await within_logs(cluster, dict.fromkeys(places, where.offset or 0))
-    ends = await offsets_at(cluster, dict.fromkeys(places, LATEST))
+    ends = await offsets_at(cluster, dict.fromkeys(places, LATEST), isolation=isolation)
     return await within_logs(cluster, {place: ends[place].offset - where.last for place in places})
 
 

@@ -225,9 +225,14 @@ class Broker:
         """Return the names of all topics but the internal ones, such as `__consumer_offsets`."""
         return self._serving().topics()
 
-    def records(self, topic: str, partition: int | None = None) -> list[Record]:
-        """Return all records of a topic, or of one partition, that consumers may read; partition by partition."""
-        return [record for page in self._serving().records(topic, partition) for record in page]
+    def records(
+        self, topic: str, partition: int | None = None, *, isolation: str = "read_uncommitted"
+    ) -> list[Record]:
+        """Return all records of a topic, or of one partition, that consumers may read; partition by partition.
+
+        `isolation="read_committed"` leaves aborted transactions out, and ends before the first open one.
+        """
+        return [record for page in self._serving().records(topic, partition, isolation) for record in page]
 
     def reset(self) -> None:
         """Delete every topic and all committed offsets, for the next test on the same broker."""

@@ -13,6 +13,7 @@ from concurrent.futures import CancelledError
 from functools import partial
 from typing import Any
 
+from kbroker.client.isolation import READ_COMMITTED, aborted_batches, level_of
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config import Settings
 from kbroker.errors import DiskFailed
@@ -197,25 +198,29 @@ class BrokerThread:
         """Return the names of all topics but the internal ones."""
         return self.call(lambda node: sorted(node.cluster.state.topics.keys() - INTERNAL_TOPICS))  # type: ignore[no-any-return]
 
-    def records(self, topic: str, partition: int | None) -> Iterator[list[Record]]:
+    def records(self, topic: str, partition: int | None, isolation: str) -> Iterator[list[Record]]:
         """Yield all records that consumers may read now, in pages. KeyError for an unknown topic or partition."""
-        spans = self.call(lambda node: _readable(node, topic, partition))
+        decided = level_of(isolation) == READ_COMMITTED
+        spans = self.call(lambda node: _readable(node, topic, partition, decided=decided))
         for there, offset, end in spans:
             while offset < end:
-                part = self.call(partial(_part, partition=there, offset=offset))
+                part = self.call(partial(_part, partition=there, offset=offset, decided=decided))
                 if part is None:
                     break
                 page: list[Record] = []
-                for batch in split_batches(part):
-                    if not batch.is_control:
+                view, transactions = part
+                batches = split_batches(view)
+                aborted = aborted_batches(batches, transactions)
+                for batch in batches:
+                    if not batch.is_control and batch.base_offset not in aborted:
                         page += [record for record in decode_records(batch) if offset <= record.offset < end]
                     following = batch.next_offset
                 offset = following
                 yield page
 
 
-def _readable(node: Node, topic: str, only: int | None) -> list[tuple[Partition, int, int]]:
-    """Return a topic's partitions, each with its log start offset and its high watermark."""
+def _readable(node: Node, topic: str, only: int | None, *, decided: bool) -> list[tuple[Partition, int, int]]:
+    """Return a topic's partitions, each with its log start offset and its high watermark or last stable offset."""
     there = node.cluster.state.topics.get(topic)
     if there is None:
         raise KeyError(f"there is no topic {topic!r}")
@@ -224,20 +229,25 @@ def _readable(node: Node, topic: str, only: int | None) -> list[tuple[Partition,
         partition = node.partitions.get(topic, index)
         if partition is None:
             raise KeyError(f"topic {topic!r} has no partition {index}")
-        found.append((partition, partition.log.start, partition.high_watermark))
+        end = partition.last_stable_offset if decided else partition.high_watermark
+        found.append((partition, partition.log.start, end))
     return found
 
 
-def _part(node: Node, *, partition: Partition, offset: int) -> memoryview | None:
-    """Read whole batches, from the one that holds `offset`."""
+def _part(
+    node: Node, *, partition: Partition, offset: int, decided: bool
+) -> tuple[memoryview, list[tuple[int, int]]] | None:
+    """Read whole batches, from the one that holds `offset`. With `decided`, name their aborted transactions too."""
     if node.partitions.get(*partition.tp) is not partition:
         raise KeyError(f"there is no topic {partition.tp.topic!r}")  # deleted meanwhile
-    region = partition.read(max(offset, partition.log.start), READ_BYTES, at_least_one=True)
+    offset = max(offset, partition.log.start)
+    region = partition.read(offset, READ_BYTES, at_least_one=True, decided=decided)
     if region is None:
         return None
     view = memoryview(bytearray(region.size))
     region.file.read_into(view, region.at)
-    return view
+    aborted = partition.aborted_in(offset, region) if decided else []
+    return view, [(each.producer_id, each.first) for each in aborted]
 
 
 def _call(version: int) -> Call:

@@ -243,13 +243,18 @@ class Cluster:
         with ExternalBroker(self[self.controller()].bootstrap_servers) as client:
             return client.topics()
 
-    def records(self, topic: str, partition: int | None = None) -> list[Record]:
-        """Return all records of a topic, or of one partition, that consumers may read; partition by partition."""
+    def records(
+        self, topic: str, partition: int | None = None, *, isolation: str = "read_uncommitted"
+    ) -> list[Record]:
+        """Return all records of a topic, or of one partition, that consumers may read; partition by partition.
+
+        `isolation="read_committed"` leaves aborted transactions out, and ends before the first open one.
+        """
         count = max(len(view.topics[0].partitions) for view in self._views([topic]))
         found: list[Record] = []
         for index in range(count or 1) if partition is None else (partition,):
             with ExternalBroker(self[self.leader_of(topic, index)].bootstrap_servers) as client:
-                found += client.records(topic, index)
+                found += client.records(topic, index, isolation=isolation)
         return found
 
     def _awake(self) -> list[ClusterBroker]:

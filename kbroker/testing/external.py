@@ -15,6 +15,7 @@ from types import TracebackType
 from typing import Any, NoReturn, Self, TypeVar
 
 from kbroker.bootstrap import parse_servers
+from kbroker.client.isolation import aborted_batches, aborted_in, level_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import host_port
 from kbroker.protocol.frames import decode_response, encode_request
@@ -139,14 +140,20 @@ class ExternalBroker:
         """Return the names of all topics but the internal ones, whoever created them."""
         return sorted(topic.name or "" for topic in self._metadata(None).topics if not topic.is_internal)
 
-    def records(self, topic: str, partition: int | None = None) -> list[Record]:
-        """Return all records of a topic, or of one partition, that consumers may read; partition by partition."""
+    def records(
+        self, topic: str, partition: int | None = None, *, isolation: str = "read_uncommitted"
+    ) -> list[Record]:
+        """Return all records of a topic, or of one partition, that consumers may read; partition by partition.
+
+        `isolation="read_committed"` leaves aborted transactions out, and ends before the first open one.
+        """
+        level = level_of(isolation)
         leaders = self._leaders(topic, partition)
         if partition is not None and partition not in leaders:
             raise KeyError(f"topic {topic!r} has no partition {partition}")
         found: list[Record] = []
         for index in sorted(leaders) if partition is None else (partition,):
-            found += self._read(topic, index, leaders)
+            found += self._read(topic, index, leaders, level)
         return found
 
     def reset(self) -> None:
@@ -165,9 +172,9 @@ class ExternalBroker:
         self._created = [name for name in self._created if name not in names]
         until(partial(self._see_gone, names))
 
-    def _read(self, topic: str, index: int, leaders: Leaders) -> list[Record]:
-        offset = self._offset(topic, index, EARLIEST, leaders)
-        end = self._offset(topic, index, LATEST, leaders)
+    def _read(self, topic: str, index: int, leaders: Leaders, level: int) -> list[Record]:
+        offset = self._offset(topic, index, EARLIEST, leaders, level)
+        end = self._offset(topic, index, LATEST, leaders, level)
         found: list[Record] = []
         while offset < end:
             asked = FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
@@ -175,23 +182,25 @@ class ExternalBroker:
                 max_wait_ms=FETCH_WAIT_MS,
                 min_bytes=1,
                 max_bytes=FETCH_BYTES,
+                isolation_level=level,
                 topics=[FetchTopic(topic=topic, partitions=[asked])],
             )
             part = self._ask_leader(
                 topic, index, leaders, request, FETCH, lambda answer: answer.responses[0].partitions[0]
             )
             batches = split_batches(memoryview(bytes(part.records or b"")), cut_tail=True)
+            aborted = aborted_batches(batches, aborted_in(part))
             for batch in batches:
-                if not batch.is_control:
+                if not batch.is_control and batch.base_offset not in aborted:
                     found += [each for each in decode_records(batch) if offset <= each.offset < end]
                 offset = batch.next_offset
         return found
 
-    def _offset(self, topic: str, index: int, when: int, leaders: Leaders) -> int:
+    def _offset(self, topic: str, index: int, when: int, leaders: Leaders, level: int) -> int:
         asked = ListOffsetsTopic(
             name=topic, partitions=[ListOffsetsPartition(partition_index=index, timestamp=when)]
         )
-        request = ListOffsetsRequest(replica_id=-1, topics=[asked])
+        request = ListOffsetsRequest(replica_id=-1, isolation_level=level, topics=[asked])
         part = self._ask_leader(
             topic, index, leaders, request, LIST_OFFSETS, lambda answer: answer.topics[0].partitions[0]
         )

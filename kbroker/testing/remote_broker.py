@@ -66,10 +66,15 @@ class RemoteBroker:
         found: list[str] = self._process.ask("topics", self._name)
         return found
 
-    def records(self, topic: str, partition: int | None) -> list[list[Record]]:
+    def records(self, topic: str, partition: int | None, isolation: str) -> list[list[Record]]:
         """Return all records that consumers may read now, in pages. KeyError for an unknown topic or partition."""
         pages: list[list[Record]] = []
         self._process.ask(
-            "records", self._name, topic, partition, part=lambda *page: pages.append(unpack_records(*page))
+            "records",
+            self._name,
+            topic,
+            partition,
+            isolation,
+            part=lambda *page: pages.append(unpack_records(*page)),
         )
         return pages

@@ -15,7 +15,6 @@ import pytest
 import trustme
 
 from kbroker.cli import produce
-from kbroker.cli.common import Failure
 from kbroker.cli.kafka_tools import REPLACEMENTS, TOOLS, main
 from kbroker.cli.kafka_tools.formatter import Formatter
 from kbroker.model import uuid_of
@@ -221,18 +220,9 @@ def test_the_consumer_waits_for_its_topic_and_commits_when_it_is_stopped(tool, b
 def test_the_formatter_escapes_control_characters_for_a_terminal():
     out, batch = io.BytesIO(), RecordBatch(memoryview(build_batch([record(value=b"\x1b[2J")])))
 
-    Formatter(out, {}, safe=True, read_committed=False).batch(("t", 0), batch)
+    Formatter(out, {}, safe=True).batch(("t", 0), batch)
 
     assert b"\\x1b[2J\n" == out.getvalue()
-
-
-def test_read_committed_stops_at_a_transactional_batch():
-    data = bytearray(build_batch([record(value=b"aborted?")]))
-    data[22] |= 0x10  # the attribute isTransactional
-    formatter = Formatter(io.BytesIO(), {}, safe=False, read_committed=True)
-
-    with pytest.raises(Failure, match="t-0 holds transactions"):
-        formatter.some(("t", 0), RecordBatch(memoryview(data)), [])
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -26,12 +26,12 @@ from kbroker.cli.kafka_tools.formatter import DEFAULTS, Formatter
 from kbroker.cli.reading import Reader, read_as_member
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
+from kbroker.client.isolation import LEVELS
 from kbroker.client.positions import BEGINNING, END, Position
 from kbroker.client.tasks import until_one_ends
 from kbroker.errors import KafkaError
 
 STARTS = {"earliest": BEGINNING, "latest": END}
-READS_COMMITTED = {"read_uncommitted": False, "read_committed": True}
 FORMATTERS = (
     "org.apache.kafka.tools.consumer.DefaultMessageFormatter",
     "kafka.tools.DefaultMessageFormatter",
@@ -46,13 +46,15 @@ def main(args: Sequence[str]) -> None:
     one_of(flags, "--topic", "--include")
     if flags.partition is not None:
         one_of(flags, "--partition", "--group", "--include")
-    start, formatter = _start(flags, properties), _formatter(flags, properties)
+    start, formatter = _start(flags, properties), _formatter(flags)
+    level = flags.isolation_level or properties.get("isolation.level", "read_uncommitted")
+    isolation = choose("isolation.level", level, LEVELS)
     create = is_true(properties.get("allow.auto.create.topics", "true"))
     timeout_ms = flags.timeout_ms if flags.timeout_ms >= 0 else None
 
     async def consume(cluster: Cluster, flags: Namespace) -> None:
         limit = flags.max_messages if flags.max_messages >= 0 else None
-        reader = Reader(cluster, formatter, max_records=limit, progress=False)
+        reader = Reader(cluster, formatter, max_records=limit, isolation=isolation, progress=False)
         tasks = [asyncio.create_task(_read(reader, flags, start, create=create), name="reading")]
         if timeout_ms is not None:
             tasks.append(asyncio.create_task(_until_idle(reader, timeout_ms / 1000), name="timeout"))
@@ -79,7 +81,7 @@ def _parser() -> Parser:
     parser.flag(
         "--timeout-ms", type=number(-1), default=-1, metavar="MS", help="stop after so long without a record"
     )
-    parser.flag("--isolation-level", choices=READS_COMMITTED)
+    parser.flag("--isolation-level", choices=LEVELS, help="read_committed leaves aborted transactions out")
     parser.pairs("--command-property", "--consumer-property", help="an option of the client")
     parser.pairs("--formatter-property", "--property", help=", ".join(DEFAULTS))
     parser.flag("--formatter-config", type=Path, metavar="FILE", help="formatter properties in a file")
@@ -117,14 +119,12 @@ def _start(flags: Namespace, properties: Mapping[str, str]) -> Position:
     return choose("auto.offset.reset", properties.get("auto.offset.reset", "latest"), STARTS)
 
 
-def _formatter(flags: Namespace, properties: Mapping[str, str]) -> Formatter:
+def _formatter(flags: Namespace) -> Formatter:
     options = load_properties(flags.formatter_config, "--formatter-config") | dict(flags.formatter_property)
     for part, deserializer in (("key", flags.key_deserializer), ("value", flags.value_deserializer)):
         if deserializer:
             options[f"{part}.deserializer"] = deserializer
-    level = flags.isolation_level or properties.get("isolation.level", "read_uncommitted")
-    read_committed = choose("isolation.level", level, READS_COMMITTED)
-    return Formatter(sys.stdout.buffer, options, safe=sys.stdout.isatty(), read_committed=read_committed)
+    return Formatter(sys.stdout.buffer, options, safe=sys.stdout.isatty())
 
 
 async def _read(reader: Reader, flags: Namespace, start: Position, *, create: bool) -> None:
@@ -142,7 +142,7 @@ async def _read(reader: Reader, flags: Namespace, start: Position, *, create: bo
         await read_as_member(reader, flags.group, topics, start, stop_at_end=False)
     else:
         chosen = places if flags.partition is None else [(flags.topic, flags.partition)]
-        await assigned(cluster, reader, chosen, start, stop_at_end=False)
+        await assigned(reader, chosen, start, stop_at_end=False)
 
 
 async def _partitions(cluster: Cluster, flags: Namespace, *, create: bool) -> list[Place]:

@@ -10,7 +10,6 @@ from kbroker.cli.kafka_tools.flags import choose, is_true, with_defaults
 from kbroker.cli.records.sinks import shown
 from kbroker.client.admin import Place
 from kbroker.client.batches import ConsumedRecord, body_of, records_of
-from kbroker.client.consumer import name_of
 from kbroker.protocol.records import RecordBatch
 
 _PACKAGE = "org.apache.kafka.common.serialization."
@@ -34,11 +33,9 @@ DEFAULTS = {
 class Formatter:
     """A sink for a Reader. `safe` escapes control characters for a terminal."""
 
-    def __init__(
-        self, out: BinaryIO, properties: Mapping[str, str], *, safe: bool, read_committed: bool
-    ) -> None:
+    def __init__(self, out: BinaryIO, properties: Mapping[str, str], *, safe: bool) -> None:
         options = with_defaults(properties, DEFAULTS)
-        self._out, self._safe, self._read_committed = out, safe, read_committed
+        self._out, self._safe = out, safe
         self._enabled = {name for name, value in options.items() if is_true(value)}
         self._marks = {name: value.encode() for name, value in options.items()}
         self._integer_bytes = {
@@ -52,11 +49,6 @@ class Formatter:
 
     def some(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
         """Print these records of a batch."""
-        if self._read_committed and batch.is_transactional:
-            raise Failure(
-                f"{name_of(place)} holds transactions, and this tool cannot leave out aborted ones: "
-                "use read_uncommitted, or Apache Kafka's console consumer"
-            )
         between, end = self._marks["key.separator"], self._marks["line.separator"]
         for record in records:
             if fields := list(self._fields(place, batch, record)):

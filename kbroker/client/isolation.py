@@ -1,0 +1,44 @@
+"""The two isolation levels, and the batches of a Fetch response that a read_committed reader skips. Knows no connection."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from kbroker.protocol.messages.fetch import PartitionData
+    from kbroker.protocol.records import RecordBatch
+
+READ_UNCOMMITTED, READ_COMMITTED = 0, 1  # as Fetch and ListOffsets carry them
+LEVELS = {"read_uncommitted": READ_UNCOMMITTED, "read_committed": READ_COMMITTED}
+
+
+def level_of(name: str) -> int:
+    """Return the level that `isolation.level` calls `name`. ValueError for any other name."""
+    if name not in LEVELS:
+        raise ValueError(f"isolation is {' or '.join(LEVELS)}, not {name!r}")
+    return LEVELS[name]
+
+
+def aborted_in(part: PartitionData) -> list[tuple[int, int]]:
+    """Return the producer id and first offset of each aborted transaction that a response names."""
+    return [(each.producer_id, each.first_offset) for each in part.aborted_transactions or ()]
+
+
+def aborted_batches(batches: Iterable[RecordBatch], aborted: Iterable[tuple[int, int]]) -> set[int]:
+    """Return the base offsets of the batches that belong to aborted transactions.
+
+    `aborted` has the producer id and first offset of each, from the response that brought the batches. A transaction
+    lasts from its first offset, which may lie before the first batch, to its producer's next marker.
+    """
+    waiting = sorted(aborted, key=lambda transaction: transaction[1], reverse=True)
+    aborting: set[int] = set()
+    found: set[int] = set()
+    for batch in batches if waiting else ():
+        while waiting and waiting[-1][1] < batch.next_offset:
+            aborting.add(waiting.pop()[0])
+        if batch.is_control:
+            aborting.discard(batch.producer_id)
+        elif batch.is_transactional and batch.producer_id in aborting:
+            found.add(batch.base_offset)
+    return found
