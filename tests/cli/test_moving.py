@@ -100,6 +100,7 @@ def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_ne
         ('"partitions": 2', '"partitions": 2000000000', "topic orders is refused"),
         ('"configs"', '"config"', "unknown field `config`"),
         ('"name": "orders"', '"name": "my orders"', "topic my orders is refused"),
+        ('"name": "orders"', '"name": "__consumer_offsets"', "brokers create this topic"),
         ('"name": "orders"', r'"name": "\ud800"', "no Unicode text"),
         pytest.param("guest", "g" * 40_000, "at most 32,767 bytes", id="long"),
         pytest.param('"users": [', '"users": ' + "[" * 200_000, "huge value", id="deep"),

@@ -11,6 +11,7 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from kbroker.cli.output import did_you_mean, json_text
+from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.text import decode_text
 from kbroker.protocol.wire import STRING_BYTES_MAX
 from kbroker.security.acls import CLUSTER_NAME, Acl, Operation, Pattern, Permission, Resource
@@ -173,7 +174,10 @@ def _topic(entry: Any) -> Topic:
         configs.update(
             {name: json.dumps(value) for name, value in configs.items() if isinstance(value, int | float)}
         )
-    return msgspec.convert(entry, Topic, strict=False)
+    topic = msgspec.convert(entry, Topic, strict=False)
+    if topic.name in INTERNAL_TOPICS:
+        raise WrongDefinition("the brokers create this topic themselves: remove the entry")
+    return topic
 
 
 def _acl(entry: Any) -> Acl:
