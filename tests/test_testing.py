@@ -264,12 +264,15 @@ def test_a_start_that_fails_raises_in_the_caller_and_leaves_nothing(broker, left
     assert not left_open(before)
 
 
+@pytest.mark.parametrize("here", [False, True], ids=["its-own-process", "the-tests-process"])
 @pytest.mark.parametrize("way", ["stop", "kill"])
-def test_nothing_stays_open_after_the_end(way, left_open):
+def test_nothing_stays_open_after_the_end(way, here, left_open):
     with Broker():
         pass  # whatever is made once per process
     before = left_open()
-    broker = Broker().start()
+    broker = Broker(kbroker_fsync_before_ack=True).start()
+    if here:
+        broker.call(id)
     folder = broker.data_dir
     broker.create_topic("t", partitions=3)
     for partition in range(3):
@@ -284,6 +287,19 @@ def test_nothing_stays_open_after_the_end(way, left_open):
     assert not left_open(before)
     broker.stop()
     assert not folder.exists()
+
+
+def test_a_running_broker_keeps_no_descriptor_of_snapshots_and_indexes():
+    """The descriptor of a removed file would keep its disk space."""
+    with Broker(kbroker_fsync_before_ack=True) as broker:
+        broker.call(id)
+        broker.create_topic("t", config={"segment.bytes": 1 << 20})
+        for _ in range(4):
+            send(broker, "t", bytes(600_000))
+
+        files = [file for file in open_files() if file.startswith(f"{broker.data_dir}/t-0")]
+
+    assert {".log"} == {os.path.splitext(file)[1] for file in files}
 
 
 def test_stop_may_be_called_twice_and_start_again():

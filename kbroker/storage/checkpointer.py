@@ -13,6 +13,7 @@ from kbroker.model import TopicPartition
 from kbroker.seams import Disk, File, NotOpened, Threads
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
+from kbroker.storage.unsynced import sync_and_close
 
 if TYPE_CHECKING:
     from kbroker.storage.log import PartitionLog
@@ -154,7 +155,7 @@ class Checkpointer:
 
 def _sync_files(files: list[File]) -> None:
     for file in files:
-        file.sync()
+        sync_and_close(file)
 
 
 def _sync_folders(disk: Disk, folders: list[str]) -> None:

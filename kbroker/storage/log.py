@@ -25,7 +25,7 @@ from kbroker.storage.missing_segments import check_last_crc
 from kbroker.storage.region import Region, base_offset_at, find_region, offset_after
 from kbroker.storage.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment
 from kbroker.storage.segments import Segments, has_room
-from kbroker.storage.unsynced import Unsynced
+from kbroker.storage.unsynced import Unsynced, sync_and_close
 from kbroker.storage.unwritten import UnwrittenBatches
 
 if TYPE_CHECKING:
@@ -875,7 +875,8 @@ class PartitionLog:
             return []
         if files:
             unsynced.add_names()
-        return [*(file.sync for file in files), *steps, *unsynced.take_names(self.folder)]
+        syncs = [partial(sync_and_close, file) for file in files]
+        return [*syncs, *steps, *unsynced.take_names(self.folder)]
 
     def closed(self) -> None:
         """Take note that all that `closing` returned was done."""

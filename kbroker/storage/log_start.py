@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
 from kbroker.storage.segment import SNAPSHOT
+from kbroker.storage.unsynced import sync_and_close
 
 if TYPE_CHECKING:
     from kbroker.seams import Disk, File
@@ -98,5 +99,5 @@ class LogStart:
 
 def _sync(files: list[File], disk: Disk, folder: str) -> None:
     for file in files:
-        file.sync()
+        sync_and_close(file)
     disk.sync_dir(folder)

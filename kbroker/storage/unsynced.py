@@ -25,6 +25,13 @@ _CUT_WAITS: Final = 1
 _CUT_IN_FLIGHT: Final = 2
 
 
+def sync_and_close(file: File) -> None:
+    """Sync a file, and close it unless it is a `.log`: no owner keeps the handle of another file."""
+    file.sync()
+    if not file.path.endswith(".log"):
+        file.close()
+
+
 class Unsynced:
     """Segments, other files and names to sync, and those that the flush in progress syncs."""
 
@@ -127,13 +134,18 @@ class Unsynced:
 
     def begin(self, folder: str) -> list[Callable[[], object]]:
         """Begin a flush: return the calls for a thread. Their order matters."""
-        files = self.take()
+        files = [segment.file for segment in self._segments or ()]
+        self._segments = None
+        steps: list[Callable[[], object]] = [file.sync for file in files]
+        for file in self.take_others():
+            files.append(file)
+            steps.append(partial(sync_and_close, file))
         self._in_flight = files
         if self._cut:
             self._cut = _CUT_IN_FLIGHT
         self.size = 0
         self.files_removed = False
-        return [*(file.sync for file in files), *self.take_names(folder)]
+        return steps + self.take_names(folder)
 
     def end(self) -> None:
         """End the flush: what it synced is on the disk, or lost."""
