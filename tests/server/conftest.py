@@ -89,4 +89,6 @@ def _houses_are_closed() -> Iterator[None]:
     yield
     for house in OPEN:
         house.log.close()
+        if hasattr(house, "directory"):
+            house.directory.abandon()
     OPEN.clear()
