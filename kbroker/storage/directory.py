@@ -148,6 +148,7 @@ class LogDirectory:
         self._alone = alone
         self._broker_epoch = UNKNOWN_EPOCH
         self._clean = True
+        self._marked = False  # the mark of the last clean stop is still there: nothing was written since
         self._rewrite = False
         self._unchecked = RecoveryProgress(path, clock)
         self._lost: set[TopicPartition] = set()  # they had records, their folders are gone
@@ -214,7 +215,7 @@ class LogDirectory:
             fsync=self.fsync,
             alone=self._alone,
         )
-        self._clean = disk.exists(f"{path}/{CLEAN_FILE}")
+        self._clean = self._marked = disk.exists(f"{path}/{CLEAN_FILE}")
         self._rewrite = disk.exists(f"{path}/{FSYNC_FAILED_FILE}")
         try:
             self.checkpoints.read()
@@ -260,8 +261,9 @@ class LogDirectory:
 
         A broker of a cluster keeps the mark until it has compared its epoch, however often it is killed before.
         """
-        if self._clean:
+        if self._marked:
             self.disk.remove(f"{self.path}/{CLEAN_FILE}")
+            self._marked = False
             if self.fsync:
                 self.disk.sync_dir(self.path)
 
@@ -508,9 +510,10 @@ class LogDirectory:
 
         Not clean, and no more than a release, while a flush or a checkpoint is going on or a flush failed: an fsync of
         the same files beside it might hide that it fails. Not clean either when a log was stopped, or not checked yet.
+        Before `begin_writing` the files stay as they are: a checksum would vouch for gaps that no start has listed.
         """
         try:
-            if self.health.failed is not None or self._lock is None:
+            if self.health.failed is not None or self._lock is None or self._marked:
                 return
             if not self.idle or self.flusher.error is not None:
                 logger.warning("log directory let go of in the middle of a flush", path=self.path)
