@@ -1,21 +1,34 @@
 """Requests of every API, each with the resources that it names. Whether allowed or not, they can be sent again."""
 
+from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import NamedTuple
 
 from kbroker.config import ResourceType
-from kbroker.protocol.messages import cluster, configs, groups, metadata, offsets, security, topics
+from kbroker.protocol.messages import (
+    cluster,
+    configs,
+    groups,
+    metadata,
+    offsets,
+    security,
+    topics,
+    transactions,
+)
 from kbroker.protocol.wire import Message
 from kbroker.security.acls import CLUSTER_NAME, Resource
-from tests.compat import group_requests
+from tests.compat import group_requests, transaction_requests
 from tests.compat.test_versions_raw import REQUESTS
 from tests.support.acls import allow, creating, deleting
 
 NAME, MISSING = "shop.orders", "shop.missing"  # of a topic and of a group each
 TOPIC, GROUP, CLUSTER = {Resource.TOPIC: NAME}, {Resource.GROUP: NAME}, {Resource.CLUSTER: CLUSTER_NAME}
+TRANSACTIONAL_ID = {Resource.TRANSACTIONAL_ID: NAME}
+# No coordinator knows this producer, so its requests change no transaction.
+STRANGER = transaction_requests.Producer(NAME, 1 << 40, 0)
 # APIs whose usual request will do, with what it names.
 USUAL = {
-    **dict.fromkeys((0, 1, 2, 3, 21, 23, 75), TOPIC),
+    **dict.fromkeys((0, 1, 2, 3, 21, 23, 61, 75), TOPIC),
     **dict.fromkeys((10, 12, 13, 14, 15), GROUP),
     **dict.fromkeys((29, 35, 46, 48, 55, 57, 64, 74), CLUSTER),
     **{key: {} for key in (18, 60, 68, 69)},
@@ -41,13 +54,14 @@ def probes(key, version, topic_id):
         yield Probe(REQUESTS[key](version, at), USUAL[key])
     yield from _of_topics(key, version, at)
     yield from _of_groups(key, version, at)
+    yield from _of_transactions(key, version)
     yield from _of_configs(key)
     yield from (Probe(request, CLUSTER) for request in _of_cluster(key, version, at))
 
 
 def _of_topics(key, version, at):
     missing = SimpleNamespace(name=MISSING, id=bytes(16))
-    if key in (0, 1, 2, 21, 23, 37, 75) and version < 13:
+    if key in (0, 1, 2, 21, 23, 37, 61, 75) and version < 13:
         yield Probe(REQUESTS[key](version, missing), {Resource.TOPIC: MISSING})
     if key == 3 and version >= 12:
         yield Probe(
@@ -65,7 +79,7 @@ def _of_groups(key, version, at):
         yield Probe(fetching_offsets(version, at), GROUP | TOPIC)
     if key == 10 and version:
         named = {"key": NAME} if version < 4 else {"coordinator_keys": [NAME]}
-        yield Probe(groups.FindCoordinatorRequest(key_type=1, **named), {Resource.TRANSACTIONAL_ID: NAME})
+        yield Probe(groups.FindCoordinatorRequest(key_type=1, **named), TRANSACTIONAL_ID)
     if key == 11:
         yield Probe(group_requests._join(at, "nobody"), GROUP)
     if key == 42:
@@ -84,6 +98,25 @@ def fetching_offsets(version, at):
         )
     topic = offsets.OffsetFetchRequestTopics(name=NAME, topic_id=at.id, partition_indexes=[0])
     return offsets.OffsetFetchRequest(groups=[offsets.OffsetFetchRequestGroup(group_id=NAME, topics=[topic])])
+
+
+def _of_transactions(key: int, version: int) -> Iterator[Probe]:
+    if key == 24:
+        by_broker = version >= transaction_requests.MANY_TRANSACTIONS_FROM
+        names = CLUSTER if by_broker else TRANSACTIONAL_ID | TOPIC
+        yield Probe(transaction_requests.add_partitions(STRANGER, NAME, version), names)
+    if key == 25:
+        yield Probe(transaction_requests.add_offsets(STRANGER, NAME), TRANSACTIONAL_ID | GROUP)
+    if key == 26:
+        yield Probe(transaction_requests.end(STRANGER), TRANSACTIONAL_ID)
+    if key == 27:
+        yield Probe(transaction_requests.abort_marker(STRANGER, NAME), CLUSTER)
+    if key == 28:
+        yield Probe(
+            transaction_requests.commit_offset(STRANGER, NAME, NAME), TRANSACTIONAL_ID | GROUP | TOPIC
+        )
+    if key == 65:
+        yield Probe(transactions.DescribeTransactionsRequest(transactional_ids=[NAME]), TRANSACTIONAL_ID)
 
 
 def _of_configs(key):

@@ -27,7 +27,7 @@ NAMED = {resource.name: CLUSTER_NAME if resource is CLUSTER else "*" for resourc
 ALL = [allow("ALL", *each) for each in NAMED.items()]
 PATTERNS = ["*", "s", "shop.", NAME, MISSING, "other"]
 # Logins come before ACLs. The others do not fit the rule of `expected_denials`, and have checks of their own here.
-WITHOUT_PROBES = {17, 36} | {16, 20, 22}
+WITHOUT_PROBES = {17, 36} | {16, 20, 22, 65, 66}
 
 
 def cases():

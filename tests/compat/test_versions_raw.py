@@ -93,7 +93,7 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.records import Record, build_batch
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
-from tests.compat import group_requests
+from tests.compat import group_requests, transaction_requests
 from tests.support import raw_client
 from tests.support.peers import Endpoint
 from tests.support.raw import RawClient, error_codes
@@ -276,6 +276,7 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
     74: lambda version, at: ListConfigResourcesRequest(resource_types=[TOPIC] if version else []),
     75: lambda version, at: DescribeTopicPartitionsRequest(topics=[TopicRequest(name=at.name)]),
     **group_requests.REQUESTS,
+    **transaction_requests.REQUESTS,
 }
 
 
@@ -368,6 +369,8 @@ LOOK: dict[int, Callable[[Any], None]] = {
     32: lambda told: _equal(True, any(row.name == "retention.ms" for row in told.results[0].configs)),
     55: lambda told: _look_at_quorum(told),
     60: lambda told: _equal(True, told.controller_id in [broker.broker_id for broker in told.brokers]),
+    65: lambda told: _equal(["Ongoing"], [each.transaction_state for each in told.transaction_states]),
+    66: lambda told: _equal(["Ongoing"], [each.transaction_state for each in told.transaction_states]),
     75: lambda told: _equal([0], [each.partition_index for each in told.topics[0].partitions]),
 }
 

@@ -60,7 +60,7 @@ def error_codes(message: Any) -> list[int]:
     found = []
     for name in type(message).__slots__:
         value = getattr(message, name, None)
-        if name == "error_code":
+        if name in ("error_code", "partition_error_code"):
             found.append(value)
         else:
             found += error_codes(value)
