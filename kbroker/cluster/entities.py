@@ -54,6 +54,11 @@ class PartitionState:
         return () if move is None else tuple(each for each in self.replicas if each not in move.target)
 
     @property
+    def replication_factor(self) -> int:
+        """The number of replicas, once a reassignment has ended."""
+        return len(self.replicas if self.reassignment is None else self.reassignment.target)
+
+    @property
     def majority(self) -> int:
         """A majority of the replicas. Those that a reassignment adds count from its end on."""
         return len(self.replicas if self.reassignment is None else self.reassignment.original) // 2 + 1

@@ -213,7 +213,7 @@ class Heartbeats:
 
     def _changed(self, change: Change) -> None:
         if self._upkeep is not None:
-            self._upkeep.state_changed()
+            self._upkeep.state_changed(change)
 
     def _decide(self) -> None:
         """Propose the controller's next command. One at a time: each is decided on the result of the one before."""

@@ -11,16 +11,15 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.condition import SOUND
 from kbroker.cluster.controller import Decision
-from kbroker.cluster.entities import PartitionState, Topic
-from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS
+from kbroker.cluster.entities import Change, PartitionState, Topic
+from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cluster.placement import extended
 from kbroker.cluster.reachability import Reachability
 from kbroker.cluster.state import ClusterState
 from kbroker.cluster.voters import Voters
+from kbroker.cluster.weak_topics import WeakTopics, some
 from kbroker.config import Settings
 from kbroker.model import NO_BROKER
-
-NAMES_MAX = 10  # in one log line
 
 
 class Upkeep:
@@ -34,11 +33,11 @@ class Upkeep:
         self._stale = True
         self._full: set[int] = set()  # brokers whose disks take no writes
         self._paths = Reachability()
-        self._told_of_single_replicas = False
-        self._weak_topics: set[str] = set()  # that a warning has named
+        self._weak_topics = WeakTopics(state)
 
-    def state_changed(self) -> None:
+    def state_changed(self, change: Change) -> None:
         """Look at the partitions again."""
+        self._weak_topics.state_changed(change)
         self._stale = True
 
     def heard(self, broker: int, now: float, *, writable: bool, unreached: Sequence[int]) -> None:
@@ -59,8 +58,7 @@ class Upkeep:
                 or self._leaders_on_full_disks()
                 or self._unreached_leaders()
                 or self._replicas_for_groups()
-                or self._single_replicas()
-                or self._weakened_topics()
+                or self._weak_topics.warning(len(self._voters))
             )
             if decision is not None:
                 return decision
@@ -152,7 +150,7 @@ class Upkeep:
         return Decision(
             c.ElectLeaders(list(found.values()), unclean=True),
             "unclean leader election: acknowledged records may be lost",
-            {"partitions": _some(list(found))},
+            {"partitions": some(list(found))},
             warning=True,
         )
 
@@ -179,34 +177,3 @@ class Upkeep:
         if not moves:
             return None
         return Decision(c.Reassign(moves), "replicas are added", {"topic": GROUPS_TOPIC, "replicas": factor})
-
-    def _single_replicas(self) -> Decision | None:
-        if self._told_of_single_replicas:
-            return None
-        self._told_of_single_replicas = True
-        found = {topic.name for topic, _, each in self._state.partitions() if len(each.replicas) == 1}
-        names = sorted(found - INTERNAL_TOPICS)
-        if not names:
-            return None
-        cure = f"kbroker topic alter NAME --replication-factor {min(len(self._voters), 3)}"
-        event = "topics with one replica do not survive the loss of a broker"
-        return Decision(None, event, {"topics": _some(names), "cure": cure}, warning=True)
-
-    def _weakened_topics(self) -> Decision | None:
-        state, before = self._state, self._weak_topics
-        self._weak_topics = {
-            name
-            for name, topic in state.topics.items()
-            if (least := state.configured_min_insync(name))
-            and any(least < each.majority for each in topic.partitions)
-        }
-        names = sorted(self._weak_topics - before)
-        if not names:
-            return None
-        event = "min.insync.replicas is below a majority: one lost disk can lose acknowledged records"
-        return Decision(None, event, {"topics": _some(names), "cure": "leave it unset"}, warning=True)
-
-
-def _some(names: Sequence[str]) -> str:
-    more = len(names) - NAMES_MAX
-    return ",".join(names[:NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
