@@ -28,6 +28,8 @@ ROOM_MIN = 1
 # A session may be replaced when it was not used for this long (min.incremental.fetch.session.eviction.ms).
 EVICTION_SECONDS = 120.0
 
+DEBUGGING_REPLICA_ID = -2  # of kafka-replica-verification, which reads every replica
+
 FINAL_EPOCH = -1  # a full request that opens no session
 INITIAL_EPOCH = 0  # a full request that opens one
 NO_SESSION = 0
@@ -123,7 +125,7 @@ class SessionPartition:
                 partition = self.partition = partitions.hosted(self.topic, self.index)
             log = partition.log
             rack = self.session.rack
-            partition.check_epoch(self.epoch, or_follower=bool(rack))
+            partition.check_epoch(self.epoch, or_follower=self.session.reads_followers)
             if self.offset > log.end or self.last_fetched_epoch > partition.leader_epoch:
                 partitions.check_lease(partition)
             if self.last_fetched_epoch >= 0 and partition.is_leader:
@@ -220,6 +222,7 @@ class FetchSession:
         "id",
         "on_ready",
         "rack",
+        "reads_followers",
         "ready",
         "unsent_changes",
         "used",
@@ -229,6 +232,7 @@ class FetchSession:
         self.access = access  # of the connection of the latest request; asked at every read
         self.id = session_id
         self.rack = ""  # the consumer's client.rack
+        self.reads_followers = False
         self.epoch = 1  # the epoch that the next incremental request names
         self.used = 0.0  # monotonic seconds of the last request
         self.decided_only = False  # read_committed: up to the last stable offset, not the high watermark
@@ -250,9 +254,10 @@ class FetchSession:
         """Take the session's id away: no later request can use it."""
         self.id = NO_SESSION
 
-    def set_rack(self, rack: str) -> None:
-        """Set the rack that the next request names."""
+    def set_reader(self, rack: str, replica_id: int) -> None:
+        """Set the rack and the replica id that the next request names."""
         self.rack = rack
+        self.reads_followers = bool(rack) or replica_id == DEBUGGING_REPLICA_ID
 
     def set_isolation(self, *, decided_only: bool) -> None:
         """Set the isolation level of the next request. All partitions become ready if it has changed."""

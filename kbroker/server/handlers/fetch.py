@@ -151,7 +151,8 @@ class _Fetch:
         self._by_id = call.version >= FIRST_WITH_TOPIC_IDS
         self._wait_ms = min(request.max_wait_ms, WAIT_MS_MAX)
         self._incremental = request.session_epoch > INITIAL_EPOCH
-        session.set_rack(request.rack_id)
+        replica = request.replica_state
+        session.set_reader(request.rack_id, request.replica_id if replica is None else replica.replica_id)
         session.set_isolation(decided_only=request.isolation_level == READ_COMMITTED)
         self._slot: Slot | None = None
         self._timer: Timer | None = None
