@@ -30,7 +30,7 @@ from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import LogMaintenance
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Disk, Net, Random, Threads
-from kbroker.server.apis import APIS
+from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.connections import ConnectionLimits, Connections
 from kbroker.server.dispatch import Dispatcher
@@ -318,7 +318,7 @@ class Node:
             changes=Changes(services, self.connections),
             dispatcher=Dispatcher(
                 services,
-                APIS,
+                APIS | OWN_APIS,
                 start_task=self._start_task,
                 meters=self.monitoring.requests,
                 tracer=self.monitoring.tracer,

@@ -132,6 +132,7 @@ APIS: dict[int, Api] = {
         2,
         on_each(Op.ALTER_CONFIGS, TOPIC, GROUP, CLUSTER, audited=True),
     ),
+    34: _api("handlers.cluster.handle_alter_replica_log_dirs", 1, 2, on_cluster(Op.ALTER)),
     35: _api("handlers.cluster.handle_describe_log_dirs", 1, 5, on_cluster(Op.DESCRIBE)),
     36: _api("handlers.sasl.handle_sasl_authenticate", 0, 2, NOTHING),
     37: _api("handlers.topics.handle_create_partitions", 0, 3, on_each(Op.ALTER, TOPIC, audited=True)),
@@ -168,6 +169,11 @@ APIS: dict[int, Api] = {
     69: _api("handlers.consumer_groups.handle_consumer_group_describe", 0, 1, NOTHING),
     74: _api("handlers.configs.handle_list_config_resources", 0, 1, on_cluster(Op.DESCRIBE_CONFIGS)),
     75: _api("handlers.topic_partitions.handle_describe_topic_partitions", 0, 0, on_each(Op.DESCRIBE, TOPIC)),
+}
+
+# APIs that Kafka does not have. ApiVersions names them only to kbroker's command line.
+OWN_APIS: dict[int, Api] = {
+    27500: _api("handlers.refusals.handle_describe_refusals", 0, 0, on_cluster(Op.DESCRIBE)),
 }
 
 

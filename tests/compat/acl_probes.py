@@ -137,6 +137,11 @@ def _of_cluster(key, version, at):
         yield creating(allow("READ", "TOPIC", ""))
     if key == 31:
         yield deleting(principal_filter="User:nobody")
+    if key == 34:
+        topic = cluster.AlterReplicaLogDirTopic(name=NAME, partitions=[0])
+        yield cluster.AlterReplicaLogDirsRequest(
+            dirs=[cluster.AlterReplicaLogDir(path="/elsewhere", topics=[topic])]
+        )
     if key == 43:
         yield cluster.ElectLeadersRequest(
             topic_partitions=[cluster.TopicPartitions(topic=NAME, partitions=[0])]

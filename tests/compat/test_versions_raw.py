@@ -16,6 +16,7 @@ from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.cluster import (
     AlterPartitionReassignmentsRequest,
+    AlterReplicaLogDirsRequest,
     DescribeClusterRequest,
     DescribeLogDirsRequest,
     DescribeQuorumRequest,
@@ -228,6 +229,7 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
             )
         ]
     ),
+    34: lambda version, at: AlterReplicaLogDirsRequest(),
     35: lambda version, at: DescribeLogDirsRequest(topics=None),
     37: lambda version, at: CreatePartitionsRequest(
         topics=[CreatePartitionsTopic(name=at.name, count=3, assignments=None)], timeout_ms=5000

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kbroker.protocol.codec import decode, encode
-from kbroker.protocol.messages import APIS, REQUESTS, RESPONSES
+from kbroker.protocol.messages import APIS, OWN_KEYS_FROM, REQUESTS, RESPONSES
 from tests.support.kio_oracle import entity_class, there_and_back
 from tests.support.random_messages import RandomMessages
 
@@ -13,10 +13,11 @@ from tests.support.random_messages import RandomMessages
 UNKNOWN_TO_KIO: set[tuple[int, int, str]] = set()
 
 SAMPLES = 6
+OF_KAFKA = {key: name for key, (_, name) in APIS.items() if key < OWN_KEYS_FROM}
 
 
 @pytest.mark.parametrize("kind", ["request", "response"])
-@pytest.mark.parametrize("key", APIS, ids=[name for _, name in APIS.values()])
+@pytest.mark.parametrize("key", OF_KAFKA, ids=OF_KAFKA.values())
 def test_kio_reads_what_we_write_and_we_read_what_kio_writes(key, kind):
     cls = (REQUESTS if kind == "request" else RESPONSES)[key]
     first, last = cls.VALID

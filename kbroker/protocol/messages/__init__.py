@@ -11,6 +11,10 @@ from importlib import import_module
 
 from kbroker.protocol.wire import Message
 
+# Keys from here on are kbroker's own, for its command line. Other vendors of brokers use lower ones.
+OWN_KEYS_FROM = 27500
+OWN_SOFTWARE = "kbroker-cli"  # the name of the command line in ApiVersions
+
 # api key: (family, name of the API)
 APIS: dict[int, tuple[str, str]] = {
     0: ("produce", "Produce"),
@@ -43,6 +47,7 @@ APIS: dict[int, tuple[str, str]] = {
     31: ("security", "DeleteAcls"),
     32: ("configs", "DescribeConfigs"),
     33: ("configs", "AlterConfigs"),
+    34: ("cluster", "AlterReplicaLogDirs"),
     35: ("cluster", "DescribeLogDirs"),
     36: ("security", "SaslAuthenticate"),
     37: ("topics", "CreatePartitions"),
@@ -67,6 +72,7 @@ APIS: dict[int, tuple[str, str]] = {
     69: ("consumer_groups", "ConsumerGroupDescribe"),
     74: ("configs", "ListConfigResources"),
     75: ("metadata", "DescribeTopicPartitions"),
+    27500: ("own", "DescribeRefusals"),
 }
 
 

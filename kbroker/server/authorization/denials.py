@@ -73,6 +73,21 @@ def _reassignments(
         yield 1
 
 
+def _log_dirs(
+    request: cluster.AlterReplicaLogDirsRequest, response: cluster.AlterReplicaLogDirsResponse, code: int
+) -> Work[None]:
+    for wanted in request.dirs:
+        for asked in wanted.topics:
+            response.results.append(topic := cluster.AlterReplicaLogDirTopicResult(topic_name=asked.name))
+            for index in asked.partitions:
+                topic.partitions.append(
+                    cluster.AlterReplicaLogDirPartitionResult(partition_index=index, error_code=code)
+                )
+                yield 1
+            yield 1
+        yield 1
+
+
 def _new_acls(
     request: security.CreateAclsRequest, response: security.CreateAclsResponse, code: int
 ) -> Work[None]:
@@ -118,6 +133,7 @@ _ITEMIZED: dict[type, Callable[[Any, Any, int], Work[None]]] = {
     offsets.OffsetCommitRequest: _offset_commit,
     cluster.ElectLeadersRequest: _elections,
     cluster.AlterPartitionReassignmentsRequest: _reassignments,
+    cluster.AlterReplicaLogDirsRequest: _log_dirs,
     security.CreateAclsRequest: _new_acls,
     security.DeleteAclsRequest: _acl_filters,
     quotas.AlterClientQuotasRequest: _quotas,

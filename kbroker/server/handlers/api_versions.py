@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 
 from kbroker.errors import ErrorCode
+from kbroker.protocol.messages import OWN_SOFTWARE
 from kbroker.protocol.messages.api_versions import (
     ApiVersion,
     ApiVersionsRequest,
@@ -13,7 +14,7 @@ from kbroker.protocol.messages.api_versions import (
     FinalizedFeatureKey,
     SupportedFeatureKey,
 )
-from kbroker.server.apis import API_VERSIONS, APIS, advertised
+from kbroker.server.apis import API_VERSIONS, APIS, OWN_APIS, advertised
 from kbroker.server.call import Call
 from kbroker.server.services import Services
 
@@ -42,8 +43,9 @@ def handle_api_versions(
         and _SOFTWARE.fullmatch(request.client_software_version)
     ):
         return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
+    of_table = _WITH_OWN if request.client_software_name == OWN_SOFTWARE else _OF_TABLE
     return ApiVersionsResponse(
-        api_keys=_OF_TABLE if ranges is None else _sent(ranges),
+        api_keys=of_table if ranges is None else _sent(ranges),
         supported_features=[
             SupportedFeatureKey(
                 name=METADATA_VERSION, min_version=METADATA_VERSION_MIN, max_version=METADATA_VERSION_MAX
@@ -78,3 +80,4 @@ def _sent(ranges: Ranges) -> list[ApiVersion]:
 
 
 _OF_TABLE = _sent(advertised(APIS))  # every connection asks for it
+_WITH_OWN = _sent(advertised(APIS | OWN_APIS))

@@ -1,12 +1,17 @@
-"""DescribeLogDirs: the log directory of this broker, its free space and the sizes of its partitions."""
+"""DescribeLogDirs, AlterReplicaLogDirs: this broker's log directory, its free space and the sizes of its partitions."""
 
 from __future__ import annotations
 
+import os.path
 from collections.abc import Generator, Iterable, Sequence
 
 from kbroker.cooperative import Pace, Work
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.cluster import (
+    AlterReplicaLogDirPartitionResult,
+    AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse,
+    AlterReplicaLogDirTopicResult,
     DescribableLogDirTopic,
     DescribeLogDirsPartition,
     DescribeLogDirsRequest,
@@ -15,6 +20,7 @@ from kbroker.protocol.messages.cluster import (
     DescribeLogDirsTopic,
 )
 from kbroker.server.call import Call
+from kbroker.server.handlers.shared import unknown_partition
 from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
 
@@ -92,6 +98,44 @@ def _sizes(services: Services, pace: Pace) -> Generator[None, None, dict[tuple[s
         if pace.over():
             yield
     return sizes
+
+
+def handle_alter_replica_log_dirs(
+    services: Services, call: Call, request: AlterReplicaLogDirsRequest
+) -> Answer[AlterReplicaLogDirsResponse]:
+    """AlterReplicaLogDirs: v1-2.
+
+    Confirms that a replica is in the one log directory: rollback files of kafka-reassign-partitions name it. Any other
+    path is LOG_DIR_NOT_FOUND. A partition without a replica here is REPLICA_NOT_AVAILABLE, and the tool asks again.
+    v2 flexible
+    """
+    return in_slices(call, _confirming(services, request))
+
+
+def _confirming(services: Services, request: AlterReplicaLogDirsRequest) -> Work[AlterReplicaLogDirsResponse]:
+    response, pace = AlterReplicaLogDirsResponse(), Pace()
+    for wanted in request.dirs:
+        is_ours = os.path.normpath(wanted.path) == os.path.normpath(services.directory.path)
+        for topic in wanted.topics:
+            response.results.append(results := AlterReplicaLogDirTopicResult(topic_name=topic.name))
+            for index in topic.partitions:
+                code = _why_not_here(services, topic.name, index) if is_ours else ErrorCode.LOG_DIR_NOT_FOUND
+                results.partitions.append(
+                    AlterReplicaLogDirPartitionResult(partition_index=index, error_code=code)
+                )
+                if pace.over():
+                    yield None
+            if pace.over():
+                yield None
+        if pace.over():
+            yield None
+    return response
+
+
+def _why_not_here(services: Services, name: str, index: int) -> ErrorCode:
+    if unknown_partition(services.cluster.state, name, index):
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    return ErrorCode.NONE if _is_hosted(services, name, index) else ErrorCode.REPLICA_NOT_AVAILABLE
 
 
 def _is_hosted(services: Services, name: str, index: int) -> bool:

@@ -1,11 +1,20 @@
-"""DescribeLogDirs."""
+"""DescribeLogDirs, AlterReplicaLogDirs."""
+
+from uuid import UUID
 
 import pytest
 
+from kbroker.cluster.commands import CreateTopics, NewTopic
 from kbroker.errors import ErrorCode
-from kbroker.protocol.messages.cluster import DescribableLogDirTopic, DescribeLogDirsRequest
-from kbroker.server.handlers.cluster import handle_describe_log_dirs
-from tests.support.services import PLAIN, House
+from kbroker.protocol.messages.cluster import (
+    AlterReplicaLogDir,
+    AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirTopic,
+    DescribableLogDirTopic,
+    DescribeLogDirsRequest,
+)
+from kbroker.server.handlers.cluster import handle_alter_replica_log_dirs, handle_describe_log_dirs
+from tests.support.services import NODE, PLAIN, House
 
 
 @pytest.fixture
@@ -99,3 +108,17 @@ async def test_a_failed_directory_says_so(house):
     result = await log_dir(house)
 
     assert (ErrorCode.KAFKA_STORAGE_ERROR, []) == (result.error_code, result.topics)
+
+
+async def test_a_replica_is_confirmed_in_the_one_log_directory_and_in_no_other(house):
+    house.register(2, PLAIN)
+    house.do(CreateTopics([NewTopic("t", UUID(int=7), [(NODE,), (2,)])]))
+    topics = [AlterReplicaLogDirTopic(name="t", partitions=[0, 1, 2])]
+    dirs = [AlterReplicaLogDir(path=path, topics=topics) for path in (f"{house.directory.path}/", "/other")]
+
+    answer = await house.ask(handle_alter_replica_log_dirs, AlterReplicaLogDirsRequest(dirs=dirs), version=2)
+
+    assert [
+        [ErrorCode.NONE, ErrorCode.REPLICA_NOT_AVAILABLE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
+        [ErrorCode.LOG_DIR_NOT_FOUND] * 3,
+    ] == [[each.error_code for each in topic.partitions] for topic in answer.results]

@@ -228,6 +228,11 @@ def incremental_alter_configs(version):
     )
 
 
+def alter_replica_log_dirs(version):
+    topic = cl.AlterReplicaLogDirTopic(name="t", partitions=[0, 9])
+    yield cl.AlterReplicaLogDirsRequest(dirs=[cl.AlterReplicaLogDir(path="/elsewhere", topics=[topic])])
+
+
 def describe_log_dirs(version):
     yield cl.DescribeLogDirsRequest(topics=None)
     yield cl.DescribeLogDirsRequest(topics=[cl.DescribableLogDirTopic(topic="t", partitions=[0, 9])])
@@ -377,6 +382,7 @@ REQUESTS_OF = {
     31: delete_acls,
     32: describe_configs,
     33: alter_configs,
+    34: alter_replica_log_dirs,
     35: describe_log_dirs,
     36: sasl_authenticate,
     37: create_partitions,

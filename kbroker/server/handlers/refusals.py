@@ -1,0 +1,56 @@
+"""DescribeRefusals: the partitions that this broker leads and cannot serve, for causes that Metadata does not show."""
+
+from __future__ import annotations
+
+from kbroker.cooperative import Pace, Work
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages.own import DescribeRefusalsRequest, DescribeRefusalsResponse, Refusal
+from kbroker.server.call import Call
+from kbroker.server.large_requests import Answer, in_slices
+from kbroker.server.services import Services
+
+
+def handle_describe_refusals(
+    services: Services, call: Call, request: DescribeRefusalsRequest
+) -> Answer[DescribeRefusalsResponse]:
+    """DescribeRefusals: v0.
+
+    Names a log that cannot be opened, a disk that takes no writes, and followers that lag although they are in the ISR.
+    Opens no partition.
+    """
+    return in_slices(call, _describing(services))
+
+
+def _describing(services: Services) -> Work[DescribeRefusalsResponse]:
+    response, pace = DescribeRefusalsResponse(), Pace()
+    unopened, disk_fault = services.partitions.failed_to_open, _disk_fault(services)
+    for topic in list(services.cluster.state.topics.values()):
+        for index, view in enumerate(topic.partitions):
+            if view.leader == services.node_id:
+                is_unopened = (topic.name, index) in unopened
+                reason = _UNOPENED if is_unopened else disk_fault or _shortage(services, topic.name, index)
+                if reason:
+                    response.refusals.append(
+                        Refusal(topic=topic.name, partition=index, refuses_reads=is_unopened, reason=reason)
+                    )
+            if pace.over():
+                yield None
+    return response
+
+
+def _disk_fault(services: Services) -> str | None:
+    try:
+        services.directory.health.check_writable()
+    except KafkaError:
+        return f"the disk of broker {services.node_id} takes no writes: free some space, or see its log"
+    return None
+
+
+def _shortage(services: Services, topic: str, index: int) -> str | None:
+    partition = services.partitions.if_open(topic, index)
+    if partition is None or partition.leading is None or partition.leading.shortage is None:
+        return None
+    return "too few followers keep up with the leader: see their logs"
+
+
+_UNOPENED = "the leader cannot open the log: see its log lines"
