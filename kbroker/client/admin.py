@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import error_about, error_of, raise_error
+from kbroker.client.errors import code_of, error_about, error_of, raise_error
 from kbroker.client.isolation import READ_UNCOMMITTED
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.configs import (
@@ -19,7 +20,12 @@ from kbroker.protocol.messages.configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource,
 )
-from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from kbroker.protocol.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
+    ListOffsetsRequest,
+    ListOffsetsTopic,
+)
 from kbroker.protocol.messages.topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -36,6 +42,7 @@ Place = tuple[str, int]  # topic and partition
 
 EARLIEST, LATEST = -2, -1  # ListOffsets' special timestamps
 TIMEOUT_MS = 30_000
+ASK_AGAIN_SECONDS = 0.25
 TOPIC, BROKER = 2, 4  # kinds of config resources
 SET, DELETE = 0, 1  # IncrementalAlterConfigs' operations
 DEFAULTS = -1  # partitions or replicas: as the broker is configured (KIP-464)
@@ -155,14 +162,48 @@ async def offsets_at(
                 for node, places in by_leader.items()
             )
         )
-        return {place: found for answer in answers for place, found in answer.items()}
+        return {place: _found(place, part) for answer in answers for place, part in answer.items()}
 
     return await cluster.retry(ask_all)
 
 
+async def known_offsets(
+    cluster: Cluster, places: Iterable[Place], when: int, *, isolation: int = READ_UNCOMMITTED
+) -> dict[Place, int]:
+    """Return offsets as `offsets_at` does, without the partitions that do not tell theirs within a short wait."""
+    found: dict[Place, int] = {}
+    missing, deadline = set(places), time.monotonic() + cluster.short_wait_seconds
+    while missing:
+        answers = await _ask_leaders(cluster, missing, when, isolation)
+        missing = {place for place, part in answers.items() if code_of(part.error_code).retriable}
+        found |= {
+            place: _found(place, part).offset for place, part in answers.items() if place not in missing
+        }
+        if not missing or time.monotonic() >= deadline:
+            break
+        await asyncio.sleep(ASK_AGAIN_SECONDS)
+    return found
+
+
+async def _ask_leaders(
+    cluster: Cluster, places: set[Place], when: int, isolation: int
+) -> dict[Place, ListOffsetsPartitionResponse]:
+    """Return the answers about those partitions that exist and have a leader that answers."""
+    by_leader: dict[int, dict[Place, int]] = defaultdict(dict)
+    for topic in (await cluster.metadata(sorted({topic for topic, _ in places}))).topics:
+        for part in topic.partitions:
+            place = (topic.name or "", part.partition_index)
+            if place in places and part.leader_id in cluster.brokers:
+                by_leader[part.leader_id][place] = when
+    answers = await cluster.ask_each(
+        by_leader, lambda node: _offsets_of(cluster, node, by_leader[node], isolation)
+    )
+    return {place: part for answer in answers.values() for place, part in answer.items()}
+
+
 async def _offsets_of(
     cluster: Cluster, node: int, wanted: Mapping[Place, int], isolation: int
-) -> dict[Place, OffsetAtTime]:
+) -> dict[Place, ListOffsetsPartitionResponse]:
     topics: dict[str, list[ListOffsetsPartition]] = defaultdict(list)
     for (topic, partition), when in wanted.items():
         topics[topic].append(ListOffsetsPartition(partition_index=partition, timestamp=when))
@@ -172,10 +213,10 @@ async def _offsets_of(
         topics=[ListOffsetsTopic(name=name, partitions=parts) for name, parts in topics.items()],
     )
     answer = await (await cluster.broker(node)).ask(request, newest=7)
-    found: dict[Place, OffsetAtTime] = {}
-    for topic in answer.topics:
-        for part in topic.partitions:
-            if part.error_code:
-                raise error_about(f"offsets of {topic.name}-{part.partition_index}", part.error_code)
-            found[topic.name, part.partition_index] = OffsetAtTime(part.offset, part.timestamp)
-    return found
+    return {(topic.name, part.partition_index): part for topic in answer.topics for part in topic.partitions}
+
+
+def _found(place: Place, part: ListOffsetsPartitionResponse) -> OffsetAtTime:
+    if part.error_code:
+        raise error_about(f"offsets of {place[0]}-{place[1]}", part.error_code)
+    return OffsetAtTime(part.offset, part.timestamp)

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from kbroker.client.connection import CLIENT_ID, Address, Connection, connect
@@ -29,6 +29,10 @@ T = TypeVar("T")
 # How long something is tried again that may come right: a leader that moves, a broker that restarts.
 RETRY_SECONDS_MAX = 30.0
 PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.05, 1.0
+# An address that has not answered after this time is no longer the only one tried.
+NEXT_ADDRESS_SECONDS = 1.0
+# The wait for one broker or partition where an answer is useful without it. Afterwards it is left out.
+SHORT_WAIT_SECONDS = 5.0
 
 TOPIC_IDS_FROM = 12  # Metadata's topics may be named by ids from v10; names do for us
 GROUP = 0  # FindCoordinator's kind of key
@@ -63,6 +67,8 @@ class Cluster:
         self.brokers: dict[int, Address] = {}
         self.controller_id = -1
         self.cluster_id: str | None = None
+        self.short_wait_seconds = SHORT_WAIT_SECONDS
+        self.silent: dict[int, ClientError] = {}  # brokers that `ask_each` has given up, and why
         self._client_id = client_id
         self._retry_seconds = retry_seconds
         self._connections: dict[tuple[Address, bool], Connection] = {}
@@ -100,14 +106,48 @@ class Cluster:
             return found
 
     async def any(self) -> Connection:
-        """A connection to some broker, the bootstrap servers first."""
-        failed: list[Unreachable] = []
-        for address in dict.fromkeys([*self.bootstrap, *self.brokers.values()]):
+        """A connection to some broker: one that is open, else to the first that answers, bootstrap servers first."""
+        for (_, patient), connection in self._connections.items():
+            if connection.open and not patient:
+                return connection
+        return await self._first_to_answer(list(dict.fromkeys([*self.bootstrap, *self.brokers.values()])))
+
+    async def _first_to_answer(self, untried: list[Address]) -> Connection:
+        attempts: list[asyncio.Task[Connection]] = []
+        try:
+            while untried or not all(each.done() for each in attempts):
+                if untried:
+                    attempts.append(asyncio.create_task(self.at(untried.pop(0))))
+                await asyncio.wait(
+                    [each for each in attempts if not each.done()],
+                    timeout=NEXT_ADDRESS_SECONDS if untried else None,
+                    return_when=asyncio.FIRST_COMPLETED,
+                )
+                for each in attempts:
+                    if each.done() and not isinstance(each.exception(), Unreachable):
+                        return each.result()
+            return attempts[0].result()  # raises
+        finally:
+            for each in attempts:
+                each.cancel()
+            await asyncio.gather(*attempts, return_exceptions=True)
+
+    async def ask_each(self, nodes: Iterable[int], ask: Callable[[int], Awaitable[T]]) -> dict[int, T]:
+        """Return `ask(node)` of all these brokers that answer. Each other one is noted in `silent`, and not tried again."""
+        answers: dict[int, T] = {}
+
+        async def ask_one(node: int) -> None:
             try:
-                return await self.at(address)
-            except Unreachable as error:
-                failed.append(error)
-        raise failed[0]
+                async with asyncio.timeout(self.short_wait_seconds):
+                    await self.broker(node)
+                answers[node] = await ask(node)
+            except TimeoutError:
+                self.silent[node] = Unreachable(f"no answer within {self.short_wait_seconds:g} s")
+            except (Unreachable, Disconnected) as error:
+                self.silent[node] = error
+
+        await asyncio.gather(*(ask_one(node) for node in nodes if node not in self.silent))
+        return dict(sorted(answers.items()))
 
     async def broker(self, node_id: int, *, patient: bool = False) -> Connection:
         """The connection to a broker."""

@@ -17,7 +17,7 @@ from kbroker.client.errors import Cause, Disconnected, LoginRefused, Silent, Tls
 from kbroker.client.trust import why_not_accepted
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.protocol.frames import decode_response, encode_request
-from kbroker.protocol.messages import APIS, RESPONSES
+from kbroker.protocol.messages import APIS, OWN_SOFTWARE, RESPONSES
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kbroker.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from kbroker.protocol.wire import Message
@@ -82,6 +82,10 @@ class Connection:
     def open(self) -> bool:
         """Whether it can be asked."""
         return self._failed is None
+
+    def offers(self, request: type[Message]) -> bool:
+        """Tell whether the broker has an API."""
+        return request.API_KEY in self.versions
 
     def version(self, request: type[Message], *, newest: int = 99, oldest: int = 0) -> int:
         """The newest version that both sides know, within bounds. TooOld where there is none."""
@@ -199,7 +203,7 @@ class Connection:
 
     async def negotiate(self) -> None:
         """Ask for the versions the broker knows."""
-        asked = ApiVersionsRequest(client_software_name="kbroker-cli", client_software_version=__version__)
+        asked = ApiVersionsRequest(client_software_name=OWN_SOFTWARE, client_software_version=__version__)
         answer = await self._ask(asked, 3, CONNECT_SECONDS_MAX)
         if answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
             answer = await self._ask(ApiVersionsRequest(), 0, CONNECT_SECONDS_MAX)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -43,7 +42,7 @@ class Committed(NamedTuple):
 
 
 async def list_groups(cluster: Cluster) -> list[ListedGroup]:
-    """Every broker's groups."""
+    """The groups of all brokers that answer. The others are in `cluster.silent`."""
     await cluster.metadata([])
 
     async def groups_of(node: int) -> list[ListedGroup]:
@@ -54,8 +53,8 @@ async def list_groups(cluster: Cluster) -> list[ListedGroup]:
 
         return await cluster.retry(ask)
 
-    found = await asyncio.gather(*map(groups_of, cluster.brokers))
-    return sorted((group for groups in found for group in groups), key=lambda group: group.group_id)
+    found = await cluster.ask_each(list(cluster.brokers), groups_of)
+    return sorted((group for groups in found.values() for group in groups), key=lambda group: group.group_id)
 
 
 async def describe_group(cluster: Cluster, group: str) -> DescribedGroup:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kbroker.client.admin import LATEST, Place, offsets_at
+from kbroker.client.admin import LATEST, Place, known_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.client.groups import committed
@@ -39,7 +39,7 @@ async def progress_of(cluster: Cluster, described: DescribedGroup) -> list[Progr
     owners = _owners(described)
     known = await committed(cluster, described.group_id)
     wanted = sorted({*known, *owners})
-    ends = await _ends(cluster, wanted)
+    ends = await known_offsets(cluster, wanted, LATEST)
     rows = []
     for place in wanted:
         offset = known[place].offset if place in known else None
@@ -61,18 +61,3 @@ def _owners(described: DescribedGroup) -> dict[Place, tuple[str, str, str]]:
             continue  # a client of its own kind: its members are shown without partitions
         found |= dict.fromkeys(assigned, (member.member_id, member.client_id, member.client_host))
     return found
-
-
-async def _ends(cluster: Cluster, wanted: list[Place]) -> dict[Place, int]:
-    """Return the end offsets of the partitions that still exist and have a leader."""
-    if not wanted:
-        return {}
-    answer = await cluster.metadata(sorted({topic for topic, _ in wanted}))
-    led = {
-        (topic.name, part.partition_index)
-        for topic in answer.topics
-        for part in topic.partitions
-        if part.leader_id >= 0
-    }
-    found = await offsets_at(cluster, {place: LATEST for place in wanted if place in led})
-    return {place: each.offset for place, each in found.items()}
