@@ -37,6 +37,7 @@ VERBS = {
         "List and describe groups with their lag, move their offsets, delete them.",
     ),
     "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics and brokers."),
+    "cluster": Verb("kbroker.cli.cluster", "cluster", "Show a cluster's state, and elect leaders."),
     "user": Verb(
         "kbroker.cli.user", "user", "Create, list and delete SCRAM users, and change their passwords."
     ),

@@ -23,3 +23,6 @@ def complete_groups(ctx: click.Context, param: click.Parameter, incomplete: str)
 
 group_argument = click.argument("group", shell_complete=complete_groups, callback=refuse_dashes)
 topic_argument = click.argument("topic", shell_complete=complete_topics, callback=refuse_dashes)
+topics_argument = click.argument(
+    "topics", nargs=-1, metavar="[TOPIC]...", shell_complete=complete_topics, callback=refuse_dashes
+)

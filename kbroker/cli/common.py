@@ -69,6 +69,14 @@ class Session:
             click.echo(sentence)
 
 
+def name_silent_brokers(cluster: Cluster) -> None:
+    """Say on stderr which brokers are missing from an answer."""
+    from kbroker.cli.fixes import say
+
+    for node, error in sorted(cluster.silent.items()):
+        click.echo(printable(f"broker {node} is left out: {say(error)}"), err=True)
+
+
 def _file_option(flag: str, help: str) -> Callable[[Any], Any]:
     return click.option(
         flag, metavar="FILE", type=GivenPath(path_type=Path, dir_okay=False), is_eager=True, help=help
@@ -186,8 +194,9 @@ def asks_first(question: str, names: str) -> Callable[[F], F]:
         @click.option("-y", "--yes", is_flag=True, help="Do not ask on a terminal.")
         @functools.wraps(command)
         def asking(yes: bool, **given: Any) -> None:
-            if not yes and sys.stdin.isatty() and sys.stdout.isatty():
-                ask(question.format(", ".join(map(printable, given[names]))))
+            if not (yes or given.get("dry_run")) and sys.stdin.isatty() and sys.stdout.isatty():
+                named = given[names] if isinstance(given[names], tuple) else (given[names],)
+                ask(question.format(", ".join(map(printable, named))))
             command(**given)
 
         return cast(F, asking)

@@ -10,7 +10,7 @@ import click
 
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, complete_topics, group_argument
-from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, refuse_dashes, remote
 from kbroker.cli.output import heading, on_terminal, table
 from kbroker.client.lag import Progress, progress_of, total_lag
 from kbroker.client.positions import Position, offsets_of, within_logs
@@ -36,6 +36,7 @@ async def list_(session: Session, state: str | None) -> None:
 
     async with session.cluster() as cluster:
         found = await list_groups(cluster)
+    name_silent_brokers(cluster)
     chosen = [each for each in found if state is None or each.group_state.lower() == state.lower()]
     names = ("group", "state", "type", "protocol_type")
     rows = [
@@ -58,6 +59,7 @@ async def describe(session: Session, group: str) -> None:
     async with session.cluster() as cluster:
         described = await describe_group(cluster, group)
         rows = await progress_of(cluster, described)
+    name_silent_brokers(cluster)
     state = described.group_state
     if session.json:
         session.document(

@@ -74,9 +74,10 @@ _VERBS = {
     "alter": "say kbroker topic alter, or kbroker config set",
     "get": "say kbroker config get",
     "set": "say kbroker config set",
-    **dict.fromkeys(("run", "serve", "server", "broker", "up"), "say kbroker start"),
+    **dict.fromkeys(("run", "serve", "server", "up"), "say kbroker start"),
+    **dict.fromkeys(("broker", "brokers", "nodes"), "say kbroker cluster status, or kbroker start"),
     **dict.fromkeys(("stop", "down"), "Ctrl-C or SIGTERM stops kbroker start"),
-    **dict.fromkeys(("status", "ping", "check", "health"), "say kbroker doctor"),
+    **dict.fromkeys(("status", "ping", "check", "health"), "say kbroker doctor, or kbroker cluster status"),
     **dict.fromkeys(("cat", "tail", "read", "subscribe"), "say kbroker consume"),
     **dict.fromkeys(("send", "publish", "write"), "say kbroker produce"),
     **dict.fromkeys(("offsets", "lag"), "say kbroker group describe"),
@@ -85,7 +86,11 @@ _VERBS = {
 }
 # Within a group of verbs: each with those that it may mean, of which the group has one.
 _SUBVERBS = {
-    **dict.fromkeys(("show", "info", "get"), ("describe", "get")),
+    **dict.fromkeys(("show", "info", "get"), ("describe", "get", "status")),
+    **dict.fromkeys(("health", "describe", "list", "brokers", "partitions"), ("status",)),
+    **dict.fromkeys(("trim", "trim-prefix", "truncate", "purge"), ("delete-records",)),
+    **dict.fromkeys(("du", "logdirs"), ("size", "status")),
+    **dict.fromkeys(("add-partitions", "alter-config"), ("alter",)),
     **dict.fromkeys(("rm", "remove", "drop"), ("delete",)),
     **dict.fromkeys(("new", "add"), ("create",)),
     **dict.fromkeys(("update", "change", "edit", "set"), ("alter", "set")),

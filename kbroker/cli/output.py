@@ -22,6 +22,7 @@ _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u
 _UNPRINTABLE_JSON = re.compile("[\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]")
 # What folds is at least so wide, and what stands between two columns.
 FOLDED_MIN, PADDING = 20, 3
+_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 _NAMED = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
@@ -63,6 +64,17 @@ def text_of(value: Any) -> str:
     if isinstance(value, list | tuple):
         return ",".join(map(str, value)) or "-"
     return printable(str(value))
+
+
+def size_text(size_bytes: int) -> str:
+    """A number of bytes for a person: 12 B, 3.4 MiB."""
+    power = min(max(size_bytes.bit_length() - 1, 0) // 10, len(_UNITS) - 1)
+    return f"{size_bytes / 1024**power:.{min(power, 1)}f} {_UNITS[power]}"
+
+
+def size_cell(size_bytes: int | None) -> str | int | None:
+    """A number of bytes in a cell: with a unit on a terminal, exact elsewhere."""
+    return size_text(size_bytes) if size_bytes is not None and on_terminal() else size_bytes
 
 
 def on_terminal() -> bool:

@@ -120,10 +120,11 @@ def beyond(where: Position | None, positions: Mapping[Place, int]) -> str | None
 
 def where_option(name: str, *, help: str) -> Callable[[F], F]:
     """An option that takes a place."""
-    return click.option(name, "where", metavar="WHERE", callback=_parsed, help=help)
+    return click.option(name, "where", metavar="WHERE", callback=parsed_option, help=help)
 
 
-def _parsed(ctx: click.Context, param: click.Parameter, value: str | None) -> Position | None:
+def parsed_option(ctx: click.Context, param: click.Parameter, value: str | None) -> Position | None:
+    """Parse the value of an option that takes a place."""
     import time
 
     if value is None:

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kbroker.cli import topic_data
 from kbroker.cli.arguments import complete_topics, topic_argument
-from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, refuse_dashes, remote
 from kbroker.cli.config import change, must_be_known, pairs, refuse_set_and_unset
 from kbroker.cli.output import heading, on_terminal, table
 
@@ -31,7 +32,7 @@ config_option = click.option(
 )
 
 
-@click.group()
+@click.group(commands=[topic_data.size, topic_data.delete_records])
 def topic() -> None:
     """Create, list, describe, delete and alter topics."""
 
@@ -118,6 +119,7 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
     async with session.cluster() as cluster:
         there = await cluster.retry(lambda: cluster.topic(topic))
         partitions = await _partitions(cluster, there)
+        name_silent_brokers(cluster)
         try:
             configs = await admin.describe_configs(cluster, admin.TOPIC, topic)
         except KafkaError as error:
@@ -155,17 +157,17 @@ async def _partitions(cluster: Cluster, topic: MetadataResponseTopic) -> list[di
     from kbroker.client import admin
 
     name = topic.name or ""
-    led = [part.partition_index for part in topic.partitions if part.leader_id >= 0]
-    first = await admin.offsets_at(cluster, {(name, index): admin.EARLIEST for index in led})
-    last = await admin.offsets_at(cluster, {(name, index): admin.LATEST for index in led})
+    places = [(name, part.partition_index) for part in topic.partitions]
+    first = await admin.known_offsets(cluster, places, admin.EARLIEST)
+    last = await admin.known_offsets(cluster, first, admin.LATEST)
     return [
         {
             "partition": part.partition_index,
             "leader": part.leader_id if part.leader_id >= 0 else None,
             "replicas": part.replica_nodes,
             "in_sync": part.isr_nodes,
-            "earliest": first[place].offset if (place := (name, part.partition_index)) in first else None,
-            "latest": last[place].offset if place in last else None,
+            "earliest": first.get((name, part.partition_index)),
+            "latest": last.get((name, part.partition_index)),
         }
         for part in sorted(topic.partitions, key=lambda part: part.partition_index)
     ]

@@ -18,7 +18,7 @@ from click.testing import CliRunner
 from kbroker.cli import main
 from kbroker.cli import produce as produce_module
 from kbroker.cli.diagnosis import probe
-from kbroker.client import connection
+from kbroker.client import cluster, connection
 from kbroker.testing import Broker
 
 LIMIT_S = 60
@@ -68,6 +68,7 @@ def cli(broker, monkeypatch):
     monkeypatch.setenv("KBROKER_BOOTSTRAP", broker.bootstrap_servers)
     # nobody sits here who would rather be told than wait; a test of the telling sets its own
     monkeypatch.setattr(connection, "CONNECT_SECONDS_MAX", LIMIT_S)
+    monkeypatch.setattr(cluster, "SHORT_WAIT_SECONDS", LIMIT_S)
     monkeypatch.setattr(probe, "STEP_SECONDS_MAX", LIMIT_S)
 
     def run(*args, stdin=b"", code=0):

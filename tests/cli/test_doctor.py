@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 
 from kbroker.cli.diagnosis import probe, walk
+from kbroker.client import survey
 from kbroker.client.connection import Address
 from kbroker.protocol.frames import encode_response
 from kbroker.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
@@ -487,7 +488,7 @@ def test_an_address_is_written_as_it_is_typed():
 
 
 def test_the_survivor_of_a_lost_majority_has_no_controller(cli, monkeypatch):
-    monkeypatch.setattr(walk, "ELECTION_SECONDS", 0.1)
+    monkeypatch.setattr(survey, "ELECTION_SECONDS", 0.1)
     with Cluster(3) as cluster:
         survivor = cluster.bootstrap_servers.split(",")[0]
         cluster.kill(1, 2)

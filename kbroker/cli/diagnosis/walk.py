@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
+from kbroker.cli.diagnosis.partitions import check_health
 from kbroker.cli.diagnosis.probe import AddressSource, Probe, probe
 from kbroker.cli.diagnosis.strict import check_root, check_strictly
 from kbroker.cli.fixes import fix_of, say
@@ -16,12 +17,11 @@ from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.consumer import Chunk, Consumer
-from kbroker.client.errors import ClientError, LoginRefused, TooOld, code_of, error_of
+from kbroker.client.errors import ClientError, LoginRefused, code_of, error_of
+from kbroker.client.health import Health
 from kbroker.client.settings import ClientSettings
+from kbroker.client.survey import Survey, survey
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import CLUSTER_METADATA_TOPIC
-from kbroker.protocol.messages.cluster import DescribeQuorumRequest, PartitionData, TopicData
-from kbroker.protocol.messages.metadata import MetadataResponse
 from kbroker.protocol.messages.produce import (
     PartitionProduceData,
     PartitionProduceResponse,
@@ -37,8 +37,6 @@ GROUP = "kbroker-doctor"
 BROKERS_MAX = 50
 READ_SECONDS_MAX = 10.0
 TIMEOUT_MS = 10_000
-# A broker that knows no controller is asked again after this time: an election may be under way.
-ELECTION_SECONDS = 3.0
 # The broker's clock and ours: from here on times of records mislead, from there on retention does.
 SKEW_SECONDS, SKEW_SECONDS_MAX = 2.0, 60.0
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
@@ -128,9 +126,8 @@ async def _examine_cluster(
     topic: str | None,
     token: str,
 ) -> AsyncIterator[Finding]:
-    has_majority = await _has_majority(cluster)
-    answer = await cluster.metadata(None)
-    for finding in _check_metadata(cluster, answer, has_majority=has_majority):
+    surveyed = await survey(cluster)
+    for finding in _check_metadata(cluster, surveyed):
         yield finding
     new = [(node, at) for node, at in sorted(cluster.brokers.items()) if at not in known][:BROKERS_MAX]
     looked = await asyncio.gather(
@@ -141,7 +138,7 @@ async def _examine_cluster(
             yield finding
         if found.usable:
             yield await _same_cluster(cluster, node, address, tls)
-    if not has_majority or not all(each.usable for each in looked):
+    if not surveyed.quorum.has_majority or not all(each.usable for each in looked):
         return  # a round trip would say it again, in other words
     for address in known:
         if address.host not in LOOPBACK and any(at.host in LOOPBACK for at in cluster.brokers.values()):
@@ -183,56 +180,24 @@ async def _probe_live(
     await looking
 
 
-async def _has_majority(cluster: Cluster) -> bool:
-    """Return False if the broker says that the voters have no leader. Metadata names a controller even then."""
-    log = TopicData(topic_name=CLUSTER_METADATA_TOPIC, partitions=[PartitionData(partition_index=0)])
-    for pause in (0.0, ELECTION_SECONDS):
-        await asyncio.sleep(pause)
-        try:
-            answer = await (await cluster.any()).ask(DescribeQuorumRequest(topics=[log]))
-        except TooOld:
-            return True
-        codes = [part.error_code for topic in answer.topics for part in topic.partitions]
-        if ErrorCode.NOT_LEADER_OR_FOLLOWER not in codes:
-            return True
-    return False
-
-
-def _check_metadata(cluster: Cluster, answer: MetadataResponse, *, has_majority: bool) -> list[Finding]:
-    if not answer.brokers:
+def _check_metadata(cluster: Cluster, found: Survey) -> list[Finding]:
+    if not cluster.brokers:
         return [
             failed("metadata", "it names no broker", "wait until the broker has started, and see its log")
         ]
     brokers = ", ".join(f"{node} at {at}" for node, at in sorted(cluster.brokers.items()))
-    found = [ok("metadata", f"cluster {answer.cluster_id}; brokers: {brokers}")]
-    if not has_majority:
+    findings = [ok("metadata", f"cluster {cluster.cluster_id}; brokers: {brokers}")]
+    if not found.quorum.has_majority:
         detail = (
             "there is none: the broker reaches no majority of the voters, and its metadata may be outdated"
         )
         cure = "start the missing voters; if their disks are lost, see kbroker recover --help"
-        return [*found, failed("controller", detail, cure)]
-    if answer.controller_id not in cluster.brokers:
-        found.append(failed("controller", "there is none", "see the brokers' logs: they cannot agree on one"))
-    parts = [(topic.name, part) for topic in answer.topics for part in topic.partitions]
-    leaderless = [f"{name}-{part.partition_index}" for name, part in parts if part.leader_id < 0]
-    behind = [
-        f"{name}-{part.partition_index}"
-        for name, part in parts
-        if len(part.isr_nodes) < len(part.replica_nodes)
-    ]
-    if leaderless:
-        shown = f"{len(leaderless)} of {len(parts)} partitions have no leader, {leaderless[0]} for one"
-        found.append(failed("partitions", shown, "start the brokers that hold them"))
-    elif behind:
-        shown = f"{len(behind)} of {len(parts)} partitions lack replicas in sync, {behind[0]} for one"
-        found.append(
-            warning("partitions", shown, "start the brokers that are missing, or wait until they caught up")
+        return [*findings, failed("controller", detail, cure)]
+    if cluster.controller_id not in cluster.brokers:
+        findings.append(
+            failed("controller", "there is none", "see the brokers' logs: they cannot agree on one")
         )
-    else:
-        found.append(
-            ok("partitions", f"{len(parts)} in {len(answer.topics)} topics, all with leaders and in sync")
-        )
-    return found
+    return findings + check_health(Health(found))
 
 
 async def _same_cluster(cluster: Cluster, node: int, address: Address, tls: ssl.SSLContext | None) -> Finding:

@@ -10,7 +10,7 @@ from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.output import printable
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import Unreachable
-from kbroker.protocol.messages import APIS
+from kbroker.protocol.messages import APIS, OWN_KEYS_FROM
 
 
 def main(args: Sequence[str]) -> None:
@@ -30,7 +30,7 @@ async def _print_brokers(cluster: Cluster, flags: Namespace) -> None:
             # No failure: a container often cannot reach the address that it advertises to its host.
             print(f"{node} -> ERROR: {printable(say(error))}")
             continue
-        lines = ",\n".join(_api_line(key, *versions[key]) for key in sorted(versions))
+        lines = ",\n".join(_api_line(key, *versions[key]) for key in sorted(versions) if key < OWN_KEYS_FROM)
         print(f"{node} -> (\n{lines}\n)")
 
 

@@ -9,7 +9,7 @@ from argparse import Namespace
 from collections.abc import Sequence
 from itertools import groupby
 
-from kbroker.cli.common import Failure
+from kbroker.cli.common import Failure, name_silent_brokers
 from kbroker.cli.fixes import say
 from kbroker.cli.kafka_tools import group_offsets
 from kbroker.cli.kafka_tools.connecting import client_parser, run
@@ -125,7 +125,9 @@ def _check(flags: Namespace, action: str) -> None:
 
 
 async def _consumer_groups(cluster: Cluster) -> list[ListedGroup]:
-    return [each for each in await groups.list_groups(cluster) if each.protocol_type in ("", "consumer")]
+    found = await groups.list_groups(cluster)
+    name_silent_brokers(cluster)
+    return [each for each in found if each.protocol_type in ("", "consumer")]
 
 
 async def _list(cluster: Cluster, flags: Namespace) -> None:

@@ -1,0 +1,13 @@
+"""`kbroker cluster ...`: the state of a cluster, and the places of its replicas and leaders."""
+
+from __future__ import annotations
+
+import click
+
+from kbroker.cli.cluster.leaders import elect_leaders
+from kbroker.cli.cluster.status import status
+
+
+@click.group(commands=[status, elect_leaders])
+def cluster() -> None:
+    """Show a cluster's state, and elect leaders."""

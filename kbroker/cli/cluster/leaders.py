@@ -1,0 +1,33 @@
+"""`kbroker cluster elect-leaders`."""
+
+from __future__ import annotations
+
+import click
+
+from kbroker.cli.arguments import topics_argument
+from kbroker.cli.common import Failure, Session, remote
+
+
+@click.command("elect-leaders")
+@topics_argument
+@remote
+async def elect_leaders(session: Session, topics: tuple[str, ...]) -> None:
+    """Give partitions back to their preferred leaders.
+
+    The preferred leader is the first replica. Without a TOPIC all topics are meant.
+    """
+    from kbroker.cli.fixes import say
+    from kbroker.client.health import some
+    from kbroker.client.maintenance import elect_preferred
+
+    async with session.cluster() as cluster:
+        results = await elect_preferred(cluster, list(dict.fromkeys(topics)))
+    errors = {f"{topic}-{index}": error for (topic, index), error in sorted(results.items())}
+    elected = [name for name, error in errors.items() if error is None]
+    failed = {name: say(error) for name, error in errors.items() if error is not None}
+    session.done(
+        f"elected the preferred leaders of {len(elected)} partition(s)",
+        {"elected": elected, "failed": failed},
+    )
+    if failed:
+        raise Failure(f"no election for {some(list(failed))}: {next(iter(failed.values()))}")

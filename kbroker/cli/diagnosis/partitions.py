@@ -1,0 +1,44 @@
+"""The findings of `kbroker doctor` about brokers that are down and partitions that suffer. Pure."""
+
+from __future__ import annotations
+
+from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
+from kbroker.client.health import Condition, Health, PartitionHealth, some
+
+_ALL_OF_THEM = "kbroker cluster status lists them"
+# the worst first
+_FINDINGS = {
+    Condition.OFFLINE: (failed, "have no leader", f"start the brokers that hold them; {_ALL_OF_THEM}"),
+    Condition.REFUSES_WRITES: (
+        failed,
+        "refuse writes",
+        f"start or mend the brokers that hold them; {_ALL_OF_THEM}",
+    ),
+    Condition.UNDER_REPLICATED: (
+        warning,
+        "lack replicas in sync",
+        "start the brokers that are missing, or wait until they caught up",
+    ),
+}
+
+
+def check_health(health: Health) -> list[Finding]:
+    """Return the finding about all partitions, and warnings of brokers that are down and of fragile topics."""
+    findings = [_partitions(health.partitions)]
+    if down := [str(each.id) for each in health.brokers if each.state == "down"]:
+        findings.append(warning("brokers", f"down: {some(down)}", "start them, and see their logs"))
+    if health.fragile_topics:
+        detail = f"{some(health.fragile_topics)} will refuse writes as soon as one broker stops"
+        cure = "kbroker topic alter NAME --replication-factor 3, with min.insync.replicas unset"
+        findings.append(warning("replicas", detail, cure))
+    return findings
+
+
+def _partitions(partitions: list[PartitionHealth]) -> Finding:
+    for condition, (finding, words, cure) in _FINDINGS.items():
+        if found := [each for each in partitions if each.condition == condition]:
+            topics = some(sorted({each.topic for each in found}))
+            detail = f"{len(found)} of {len(partitions)} partitions {words}, of {topics}"
+            return finding("partitions", f"{detail}; {found[0].name}: {found[0].reason}", cure)
+    topic_count = len({each.topic for each in partitions})
+    return ok("partitions", f"{len(partitions)} in {topic_count} topics, all with leaders and in sync")

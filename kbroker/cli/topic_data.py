@@ -1,0 +1,159 @@
+"""`kbroker topic size` and `kbroker topic delete-records`: the space that topics take, and how to free it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kbroker.cli.arguments import topic_argument, topics_argument
+from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, remote
+from kbroker.cli.output import size_cell, table
+
+if TYPE_CHECKING:
+    from kbroker.client.cluster import Cluster
+    from kbroker.client.log_dirs import DiskUse
+    from kbroker.client.positions import Position
+    from kbroker.protocol.messages.metadata import MetadataResponsePartition
+
+
+@click.command()
+@topics_argument
+@click.option("-a", "--all", "internal", is_flag=True, help="Internal topics too.")
+@click.option("--by-partition", is_flag=True, help="A row for each partition.")
+@remote
+async def size(session: Session, topics: tuple[str, ...], internal: bool, by_partition: bool) -> None:
+    """Show the bytes that topics take on disk.
+
+    "size" is one copy: the largest replica of each partition. "on disks" counts all replicas of the brokers that answer.
+    """
+    from kbroker.client.log_dirs import disk_use
+
+    async with session.cluster() as cluster:
+        found = [await cluster.topic(name) for name in dict.fromkeys(topics)] or [
+            each for each in (await cluster.metadata(None)).topics if internal or not each.is_internal
+        ]
+        disks = await disk_use(cluster)
+    name_silent_brokers(cluster)
+    rows = []
+    for topic in sorted(found, key=lambda topic: topic.name or ""):
+        parts = sorted(topic.partitions, key=lambda part: part.partition_index)
+        sizes = [_replica_sizes(topic.name or "", part, disks) for part in parts]
+        if by_partition:
+            rows += [
+                {"topic": topic.name, "partition": part.partition_index} | _summed([each])
+                for part, each in zip(parts, sizes, strict=True)
+            ]
+        else:
+            rows.append({"topic": topic.name, "partitions": len(parts)} | _summed(sizes))
+    if session.json:
+        session.document(rows)
+    else:
+        cells = [list(row.values()) for row in rows]
+        table(
+            ["topic", ">partition" if by_partition else ">partitions", ">size", ">on disks"],
+            [(*row[:2], *map(size_cell, row[2:])) for row in cells],
+        )
+
+
+def _replica_sizes(topic: str, part: MetadataResponsePartition, disks: Mapping[int, DiskUse]) -> list[int]:
+    place = (topic, part.partition_index)
+    return [disks[node].sizes.get(place, 0) for node in part.replica_nodes if node in disks]
+
+
+def _summed(partitions: list[list[int]]) -> dict[str, Any]:
+    """Add up the replicas' sizes. One copy's size is unknown if no replica of some partition is known."""
+    return {
+        "size_bytes": sum(map(max, partitions)) if all(partitions) else None,
+        "disk_bytes": sum(map(sum, partitions)) if any(partitions) else None,
+    }
+
+
+def _parsed(ctx: click.Context, param: click.Parameter, value: str | None) -> Position | None:
+    from kbroker.cli.positions import (
+        parsed_option,  # imports the client, which --help and completion do not need
+    )
+
+    return parsed_option(ctx, param, value)
+
+
+@click.command("delete-records")
+@topic_argument
+@click.option(
+    "--before",
+    "where",
+    metavar="WHERE",
+    required=True,
+    callback=_parsed,
+    help="An OFFSET, a time (2026-11-24T10:00:00Z), 7d (ago), -N (keeps the last N), or end (keeps none).",
+)
+@click.option(
+    "-p",
+    "--partition",
+    "partitions",
+    type=click.IntRange(0),
+    multiple=True,
+    help="Only of this partition. Repeatable.",
+)
+@click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
+@asks_first("delete records of {} for good?", "topic")
+@remote
+async def delete_records(
+    session: Session, topic: str, where: Position, partitions: tuple[int, ...], dry_run: bool
+) -> None:
+    """Delete the records before an offset or a time."""
+    from kbroker.cli.fixes import say
+    from kbroker.client import maintenance
+    from kbroker.errors import ErrorCode
+
+    async with session.cluster() as cluster:
+        indexes = await _chosen(cluster, topic, partitions)
+        starts, wanted = await _cuts(cluster, topic, indexes, where)
+        cuts = {index: offset for index, offset in wanted.items() if offset > starts[index]}
+        results = {} if dry_run else await maintenance.delete_records(cluster, topic, cuts)
+    name_silent_brokers(cluster)
+    errors = [each for each in results.values() if not isinstance(each, int)]
+    after = wanted | {index: each if isinstance(each, int) else None for index, each in results.items()}
+    rows = [{"partition": index, "from": starts.get(index), "to": after.get(index)} for index in indexes]
+    if session.json:
+        session.document({"topic": topic, "dry_run": dry_run, "partitions": rows})
+    else:
+        table([">partition", ">first offset was", ">is"], [tuple(row.values()) for row in rows])
+    if errors and errors[0].code == ErrorCode.POLICY_VIOLATION:
+        raise Failure(f"{topic} is only compacted: its cleanup.policy must include delete (POLICY_VIOLATION)")
+    if errors:
+        raise Failure(say(errors[0]))
+    if missing := [str(index) for index in indexes if index not in wanted]:
+        raise Failure(f"nothing was deleted in partition {', '.join(missing)}: see kbroker cluster status")
+
+
+async def _chosen(cluster: Cluster, topic: str, asked: tuple[int, ...]) -> list[int]:
+    count = len((await cluster.topic(topic)).partitions)
+    if asked and max(asked) >= count:
+        raise Failure(f"topic {topic} has no partition {max(asked)}: it has {count}")
+    return sorted(set(asked) or range(count))
+
+
+async def _cuts(
+    cluster: Cluster, topic: str, indexes: list[int], where: Position
+) -> tuple[dict[int, int], dict[int, int]]:
+    """Return the present and the wanted first offset of each partition that answers."""
+    from kbroker.cli.positions import AS_A_TIME, LIKE_A_TIME_FROM
+    from kbroker.client.admin import EARLIEST, LATEST, known_offsets
+    from kbroker.client.positions import offsets_of
+
+    starts = await known_offsets(cluster, [(topic, index) for index in indexes], EARLIEST)
+    ends = await known_offsets(cluster, starts, LATEST)
+    for (_, index), end in sorted(ends.items()):
+        if where.offset is not None and where.offset > end:  # a mistake must not empty a partition
+            hint = (
+                AS_A_TIME
+                if where.offset >= LIKE_A_TIME_FROM
+                else "choose partitions by -p, or say --before end"
+            )
+            raise Failure(
+                f"nothing was deleted: {topic}-{index} ends at offset {end}, before {where.offset}; {hint}"
+            )
+    wanted = await offsets_of(cluster, ends, where)
+    return {index: at for (_, index), at in starts.items()}, {index: at for (_, index), at in wanted.items()}

@@ -1,0 +1,176 @@
+"""Judge a `Survey`: which partitions suffer, and which brokers may be stopped. Pure; knows no terminal."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from enum import StrEnum
+from typing import NamedTuple
+
+from kbroker.client.survey import MinInSync, Survey
+from kbroker.protocol.messages.metadata import MetadataResponsePartition
+
+
+class Condition(StrEnum):
+    """The service that a partition gives."""
+
+    OFFLINE = "offline"
+    REFUSES_WRITES = "refuses-writes"
+    UNDER_REPLICATED = "under-replicated"
+    HEALTHY = "healthy"
+
+
+class PartitionHealth(NamedTuple):
+    """One partition. `in_sync` has only brokers that answer."""
+
+    topic: str
+    partition: int
+    condition: Condition
+    leader: int | None
+    replicas: list[int]
+    in_sync: list[int]
+    min_in_sync: int
+    reason: str | None
+
+    @property
+    def name(self) -> str:
+        """The partition as logs name it."""
+        return f"{self.topic}-{self.partition}"
+
+    @property
+    def refuses(self) -> bool:
+        """Whether reads, or writes with acks=all, fail."""
+        return self.condition in (Condition.OFFLINE, Condition.REFUSES_WRITES)
+
+
+class BrokerHealth(NamedTuple):
+    """One broker. None stands for unknown."""
+
+    id: int
+    address: str | None
+    rack: str | None
+    state: str  # serving, cordoned, silent or down
+    voter: bool | None
+    replicas: int
+    leaders: int
+    log_bytes: int | None
+    disk_bytes: int | None
+    disk_free_bytes: int | None
+    may_stop: bool
+    reason: str | None  # why it may not stop
+
+
+class Health:
+    """The judgement of one survey."""
+
+    def __init__(self, survey: Survey) -> None:
+        self._survey = survey
+        self._up = {id for id, each in survey.members.items() if not each.fenced} - survey.silent
+        self.partitions = [
+            self._partition(topic.name or "", each)
+            for topic in survey.topics
+            for each in sorted(topic.partitions, key=lambda each: each.partition_index)
+        ]
+        self.brokers = self._brokers()
+
+    @property
+    def ok(self) -> bool:
+        """Whether there is a controller, and every partition takes reads and writes."""
+        return self._survey.quorum.has_majority and not any(each.refuses for each in self.partitions)
+
+    @property
+    def fragile_topics(self) -> list[str]:
+        """The topics that refuse writes as soon as one broker stops. A single broker has none: it has no choice."""
+        if len(self._survey.members) < 2:
+            return []
+        return sorted({each.topic for each in self.partitions if each.min_in_sync >= len(each.replicas)})
+
+    def _partition(self, topic: str, part: MetadataResponsePartition) -> PartitionHealth:
+        place, leader = (topic, part.partition_index), part.leader_id
+        move, refusal = self._survey.moves.get(place), self._survey.refusals.get(place)
+        kept = [each for each in part.replica_nodes if move is None or each not in move.adding_replicas]
+        in_sync = [each for each in part.isr_nodes if each in self._up]
+        least = self._survey.min_in_sync.get(topic, MinInSync())
+        # A topic shows the default of its first partition. Nobody can ask for more than all replicas (KIP-966).
+        needed = min(least.value, len(kept) if least.is_set else len(kept) // 2 + 1)
+        missing = self._absences([each for each in kept if each not in in_sync])
+        reason: str | None
+        if leader not in self._up:
+            condition, reason = Condition.OFFLINE, f"no leader: {missing or 'see the log of the controller'}"
+        elif refusal is not None and refusal.refuses_reads:
+            condition, reason = Condition.OFFLINE, refusal.reason
+        elif len(in_sync) < needed:
+            condition, reason = Condition.REFUSES_WRITES, f"acks=all needs {needed} in sync: {missing}"
+        elif refusal is not None:
+            condition, reason = Condition.REFUSES_WRITES, refusal.reason
+        else:
+            condition, reason = (
+                (Condition.UNDER_REPLICATED, missing) if missing else (Condition.HEALTHY, None)
+            )
+        return PartitionHealth(
+            *place, condition, None if leader < 0 else leader, part.replica_nodes, in_sync, needed, reason
+        )
+
+    def _absences(self, brokers: list[int]) -> str:
+        return ", ".join(
+            f"broker {id} is {'not in sync' if id in self._up else self._state(id)}" for id in brokers
+        )
+
+    def _state(self, id: int) -> str:
+        if id not in self._up:
+            return "silent" if id in self._survey.silent else "down"
+        disk = self._survey.disks.get(id)
+        return "cordoned" if disk is not None and disk.cordoned else "serving"
+
+    def _brokers(self) -> list[BrokerHealth]:
+        survey, voters = self._survey, self._survey.quorum.voters
+        held = Counter(id for each in self.partitions for id in each.replicas)
+        led = Counter(each.leader for each in self.partitions)
+        needed_by = self._needed_by()
+        brokers = []
+        for id in sorted({*survey.members, *held}):
+            member, disk = survey.members.get(id), survey.disks.get(id)
+            obstacle = self._obstacle_to_stop(id, needed_by[id])
+            brokers.append(
+                BrokerHealth(
+                    id=id,
+                    address=None if member is None else str(member.address),
+                    rack=None if member is None else member.rack,
+                    state=self._state(id),
+                    voter=None if voters is None else id in voters,
+                    replicas=held[id],
+                    leaders=led[id],
+                    log_bytes=None if disk is None else sum(disk.sizes.values()),
+                    disk_bytes=None if disk is None else disk.total_bytes,
+                    disk_free_bytes=None if disk is None else disk.free_bytes,
+                    may_stop=obstacle is None,
+                    reason=obstacle,
+                )
+            )
+        return brokers
+
+    def _needed_by(self) -> defaultdict[int, list[str]]:
+        """Return for each broker the partitions that have no in-sync replica to spare, and count on this one."""
+        needed_by = defaultdict(list)
+        for each in self.partitions:
+            if len(each.in_sync) <= each.min_in_sync:
+                for id in each.in_sync:
+                    needed_by[id].append(each.name)
+        return needed_by
+
+    def _obstacle_to_stop(self, id: int, partitions: list[str]) -> str | None:
+        if id not in self._up:
+            return None
+        voters = self._survey.quorum.voters or frozenset()
+        # Kafka's voters may be no brokers, and so are never known to be down.
+        running = len(voters - (self._survey.members.keys() - self._up))
+        if id in voters and running - 1 <= len(voters) // 2:
+            return "the voters would have no majority"
+        if partitions:
+            return f"{some(partitions)} would refuse writes"
+        return None
+
+
+def some(names: list[str], shown: int = 3) -> str:
+    """Return the first names, and the number of the others."""
+    more = len(names) - shown
+    return ", ".join(names[:shown]) + (f" and {more} more" if more > 0 else "")

@@ -1,0 +1,67 @@
+"""Admin calls on partitions: deleting records, electing preferred leaders."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from kbroker.client.admin import TIMEOUT_MS, Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import error_about, error_of, raise_error
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.cluster import ElectLeadersRequest, TopicPartitions
+from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+
+
+async def delete_records(
+    cluster: Cluster, topic: str, before: Mapping[int, int]
+) -> dict[int, int | KafkaError]:
+    """Delete the records before an offset of each partition. Return its first offset afterwards, or its error."""
+    results: dict[int, int | KafkaError] = {}
+    left = dict(before)
+
+    async def ask(offsets: dict[int, int], node: int) -> None:
+        parts = [DeleteRecordsPartition(partition_index=index, offset=at) for index, at in offsets.items()]
+        request = DeleteRecordsRequest(
+            topics=[DeleteRecordsTopic(name=topic, partitions=parts)], timeout_ms=TIMEOUT_MS
+        )
+        for part in (await (await cluster.broker(node)).ask(request)).topics[0].partitions:
+            index, code = part.partition_index, part.error_code
+            results[index] = error_about(f"{topic}-{index}", code) if code else part.low_watermark
+            if code != ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                del left[index]
+
+    async def ask_all() -> None:
+        by_leader: dict[int, dict[int, int]] = defaultdict(dict)
+        for index, offset in left.items():
+            by_leader[await cluster.leader_id(topic, index)][index] = offset
+        for node, offsets in by_leader.items():
+            await ask(offsets, node)
+        if left:
+            raise error_about(f"{topic}-{min(left)}", ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    await cluster.retry(ask_all)
+    return results
+
+
+async def elect_preferred(cluster: Cluster, topics: Sequence[str]) -> dict[Place, KafkaError | None]:
+    """Give the partitions of these topics, or of all, to their first replicas. Return those that had another leader."""
+    named = [
+        TopicPartitions(
+            topic=name, partitions=[each.partition_index for each in (await cluster.topic(name)).partitions]
+        )
+        for name in topics
+    ]
+    return await cluster.retry(partial(_elect, cluster, ElectLeadersRequest(topic_partitions=named or None)))
+
+
+async def _elect(cluster: Cluster, request: ElectLeadersRequest) -> dict[Place, KafkaError | None]:
+    answer = await (await cluster.controller()).ask(request, oldest=1)
+    raise_error(answer)
+    return {
+        (topic.topic, each.partition_id): error_of(each)
+        for topic in answer.replica_election_results
+        for each in topic.partition_result
+        if each.error_code != ErrorCode.ELECTION_NOT_NEEDED
+    }

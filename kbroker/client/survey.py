@@ -1,0 +1,163 @@
+"""`Survey`: what all brokers of a cluster say of it at one moment. Changes nothing, and judges nothing.
+
+A broker that does not answer, and a fact that the user may not see, are left out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from kbroker.client.admin import TOPIC, Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Address
+from kbroker.client.errors import Silent
+from kbroker.client.log_dirs import DiskUse, disk_use
+from kbroker.errors import ErrorCode
+from kbroker.model import CLUSTER_METADATA_TOPIC
+from kbroker.protocol.messages.cluster import (
+    DescribeClusterRequest,
+    DescribeQuorumRequest,
+    ListPartitionReassignmentsRequest,
+    OngoingPartitionReassignment,
+    PartitionData,
+    TopicData,
+)
+from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
+from kbroker.protocol.messages.metadata import MetadataResponseTopic
+from kbroker.protocol.messages.own import DescribeRefusalsRequest, Refusal
+
+# A broker that knows no controller is asked again after this time: an election may be under way.
+ELECTION_SECONDS = 3.0
+DEFAULT_CONFIG = 5  # a config's source: nobody has set it
+WITH_FENCED_BROKERS = 2  # the first such version of DescribeCluster
+
+
+class Member(NamedTuple):
+    """A registered broker."""
+
+    address: Address
+    rack: str | None
+    fenced: bool
+
+
+class Quorum(NamedTuple):
+    """The voters and their leader. Both are unknown where the cluster does not tell them."""
+
+    has_majority: bool = True
+    leader: int | None = None
+    voters: frozenset[int] | None = None
+
+
+class MinInSync(NamedTuple):
+    """A topic's `min.insync.replicas`."""
+
+    value: int = 1
+    is_set: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The brokers' answers."""
+
+    members: Mapping[int, Member]
+    topics: Sequence[MetadataResponseTopic]
+    quorum: Quorum = field(default_factory=Quorum)
+    silent: frozenset[int] = frozenset()  # brokers that are not fenced, and do not answer
+    min_in_sync: Mapping[str, MinInSync] = field(default_factory=dict)
+    refusals: Mapping[Place, Refusal] = field(default_factory=dict)
+    disks: Mapping[int, DiskUse] = field(default_factory=dict)
+    moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
+
+
+async def survey(cluster: Cluster) -> Survey:
+    """Ask all brokers."""
+    await cluster.metadata([])
+    # at the same time, so that a silent broker and a missing controller cost one wait
+    quorum, disks = await asyncio.gather(_quorum(cluster), disk_use(cluster, or_nothing=True))
+    answer = await cluster.metadata(None)
+    members = {
+        each.node_id: Member(Address(each.host, each.port), each.rack, False) for each in answer.brokers
+    }
+    refusals = await cluster.ask_each(members, lambda node: _refusals(cluster, node))
+    return Survey(
+        members=dict(sorted((await _fenced(cluster) | members).items())),
+        topics=sorted(answer.topics, key=lambda topic: topic.name or ""),
+        quorum=quorum,
+        silent=frozenset(cluster.silent.keys() & members),
+        min_in_sync=await _min_in_sync(cluster, [topic.name or "" for topic in answer.topics]),
+        refusals={(each.topic, each.partition): each for some in refusals.values() for each in some},
+        disks=disks,
+        moves=await _moves(cluster) if _can_catch_up(quorum, cluster) else {},
+    )
+
+
+async def _quorum(cluster: Cluster) -> Quorum:
+    """Ask for the voters. Metadata names a controller even when they have no leader."""
+    log = TopicData(topic_name=CLUSTER_METADATA_TOPIC, partitions=[PartitionData(partition_index=0)])
+    for pause in (0.0, ELECTION_SECONDS):
+        await asyncio.sleep(pause)
+        connection = await cluster.any()
+        if not connection.offers(DescribeQuorumRequest):
+            return Quorum()
+        answer = await connection.ask(DescribeQuorumRequest(topics=[log]))
+        part = next((part for topic in answer.topics for part in topic.partitions), None)
+        if part is None or part.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
+            return Quorum()
+        if not part.error_code:
+            return Quorum(True, part.leader_id, frozenset(each.replica_id for each in part.current_voters))
+    return Quorum(False, None, frozenset(each.node_id for each in answer.nodes) or None)
+
+
+async def _fenced(cluster: Cluster) -> dict[int, Member]:
+    connection = await cluster.any()
+    if connection.versions.get(DescribeClusterRequest.API_KEY, (0, 0))[1] < WITH_FENCED_BROKERS:
+        return {}
+    answer = await connection.ask(DescribeClusterRequest(include_fenced_brokers=True))
+    return {
+        each.broker_id: Member(Address(each.host, each.port), each.rack, True)
+        for each in answer.brokers
+        if each.is_fenced
+    }
+
+
+async def _refusals(cluster: Cluster, node: int) -> list[Refusal]:
+    connection = await cluster.broker(node)
+    if not connection.offers(DescribeRefusalsRequest):
+        return []
+    return list((await connection.ask(DescribeRefusalsRequest())).refusals)
+
+
+async def _min_in_sync(cluster: Cluster, topics: list[str]) -> dict[str, MinInSync]:
+    if not topics:
+        return {}
+    resources = [
+        DescribeConfigsResource(
+            resource_type=TOPIC, resource_name=name, configuration_keys=["min.insync.replicas"]
+        )
+        for name in topics
+    ]
+    answer = await (await cluster.any()).ask(DescribeConfigsRequest(resources=resources), oldest=1)
+    return {
+        result.resource_name: MinInSync(int(config.value or 1), config.config_source != DEFAULT_CONFIG)
+        for result in answer.results
+        for config in result.configs
+    }
+
+
+def _can_catch_up(quorum: Quorum, cluster: Cluster) -> bool:
+    """Tell whether a request that needs the controller would be answered without a wait."""
+    return quorum.has_majority and quorum.leader not in cluster.silent
+
+
+async def _moves(cluster: Cluster) -> dict[Place, OngoingPartitionReassignment]:
+    connection = await cluster.any()
+    if not connection.offers(ListPartitionReassignmentsRequest):
+        return {}
+    try:
+        answer = await connection.ask(ListPartitionReassignmentsRequest(), within=cluster.short_wait_seconds)
+    except Silent:  # the majority was lost a moment ago
+        return {}
+    return {(topic.name, each.partition_index): each for topic in answer.topics for each in topic.partitions}

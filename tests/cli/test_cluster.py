@@ -1,0 +1,59 @@
+"""`kbroker cluster status` and `elect-leaders`, and the other subcommands while a broker is away."""
+
+import time
+
+from kbroker.client import cluster as client
+from kbroker.testing import Cluster
+from tests.cli.conftest import LIMIT_S, on_terminal
+
+
+def status_when(cli, holds):
+    deadline = time.monotonic() + LIMIT_S
+    while not holds(found := cli("cluster", "status", "-o", "json", code=None).json):
+        assert time.monotonic() < deadline, found
+        time.sleep(0.1)
+    return found
+
+
+def is_whole(status):
+    return status["ok"] and not status["partitions"]
+
+
+def test_a_single_broker_has_a_status_for_people_and_for_scripts(cli, process, topic):
+    whole, broker = cli("cluster", "status").rows
+
+    assert ("cluster", "0", "0") == (whole[0], whole[2], whole[3])
+    assert ["broker", "0", "serving", "yes"] == [broker[at] for at in (0, 1, 4, 5)]
+    assert b"may stop" in on_terminal(process, "cluster", "status")
+
+
+def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli, monkeypatch):
+    with Cluster(3) as cluster:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster.bootstrap_servers)
+        cli("topic", "create", "safe", "-p", 3, "-r", 3)
+        cli("topic", "create", "strict", "-p", 3, "-r", 3, "-c", "min.insync.replicas=3")
+        before = status_when(cli, is_whole)
+        assert ([0, 1, 2], ["strict"]) == (before["voters"], before["fragile_topics"])
+
+        cluster.stop(2)
+        during = status_when(cli, lambda found: found["brokers"][2]["state"] == "down")
+
+        assert {("strict", "refuses-writes"), ("safe", "under-replicated")} == {
+            (each["topic"], each["condition"]) for each in during["partitions"]
+        }
+        assert [False, False, True] == [each["may_stop"] for each in during["brokers"]]
+        assert "refused by strict-0" in cli("cluster", "status", code=1).err
+        assert "refuse writes, of strict" in cli("doctor", code=1).out
+        assert "no election for safe-" in cli("cluster", "elect-leaders", "safe", code=1).err
+
+        cluster.start(2)
+        status_when(cli, is_whole)
+        assert cli("cluster", "elect-leaders", "-o", "json").json["elected"]
+        status_when(cli, lambda found: found["brokers"][2]["leaders"] >= 2)
+
+        monkeypatch.setattr(client, "SHORT_WAIT_SECONDS", 3.0)
+        cluster.pause(1, 2)  # no majority is left that could fence them
+        rows = cli("topic", "describe", "safe").rows
+        assert {"-"} == {row[5] for row in rows if row[1] != "0"}
+        assert 3 == len(rows)
+        cluster.kill()
