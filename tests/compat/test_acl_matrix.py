@@ -86,7 +86,7 @@ def differences(world, client, may, choose_versions):
 
 def test_every_api_has_a_probe_for_each_type_of_resource_that_it_declares():
     for key in APIS.keys() - WITHOUT_PROBES:
-        found = list(probes(key, APIS[key].served[1], bytes(16)))
+        found = [each for version in APIS[key].served for each in probes(key, version, bytes(16))]
         assert found, NAMES[key]
         assert set(APIS[key].needs.operations) == {resource for each in found for resource in each.names}
 
