@@ -372,7 +372,7 @@ class GroupCoordinator:
         """Return all groups, each described when it is reached; an error while some are being loaded."""
         if self.loading:
             return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []
-        groups = list(self._hosted_groups())
+        groups = list(self.hosted_groups())
         return ErrorCode.NONE, (hosted.group.listed() for hosted in groups if not hosted.gone)
 
     def describe(self, group_id: str) -> Described:
@@ -385,7 +385,8 @@ class GroupCoordinator:
             return Described(ErrorCode.GROUP_ID_NOT_FOUND, "Dead")
         return hosted.group.described()
 
-    def _hosted_groups(self) -> Iterator[HostedGroup]:
+    def hosted_groups(self) -> Iterator[HostedGroup]:
+        """Yield the groups of all shards that are loaded."""
         for shard in self._shards.values():
             yield from shard.groups.values()
 
@@ -395,7 +396,7 @@ class GroupCoordinator:
         self._timer = self._clock.call_at(self._clock.monotonic() + seconds, call)
 
     def _begin_expiry(self) -> None:
-        self._to_expire = iter(list(self._hosted_groups()))
+        self._to_expire = iter(list(self.hosted_groups()))
         self._expire_some()
 
     def _expire_some(self) -> None:

@@ -369,7 +369,17 @@ class Slot:
     if the connection ends first.
     """
 
-    __slots__ = ("began", "correlation_id", "encoded", "meter", "on_lost", "queue", "response", "version")
+    __slots__ = (
+        "_relay",
+        "began",
+        "correlation_id",
+        "encoded",
+        "meter",
+        "on_lost",
+        "queue",
+        "response",
+        "version",
+    )
 
     def __init__(self, on_lost: Callable[[], None] | None = None) -> None:
         self.encoded: Encoded | None = None  # the response, ready to be sent
@@ -379,6 +389,7 @@ class Slot:
         self.version = self.correlation_id = 0
         self.meter: RequestMeter | None = None  # None: requests are not measured
         self.began = 0.0
+        self._relay: Callable[[Message | BaseException], None] | None = None
 
     def measure(self, meter: RequestMeter | None, began: float) -> None:
         """Have `meter` count the response's errors, and the time from `began` until it is given."""
@@ -391,11 +402,19 @@ class Slot:
         if self.response is not None:
             self.fill(self.response)
 
+    def relay_to(self, relay: Callable[[Message | BaseException], None]) -> None:
+        """Give the response, or the failure, to `relay` and not to a connection. Called in place of `bind`."""
+        self._relay = relay
+        if self.response is not None:
+            relay(self.response)
+
     def fill(self, response: Message) -> None:
         """Give the response; it is sent at the end of this turn if those before it are ready."""
         queue = self.queue
         if queue is None:
             self.response = response
+            if self._relay is not None:
+                self._relay(response)
         elif queue.open:
             if queue.stamp is not None:
                 queue.stamp(response)
@@ -425,3 +444,5 @@ class Slot:
         """Close the connection: there will be no response."""
         if self.queue is not None:
             self.queue.close(error)
+        elif self._relay is not None:
+            self._relay(error)

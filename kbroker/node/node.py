@@ -33,7 +33,7 @@ from kbroker.seams import Clock, Disk, Net, Random, Threads
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.connections import ConnectionLimits, Connections
-from kbroker.server.dispatch import Dispatcher
+from kbroker.server.dispatch import Dispatcher, Interceptor
 from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.listeners import Listeners
 from kbroker.server.metadata_cache import MetadataCache
@@ -91,8 +91,10 @@ class Node:
         sockets_max: int | None = None,  # connections that the process's descriptors allow
         compact_in_process: bool = False,  # logs are compacted by processes of their own, not by threads of this one
         on_failure: Callable[[], None] | None = None,  # called once, on the loop, as soon as `failure` is set
+        interceptor: Interceptor | None = None,
     ) -> None:
         self.settings = settings
+        self._interceptor = interceptor
         self._net = net
         self._turn = turn
         self._clock = clock
@@ -322,6 +324,7 @@ class Node:
                 start_task=self._start_task,
                 meters=self.monitoring.requests,
                 tracer=self.monitoring.tracer,
+                interceptor=self._interceptor,
             ),
             log_maintenance=LogMaintenance(partitions, self.directory, settings=settings, clock=clock),
             scrubber=Scrubber(self.directory, settings),

@@ -59,6 +59,13 @@ class Tracer(Protocol):
         """End the spans of the requests that the connection still waited for."""
 
 
+class Interceptor(Protocol):
+    """The code between a connection and every handler. Only `kbroker.testing` has one, for its faults."""
+
+    def around(self, handler: Callable[..., Any], api_key: int) -> Callable[..., Any]:
+        """Return the function to call in place of an API's handler."""
+
+
 class Peer:
     """The client of a connection: its principal, address, client id and listener."""
 
@@ -130,7 +137,9 @@ class Dispatcher:
         start_task: Callable[[Coroutine[Any, Any, None], str], object],
         meters: RequestMeters | None = None,  # None: requests are not measured
         tracer: Tracer | None = None,  # only with `meters`
+        interceptor: Interceptor | None = None,
     ) -> None:
+        self._interceptor = interceptor
         self._meters = meters
         self._tracer = tracer
         self._services = services
@@ -295,6 +304,8 @@ class Dispatcher:
         row = self._served[key << 16 | version] = _ServedApi(key, version, api, meter)
         if self._authorizer is not None:
             row.handler = self._authorizer.guard(row.handler, api.needs)
+        if self._interceptor is not None:  # a fast path would go past it
+            row.handler, row.fast_path_of = self._interceptor.around(row.handler, key), None
         return row
 
     def _refuse_version(

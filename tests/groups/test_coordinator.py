@@ -601,7 +601,7 @@ def test_one_step_of_expiry_checks_fewer_groups_if_they_have_many_offsets(monkey
 
 def test_a_group_with_thousands_of_commits_under_way_knows_them_all(house):
     answers = [house.commit("g", {("t", number): 5}, settle=False) for number in range(1000)]
-    [hosted] = house.groups._hosted_groups()
+    [hosted] = house.groups.hosted_groups()
     assert 1000 == len(hosted.offsets.partitions(lambda topic: True))
 
     house.settle()
