@@ -11,15 +11,17 @@ import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, start_command, voter_count
+from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from kbroker.protocol.record import Record
 from kbroker.protocol.wire import Message
-from kbroker.testing import external
+from kbroker.testing import external, leaders
 from kbroker.testing.broker import TEST_CONFIG
 from kbroker.testing.cluster_broker import ClusterBroker
 from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
@@ -206,8 +208,8 @@ class Cluster:
         """Return the id of a partition's leader. Waits until the running brokers agree on one of themselves."""
 
         def leader_in(view: MetadataResponse) -> int | None:
-            leaders = {part.partition_index: part.leader_id for part in view.topics[0].partitions}
-            return leaders.get(partition)
+            by_index = {part.partition_index: part.leader_id for part in view.topics[0].partitions}
+            return by_index.get(partition)
 
         if all(leader_in(view) is None for view in self._views([topic])):
             raise KeyError(f"there is no partition {partition} of a topic {topic!r}")
@@ -216,6 +218,56 @@ class Cluster:
     def controller(self) -> int:
         """Return the id of the controller. Waits until the running brokers agree on one of themselves."""
         return self._agreed([], "controller", lambda view: view.controller_id)
+
+    def move_leader(self, topic: str, partition: int = 0, *, to: int | None = None) -> int:
+        """Give a partition to broker `to`, or to another running replica, as an operator would. Return the new leader.
+
+        A broker without a replica takes over that of the old leader.
+        """
+        leader = self.leader_of(topic, partition)
+        replicas = self._replicas_of(topic, partition)
+        awake = [broker.id for broker in self._awake()]
+        if to is None:
+            to = next((each for each in [*replicas, *awake] if each != leader and each in awake), None)
+            if to is None:
+                raise RuntimeError(f"broker {leader} leads {topic}-{partition}, and no other broker serves")
+        elif self[to].id not in awake:
+            raise ValueError(f"to={to}: that broker does not serve; choose among {awake}")
+        others = [each for each in replicas if each != (to if to in replicas else leader)]
+        ask = partial(self._ask, self[self.controller()])
+        leaders.reassign(ask, topic, partition, [to, *others])
+
+        def look() -> None:
+            leaders.elect_first_replica(ask, topic, partition)
+            if self.leader_of(topic, partition) != to:
+                raise NotYet(
+                    f"broker {to} does not lead {topic}-{partition} after {external.ANSWER_SECONDS_MAX:.0f} s"
+                )
+
+        until(look)
+        return to
+
+    def coordinator_of(self, group: str) -> int:
+        """Return the id of a group's coordinator. Waits until the running brokers agree on one of themselves."""
+        return self.leader_of(GROUPS_TOPIC, self._partition_of(group))
+
+    def move_coordinator(self, group: str, *, to: int | None = None) -> int:
+        """Give a group to broker `to`, or to another one, by `move_leader`. Return the new coordinator."""
+        return self.move_leader(GROUPS_TOPIC, self._partition_of(group), to=to)
+
+    def _replicas_of(self, topic: str, partition: int) -> list[int]:
+        parts = self._views([topic])[0].topics[0].partitions
+        return next(part.replica_nodes for part in parts if part.partition_index == partition)
+
+    def _partition_of(self, group: str) -> int:
+        """Return a group's partition of `__consumer_offsets`, which the first search for a coordinator creates."""
+        from kbroker.groups.coordinator import spread  # with half of the broker's modules
+
+        until(lambda: leaders.find_coordinator(partial(self._ask, self[self.controller()]), group))
+        self._wait_for(
+            [GROUPS_TOPIC], "know the topic of groups", lambda view: bool(view.topics[0].partitions)
+        )
+        return spread(group) % len(self._views([GROUPS_TOPIC])[0].topics[0].partitions)
 
     def create_topic(
         self,
