@@ -1,4 +1,4 @@
-"""pytest fixtures: `kafka_broker` (alias `kbroker`), `kafka_topic`, `kafka_broker_factory`, `kafka_cluster`.
+"""Fixtures: `kafka_broker` (or `kbroker`), `kafka_topic`, `kafka_broker_factory`, `kafka_faults`, `kafka_cluster`.
 
 pytest loads this module in every run, by its entry point. So it imports nothing of kbroker before a test asks for a
 broker. KBROKER_TEST_BOOTSTRAP=host:port points the same tests at another Kafka.
@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, suppress
 from typing import Any
 
 import pytest
@@ -19,17 +19,74 @@ BOOTSTRAP_VARIABLE = "KBROKER_TEST_BOOTSTRAP"
 # The report of a test shows so much of the end of each log of its cluster.
 REPORTED_LOG_CHARS = 8000
 _BROKERS_ATTRIBUTE = "kbroker_cluster_brokers"
+_OWN_ATTRIBUTE = "kbroker_own_brokers"
+CHAOS_MARKER = "kafka_chaos"
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Declare the marker."""
+    config.addinivalue_line(
+        "markers",
+        f"{CHAOS_MARKER}(seed, rate=0.2): kafka_faults plays faults that a correct application survives",
+    )
+
+
+@pytest.hookimpl(trylast=True)  # after the fixtures: what they send is spared
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Begin the chaos that the test's marker asks for."""
+    marker = item.get_closest_marker(CHAOS_MARKER)
+    if marker is None:
+        return
+    brokers = _faulty_brokers(item)
+    if not brokers:
+        pytest.fail(f"{CHAOS_MARKER} needs a test that uses the fixture kafka_faults", pytrace=False)
+    for broker in brokers:
+        try:
+            broker.chaos(*marker.args, **marker.kwargs)
+        except (TypeError, ValueError) as error:
+            usage = f"write @pytest.mark.{CHAOS_MARKER}(seed=7), or (seed=7, rate=0.1)"
+            raise pytest.fail.Exception(f"{error}; {usage}", pytrace=False) from None
 
 
 @pytest.hookimpl(hookwrapper=True, trylast=True)  # while the test's log is still captured
-def pytest_runtest_call(item: pytest.Item) -> Iterator[None]:
-    """Put what the brokers have logged into the test's report."""
-    yield
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+    """Fail a test whose fault has hit nothing, and put the brokers' timelines and logs into its report."""
+    outcome = yield
+    for broker in _faulty_brokers(item):
+        _check_faults(item, broker, outcome)
     process = sys.modules.get("kbroker.testing.process")
     if process is not None:
         process.hand_over_lines()
     for broker in getattr(item, _BROKERS_ATTRIBUTE, ()):
         item.add_report_section("call", f"log of broker {broker.id}", broker.log()[-REPORTED_LOG_CHARS:])
+
+
+def _faulty_brokers(item: pytest.Item) -> list[Any]:
+    """Return `kafka_faults`, and each `FaultyBroker` that the test has from a fixture of its own."""
+    module = sys.modules.get("kbroker.testing.faulty_broker")
+    if module is None:
+        return []
+    values = [
+        *getattr(item, _OWN_ATTRIBUTE, _OwnBrokers()).brokers,
+        *(getattr(item, "funcargs", None) or {}).values(),
+    ]
+    return list(dict.fromkeys(value for value in values if issubclass(type(value), module.FaultyBroker)))
+
+
+def _check_faults(item: pytest.Item, broker: Any, outcome: Any) -> None:
+    """End the broker's faults. Fail the test for one that has hit nothing, and tell a failed test what happened."""
+    notes = broker.seeds_played()
+    try:
+        broker.check_faults()
+    except (AssertionError, RuntimeError) as missed:  # RuntimeError: the process of brokers is gone
+        if outcome.excinfo is None:
+            outcome.force_exception(pytest.fail.Exception(str(missed), pytrace=False))
+        else:
+            notes.append(str(missed))
+    if outcome.excinfo is not None and not isinstance(outcome.excinfo[1], pytest.skip.Exception):
+        for note in notes:
+            outcome.excinfo[1].add_note(f"kafka_faults: {note}")
+        item.add_report_section("call", "timeline of kafka_faults", broker.timeline())
 
 
 @pytest.fixture(scope="session")
@@ -56,15 +113,16 @@ def kbroker(kafka_broker: Any) -> Any:
 
 @pytest.fixture
 def kafka_topic(kafka_broker: Any, request: pytest.FixtureRequest) -> Iterator[str]:
-    """The name of a new topic with one partition, made from the test's name; deleted after the test."""
+    """The name of a new topic, made from the test's name. Every broker of the test has it."""
     name = kafka_broker.create_topic(_topic_name(request.node.nodeid))
+    _OwnBrokers.of(request).add_topic(name)
     yield name
     if name in kafka_broker.topics():  # the test may have deleted it, or everything
         kafka_broker.delete_topic(name)
 
 
 @pytest.fixture
-def kafka_broker_factory() -> Iterator[Callable[..., Any]]:
+def kafka_broker_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..., Any]]:
     """Start brokers for this test alone: kafka_broker_factory(num_partitions=3). They stop after it."""
     if os.environ.get(BOOTSTRAP_VARIABLE):
         pytest.skip(
@@ -75,9 +133,26 @@ def kafka_broker_factory() -> Iterator[Callable[..., Any]]:
     with ExitStack() as brokers:  # stops each of them, the newest first, even if another does not stop
 
         def start(config: dict[str, Any] | None = None, **options: Any) -> Any:
-            return brokers.enter_context(Broker(config, **options))
+            broker = brokers.enter_context(Broker(config, **options))
+            _OwnBrokers.of(request).add_broker(broker)
+            return broker
 
         yield start
+
+
+@pytest.fixture
+def kafka_faults(request: pytest.FixtureRequest) -> Iterator[Any]:
+    """A broker for this test alone that fails on command: `.error`, `.lose_response`, `.rebalance`, `.requests`."""
+    if os.environ.get(BOOTSTRAP_VARIABLE):
+        pytest.skip(f"{BOOTSTRAP_VARIABLE} is set: faults on command are kbroker's only")
+    from kbroker.testing import FaultyBroker
+
+    broker = FaultyBroker().start()
+    try:
+        _OwnBrokers.of(request).add_broker(broker)
+        yield broker
+    finally:
+        broker.stop()  # the end of a `with` block would fail the teardown for a fault that hit nothing
 
 
 @pytest.fixture
@@ -89,7 +164,39 @@ def kafka_cluster(request: pytest.FixtureRequest) -> Iterator[Any]:
 
     with Cluster(3) as cluster:
         setattr(request.node, _BROKERS_ATTRIBUTE, cluster.brokers)
+        _OwnBrokers.of(request).add_broker(cluster)
         yield cluster
+
+
+class _OwnBrokers:
+    """The brokers that one test has for itself, and its `kafka_topic`. pytest may set them up in any order."""
+
+    def __init__(self) -> None:
+        self.brokers: list[Any] = []
+        self._topic: str | None = None
+
+    @classmethod
+    def of(cls, request: pytest.FixtureRequest) -> _OwnBrokers:
+        """Return those of the test that asks for a fixture."""
+        node = request.node
+        if not hasattr(node, _OWN_ATTRIBUTE):
+            setattr(node, _OWN_ATTRIBUTE, cls())
+            node.addfinalizer(lambda: delattr(node, _OWN_ATTRIBUTE))  # plug-ins run a test again
+        own: _OwnBrokers = getattr(node, _OWN_ATTRIBUTE)
+        return own
+
+    def add_broker(self, broker: Any) -> None:
+        """Give a broker or a cluster the topic, now or when there is one."""
+        self.brokers.append(broker)
+        if self._topic is not None:
+            broker.provided_topics.provide(broker, self._topic)
+
+    def add_topic(self, name: str) -> None:
+        """Create the topic on the brokers so far, and on those to come."""
+        self._topic = name
+        for broker in self.brokers:
+            with suppress(RuntimeError):  # a fixture of the test has stopped it
+                broker.provided_topics.provide(broker, name)
 
 
 _numbers: dict[str, int] = {}

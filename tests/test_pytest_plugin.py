@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from kbroker.testing import Broker
+from kbroker.testing import Broker, KafkaError
+from tests.support.orders import write
 from tests.support.peers import free_ports
+from tests.support.raw_client import RawClient, address_of
 from tools.kafka import Kafka, missing
 
 LIMIT_S = 100
@@ -197,3 +200,97 @@ def test_the_same_tests_against_apache_kafka(tmp_path):
     folder.mkdir()
     with Kafka(port=free_ports(1)[0], folder=folder) as peer:
         assert "4 passed" in run(tmp_path, TESTS, KBROKER_TEST_BOOTSTRAP=peer.bootstrap_servers)
+
+
+FAULT_TESTS = """
+import pytest
+from kbroker.testing import ExternalBroker, FaultyBroker
+
+def ask(broker):
+    with ExternalBroker(broker.bootstrap_servers) as client:
+        return client.topics()
+
+def test_hit(kafka_faults):
+    kafka_faults.delay("Metadata", 0)
+    ask(kafka_faults)
+
+def test_missed(kafka_faults):
+    kafka_faults.disconnect("Metadata", client_id="kbroker.tesing")
+    ask(kafka_faults)
+
+@pytest.mark.kafka_chaos(seed=1234)
+def test_fails_by_itself(kafka_faults):
+    kafka_faults.disconnect("Heartbeat")
+    assert ["orders"] == ask(kafka_faults)
+
+def test_skipped(kafka_faults):
+    kafka_faults.disconnect()
+    pytest.skip("by itself")
+
+@pytest.mark.kafka_chaos(sed=7)
+def test_wrong_marker(kafka_faults): ...
+"""
+
+OTHER_FAULT_TESTS = """
+@pytest.fixture
+def own():
+    with FaultyBroker(num_partitions=3) as broker:
+        yield broker
+
+def test_missed_on_ones_own(own):
+    own.disconnect("Fetch")
+
+@pytest.mark.kafka_chaos(seed=7)
+def test_chaos_without_its_broker(kafka_broker): ...
+"""
+
+
+def test_a_fault_that_hit_nothing_fails_the_test_and_a_failure_shows_timeline_and_seed(tmp_path):
+    out = run(tmp_path, FAULT_TESTS + OTHER_FAULT_TESTS, "--strict-markers", plugins=ALONE, status=1)
+
+    _, *parts = re.split(r"^_+ (.*) _+$", out, flags=re.MULTILINE)
+    reports = dict(zip(parts[::2], parts[1::2], strict=True))
+    assert "3 failed, 1 passed, 1 skipped, 2 errors" in out
+    assert "did you mean 'kbroker.testing'?" in reports["test_missed"]
+    assert "`disconnect for Fetch` hit no request" in reports["test_missed_on_ones_own"]
+    for words in (
+        "assert ['orders'] == []",
+        "kafka_faults: chaos with seed=1234",
+        "kafka_faults: the fault `disconnect for Heartbeat` hit no request",
+        "kbroker.testing  Metadata -> ok",
+    ):
+        assert words in reports["test_fails_by_itself"]
+    assert "kafka_chaos(seed=7)" in reports["ERROR at setup of test_wrong_marker"]
+    assert "uses the fixture kafka_faults" in reports["ERROR at setup of test_chaos_without_its_broker"]
+
+
+def test_tests_with_faults_are_skipped_against_another_kafka(tmp_path):
+    out = run(tmp_path, FAULT_TESTS, plugins=ALONE, KBROKER_TEST_BOOTSTRAP="127.0.0.1:1")
+
+    assert "5 skipped" in out
+    assert "KBROKER_TEST_BOOTSTRAP is set: faults on command are kbroker's only" in out
+
+
+def test_the_topic_is_on_brokers_that_are_set_up_before_and_after_it(
+    kafka_faults, kafka_topic, kafka_broker_factory, kafka_broker
+):
+    later = kafka_broker_factory(num_partitions=3)
+
+    assert [kafka_topic] == kafka_faults.topics() == later.topics()
+    assert [] == kafka_broker.records(kafka_topic) == later.records(kafka_topic, 2)
+
+
+def test_a_test_may_create_the_topic_itself_once(kafka_topic, kafka_faults):
+    kafka_faults.create_topic(kafka_topic, partitions=2)
+
+    assert [] == kafka_faults.records(kafka_topic, 1)
+    with pytest.raises(KafkaError, match="TOPIC_ALREADY_EXISTS"):
+        kafka_faults.create_topic(kafka_topic)
+
+
+def test_a_topic_with_records_is_not_replaced(kafka_topic, kafka_faults):
+    with RawClient(address_of(kafka_faults.bootstrap_servers)) as client:
+        write(client, b"order", topic=kafka_topic)
+
+    with pytest.raises(KafkaError, match="TOPIC_ALREADY_EXISTS"):
+        kafka_faults.create_topic(kafka_topic)

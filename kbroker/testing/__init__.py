@@ -1,7 +1,7 @@
 """Brokers for tests: `Broker` starts a kbroker beside the test, `ExternalBroker` uses a Kafka that is already running.
 
 Both have the same methods, so the same tests run against either. `Cluster` starts several brokers that can be killed
-one by one. `kbroker.pytest_plugin` makes fixtures of them.
+one by one, and a `FaultyBroker` fails requests on command. `kbroker.pytest_plugin` makes fixtures of them.
 """
 
 from __future__ import annotations
@@ -16,14 +16,30 @@ if TYPE_CHECKING:
     from kbroker.testing.broker import Broker
     from kbroker.testing.cluster import Cluster
     from kbroker.testing.external import ExternalBroker
+    from kbroker.testing.faults.timeline import Request
+    from kbroker.testing.faulty_broker import Fault, FaultyBroker
 
-__all__ = ["Broker", "Cluster", "ErrorCode", "ExternalBroker", "KafkaError", "Record", "StartError"]
+__all__ = [
+    "Broker",
+    "Cluster",
+    "ErrorCode",
+    "ExternalBroker",
+    "Fault",
+    "FaultyBroker",
+    "KafkaError",
+    "Record",
+    "Request",
+    "StartError",
+]
 
 # Imported when first asked for: few tests need all, and the process of brokers needs none.
 _HOMES = {
     "Broker": "kbroker.testing.broker",
     "Cluster": "kbroker.testing.cluster",
     "ExternalBroker": "kbroker.testing.external",
+    "Fault": "kbroker.testing.faulty_broker",
+    "FaultyBroker": "kbroker.testing.faulty_broker",
+    "Request": "kbroker.testing.faults.timeline",
 }
 
 

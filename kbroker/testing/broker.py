@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 from kbroker.protocol.record import Record
 from kbroker.testing.folders import absolute, make_folder, remove_folder
 from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
+from kbroker.testing.provided_topics import ProvidedTopics
 from kbroker.testing.remote_broker import RemoteBroker
 from kbroker.testing.text import NOT_RUNNING, config_name, config_text
 
@@ -82,6 +83,7 @@ class Broker:
         # The pid of the process that started the broker: copies of this object in forked children do not stop it.
         self._owner = 0
         self._running: BrokerThread | RemoteBroker | None = None
+        self.provided_topics = ProvidedTopics()
         self._moving = _thread.RLock()  # held while the broker moves into this process
 
     # -- start and stop
@@ -111,10 +113,8 @@ class Broker:
             if name.endswith(".location") and value:  # a file's, as seen from this process
                 config[name] = absolute(value)
         if self._inside or not can_start():
-            from kbroker.testing.broker_thread import BrokerThread
-
             self._owner = posix.getpid()
-            return BrokerThread(config, self._given)
+            return self._begin_here(config)
         if self._process is None or self._process.ended:
             self._process = own_process()
         try:
@@ -124,6 +124,11 @@ class Broker:
             remote = self._begin_there(self._process, config)
         self._owner = self._process.owner
         return remote
+
+    def _begin_here(self, config: dict[str, str]) -> BrokerThread:
+        from kbroker.testing.broker_thread import BrokerThread
+
+        return BrokerThread(config, self._given)
 
     def _begin_there(self, process: BrokerProcess, config: dict[str, str]) -> RemoteBroker:
         folder = config["log.dirs"] if self._own_dir else ""
@@ -213,6 +218,7 @@ class Broker:
 
     def create_topic(self, name: str, partitions: int = 1, config: Mapping[str, Any] | None = None) -> str:
         """Create a topic and return its name. KafkaError where Kafka would refuse it."""
+        self.provided_topics.make_way(self, name)
         texts = {option: config_text(value) for option, value in (config or {}).items()}
         self._serving().create_topic(name, partitions, texts)
         return name

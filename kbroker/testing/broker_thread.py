@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import CancelledError
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kbroker.client.isolation import READ_COMMITTED, aborted_batches, level_of
 from kbroker.cluster.names import INTERNAL_TOPICS
@@ -39,6 +39,9 @@ from kbroker.testing.messages import CALL_SECONDS_MAX
 from kbroker.testing.text import NOT_RUNNING, raise_if_refused
 from kbroker.turn import Turn
 
+if TYPE_CHECKING:
+    from kbroker.testing.faults.script import Script
+
 logger = logs.get_logger("testing")
 
 TIMEOUT_MS = int(CALL_SECONDS_MAX * 1000)
@@ -50,8 +53,13 @@ READ_BYTES = 1 << 20  # of a partition at a time: others are served in between
 class BrokerThread:
     """A running broker. The constructor returns when it serves; after `end` it is over."""
 
-    def __init__(self, config: Mapping[str, str], given: Iterable[str]) -> None:
+    def __init__(self, config: Mapping[str, str], given: Iterable[str], script: Script | None = None) -> None:
         """Start the broker with `config`. Options in `given` that have no effect are named in a log line."""
+        self._interceptor = None
+        if script is not None:
+            from kbroker.testing.faults.interceptor import Interceptor
+
+            self._interceptor = Interceptor(script)
         settings = Settings.load(config)
         named = set(given)
         ignored = [words for words in settings.ignored if words.split()[0] in named]
@@ -92,6 +100,7 @@ class BrokerThread:
                 disk=RealDisk(),
                 random=random.SystemRandom(),
                 on_failure=self._stopping.set,
+                interceptor=self._interceptor,
             )
             await node.start()
             self._ready.set()

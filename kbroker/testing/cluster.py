@@ -26,6 +26,7 @@ from kbroker.testing.broker import TEST_CONFIG
 from kbroker.testing.cluster_broker import ClusterBroker
 from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
 from kbroker.testing.folders import make_folder, remove_folder
+from kbroker.testing.provided_topics import ProvidedTopics
 from kbroker.testing.text import config_name, raise_if_refused
 
 # A start is waited for in steps, which are counted: a test may have frozen the time.
@@ -64,6 +65,7 @@ class Cluster:
         self._kept_dir = None if data_dir is None else Path(data_dir).absolute()
         self._temporary_dir: str | None = None
         self._owner = os.getpid()
+        self.provided_topics = ProvidedTopics()
 
     def __getitem__(self, node_id: int) -> ClusterBroker:
         if node_id not in range(len(self.brokers)):
@@ -278,6 +280,7 @@ class Cluster:
         replication_factor: int = external.BROKERS_DEFAULT,
     ) -> str:
         """Create a topic, wait until every running broker knows it, and return its name. KafkaError where refused."""
+        self.provided_topics.make_way(self, name)
         request = external.creation_of(name, partitions, config, replication_factor)
         raise_if_refused(self._ask(self[self.controller()], request, external.CREATE_TOPICS).topics[0])
         self._wait_for([name], f"know the topic {name}", lambda view: bool(view.topics[0].partitions))

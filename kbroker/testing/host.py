@@ -28,6 +28,7 @@ from kbroker.testing.messages import (
     DONE,
     END_OF_ALL,
     FAILED,
+    FAULTS,
     LINES,
     OWNER,
     PART,
@@ -42,6 +43,7 @@ from kbroker.testing.text import NOT_RUNNING
 
 if TYPE_CHECKING:
     from kbroker.testing.broker_thread import BrokerThread
+    from kbroker.testing.faults.script import Script
 
 CONTROL_FD = 0  # the socket that brings the test's connections
 # Log lines kept for the test's process until it asks for something; beyond it the oldest go.
@@ -191,6 +193,8 @@ class Host:
         elif what == "records":
             for page in broker.running().records(*arguments):
                 yield pack_records(page)
+        elif what == FAULTS:
+            yield None, broker.perform(*arguments)
         elif what in CALLS:
             yield getattr(broker.running(), what)(*arguments), b""
 
@@ -203,7 +207,7 @@ class Host:
 
 
 # Methods of a `HostedBroker`, and those of a `BrokerThread` whose result is a value.
-ACTS = frozenset({"start", "cancel_start", "end"})
+ACTS = frozenset({"start", "cancel_start", "end", "make_script", "drop_script"})
 CALLS = frozenset({"address", "create_topic", "delete_topics", "topics"})
 
 
@@ -214,6 +218,7 @@ class HostedBroker:
         self._begin = begin
         self._lock = threading.Lock()  # held while the broker starts or ends
         self._running: BrokerThread | None = None
+        self._script: Script | None = None  # of a broker with faults, over all its starts
         self._start = ""  # the test's id for the last start
         self._cancelled: set[str] = set()
         # To be removed at the end of the process, if they are still there: a start that is called off may go on for a
@@ -241,7 +246,7 @@ class HostedBroker:
                 self._end(killed=True)
             if folder:
                 self._folders.add(folder)
-            self._running = self._begin(config, given)
+            self._running = self._begin(config, given, self._script)
             self._start = start
 
     def cancel_start(self, start: str) -> None:
@@ -260,6 +265,24 @@ class HostedBroker:
         running, self._running = self._running, None
         if running is not None:
             running.end(killed=killed)
+
+    def make_script(self) -> None:
+        """Let the broker play faults and take notes from its next start on."""
+        from kbroker.testing.faults.script import Script
+
+        self._script = Script()
+
+    def drop_script(self) -> None:
+        """Free the memory of the faults and the notes."""
+        self._script = None
+
+    def perform(self, command: str, arguments: list[Any]) -> bytes:
+        """Carry out a command of a `FaultyBroker`."""
+        from kbroker.testing.faults.commands import perform
+
+        if self._script is None:
+            raise RuntimeError(NOT_RUNNING)
+        return perform(self._script, lambda work: self.running().call(work), command, arguments)
 
     def abandon(self) -> None:
         """End the broker with the process, and remove its temporary folders."""

@@ -46,3 +46,18 @@ def test_a_coordinator_moves_with_the_offsets_of_its_group(cluster):
     assert old != new == cluster.coordinator_of("billing")
     with client_of(cluster, new) as client:
         assert {(topic, 0): 5} == raw_groups.committed(client, "billing")
+
+
+def test_the_cluster_has_the_topic_and_a_move_needs_a_broker_that_serves(kafka_cluster, kafka_topic):
+    assert [kafka_topic] == kafka_cluster.topics()
+    kafka_cluster.create_topic(kafka_topic, partitions=2)  # as tests of version 0.3.0 do
+    down = (kafka_cluster.leader_of(kafka_topic, 1) + 1) % 3
+    kafka_cluster.stop(down)
+
+    with pytest.raises(ValueError, match="does not serve"):
+        kafka_cluster.move_leader(kafka_topic, 1, to=down)
+    with pytest.raises(IndexError, match="no broker 7"):
+        kafka_cluster.move_leader(kafka_topic, to=7)
+    with pytest.raises(KeyError, match="no partition 2"):
+        kafka_cluster.move_leader(kafka_topic, 2)
+    assert (down + 1) % 3 == kafka_cluster.move_leader(kafka_topic, 1)

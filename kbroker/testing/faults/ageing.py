@@ -1,0 +1,87 @@
+"""Make what a broker has stored older, and apply retention and expiry to it.
+
+The broker's clock stays: clients stamp records by theirs, so that a clock set ahead would take every later record for
+old, and would end sessions and tokens. An `Advance` notes instead what was there, and by how much that has aged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from kbroker.errors import KafkaError
+from kbroker.groups.coordinator import MINUTE_MS
+from kbroker.groups.group_shard import HostedGroup
+from kbroker.replication.partition import Partition
+from kbroker.server.services import Services
+from kbroker.testing.faults.script import Advance
+
+# Timestamps count milliseconds: after this pause none is that of the advance.
+PAUSE_SECONDS = 0.002
+DELETE_TIMEOUT_MS = 10_000
+
+
+async def advance(services: Services, advances: list[Advance], age_ms: int) -> None:
+    """Add `age_ms` to the age of all that is stored. Return when what has expired by that is gone."""
+    ends = {_key_of(partition): partition.high_watermark for partition in services.partitions}
+    advances.append(Advance(services.clock.wall_ms(), age_ms, ends))
+    await asyncio.sleep(PAUSE_SECONDS)
+    settings = services.settings
+    for partition in services.partitions:
+        now_ms = services.clock.wall_ms()
+        partition.log.producers.expire(oldest_kept_ms(advances, now_ms, settings.producer_id_expiration_ms))
+        await _delete_old_records(partition, advances, now_ms)
+    for hosted in list(services.groups.hosted_groups()):
+        await _expire_offsets(services, hosted, advances)
+
+
+def oldest_kept_ms(advances: list[Advance], now_ms: int, retention_ms: int) -> int:
+    """Return the oldest timestamp whose age, with all advances since then, is below `retention_ms`."""
+    oldest_ms = now_ms - retention_ms
+    for each in reversed(advances):
+        if oldest_ms > each.wall_ms:
+            break
+        oldest_ms = min(oldest_ms + each.age_ms, each.wall_ms + 1)
+    return oldest_ms
+
+
+async def _delete_old_records(partition: Partition, advances: list[Advance], now_ms: int) -> None:
+    """Move the log's start to the first record that `retention.ms` keeps."""
+    config, log = partition.config, partition.log
+    if "delete" not in config.cleanup_policy or config.retention_ms < 0:
+        return
+    start, age_ms = log.start, sum(each.age_ms for each in advances)
+    for (
+        each
+    ) in advances:  # offsets tell which advances a record has seen: its timestamp is the client's choice
+        end = each.ends.get(_key_of(partition), 0)
+        kept = (
+            log.find_time(max(now_ms + age_ms - config.retention_ms, 0), up_to=end) if start < end else None
+        )
+        start = max(start, end if kept is None else kept[0])
+        await _delete_before(partition, start)
+        if kept is not None:
+            return
+        age_ms -= each.age_ms
+
+
+async def _delete_before(partition: Partition, offset: int) -> None:
+    deleted: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
+    partition.delete_records(offset, lambda _, error: deleted.set_result(error), DELETE_TIMEOUT_MS)
+    if error := await deleted:
+        raise error
+
+
+async def _expire_offsets(services: Services, hosted: HostedGroup, advances: list[Advance]) -> None:
+    """Let the group's shard expire it, again while commits or the tombstones of the last try are under way."""
+    while True:
+        now_ms = services.clock.wall_ms()
+        kept_ms = oldest_kept_ms(advances, now_ms, services.settings.offsets_retention_minutes * MINUTE_MS)
+        retention_ms = now_ms - kept_ms + 1
+        if hosted.gone or not hosted.offsets.expired(hosted.group, now_ms, retention_ms):
+            return
+        hosted.shard.expire(hosted, retention_ms)
+        await asyncio.sleep(PAUSE_SECONDS)
+
+
+def _key_of(partition: Partition) -> tuple[bytes, int]:
+    return partition.log.topic_id.bytes, partition.tp.partition

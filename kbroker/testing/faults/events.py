@@ -1,0 +1,80 @@
+"""Events that a test brings about in groups. Each runs in the broker's thread, through the real coordinator."""
+
+from __future__ import annotations
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.events import Join, Leave, LeavingMember, Protocol
+from kbroker.groups.group_shard import HostedGroup
+from kbroker.server.large_requests import Awaited
+from kbroker.server.services import Services
+from kbroker.testing.faults.rules import suggestion
+
+VISITOR = "kbroker.testing"  # the client id and instance id of the member that begins a rebalance
+
+
+def rebalance(services: Services, group: str) -> None:
+    """Have the members of a group join again. ValueError if it has none."""
+    if not _hosted(services, group).group.members:
+        raise ValueError(f"group {group!r} has no members: wait_for('SyncGroup', group={group!r}) first")
+    begin_rebalance(services, group)
+
+
+def begin_rebalance(services: Services, group: str) -> None:
+    """Let a member join a stable group and leave it at once. A group in another state is left alone."""
+    described = services.groups.describe(group)
+    if described.state != "Stable":
+        return
+    join = Join(
+        _ignore,
+        member_id="",
+        instance_id=VISITOR,
+        client_id=VISITOR,
+        client_host="",
+        session_timeout_ms=services.settings.group_min_session_timeout_ms,
+        rebalance_timeout_ms=0,
+        protocol_type=described.protocol_type,
+        protocols=(Protocol(described.protocol_name, described.members[0].metadata),),
+        needs_member_id=False,
+        may_skip_assignment=False,
+        reason="the test asks for a rebalance",
+    )
+    services.groups.handle(group, join)
+    services.groups.handle(group, Leave(_ignore, (LeavingMember("", VISITOR),)))
+
+
+def expire_member(services: Services, group: str, client_id: str | None) -> str:
+    """Remove the oldest member of a group, or the oldest with this client id. Return its member id."""
+    members = _hosted(services, group).group.described().members
+    if not members:
+        raise ValueError(f"group {group!r} has no members: wait_for('SyncGroup', group={group!r}) first")
+    for member in members:
+        if client_id in (None, member.client_id):
+            leaving = LeavingMember(member.member_id, member.instance_id, "the test ends its session")
+            services.groups.handle(group, Leave(_ignore, (leaving,)))
+            return member.member_id
+    near = suggestion(client_id, [member.client_id for member in members])
+    raise KeyError(f"group {group!r} has no member with the client id {client_id!r}{near}")
+
+
+async def lose_offsets(services: Services, group: str) -> None:
+    """Remove all committed offsets of a group, also of partitions that its members read. ValueError if it has none."""
+    offsets = _hosted(services, group).offsets
+    partitions = offsets.partitions(lambda _: True)
+    if not partitions:
+        raise ValueError(f"group {group!r} has no offsets: wait_for('OffsetCommit', group={group!r}) first")
+    removed: Awaited[ErrorCode] = Awaited()
+    offsets.remove(partitions, removed)
+    await removed
+    if removed.value:
+        raise KafkaError(removed.value)
+
+
+def _hosted(services: Services, group: str) -> HostedGroup:
+    groups = {hosted.group.group_id: hosted for hosted in services.groups.hosted_groups()}
+    if group not in groups:
+        raise KeyError(f"there is no group {group!r}{suggestion(group, groups)}")
+    return groups[group]
+
+
+def _ignore(answer: object) -> None:
+    """Drop an answer that no client waits for."""

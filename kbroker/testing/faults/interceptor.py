@@ -1,0 +1,225 @@
+"""`Interceptor`: stands between the dispatcher and every handler, takes notes of each request, and plays its fault.
+
+A handler is called at once and in order, as without it. Knows nothing of the test's process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, cast
+from uuid import UUID
+
+from kbroker.errors import ErrorCode
+from kbroker.net.connection import Connection
+from kbroker.net.responses import Slot
+from kbroker.protocol.codec import decode, encode
+from kbroker.protocol.messages import APIS
+from kbroker.protocol.messages.produce import ProduceRequest
+from kbroker.protocol.wire import Message
+from kbroker.server.call import NO_RESPONSE, Call, NoResponse
+from kbroker.server.large_requests import Large
+from kbroker.server.services import Services
+from kbroker.storage.region import Region
+from kbroker.testing.faults.events import begin_rebalance
+from kbroker.testing.faults.notes import Arrival, End, Response
+from kbroker.testing.faults.places import Outline
+from kbroker.testing.faults.refusal import Refusal, errors_in
+from kbroker.testing.faults.rules import LOGIN_APIS, Action, Filter
+from kbroker.testing.faults.script import Script
+
+Handler = Callable[[Services, Call, Any], Any]
+Answer = Slot | NoResponse | Coroutine[Any, Any, "Answer"]
+# The requests of each connection that are not answered yet, in the order of their arrival.
+Unanswered = dict[Connection, list["_Exchange"]]
+
+
+class Interceptor:
+    """Plays a script on the requests of one running broker."""
+
+    def __init__(self, script: Script) -> None:
+        self._script = script
+        self._unanswered: Unanswered = {}
+
+    def around(self, handler: Handler, api_key: int) -> Handler:
+        """Return the function that the dispatcher calls in place of an API's handler."""
+        api = APIS[api_key][1]
+        return handler if api in LOGIN_APIS else partial(self._handle, handler, api)
+
+    def _handle(self, handler: Handler, api: str, services: Services, call: Call, request: Any) -> Answer:
+        outline = Outline(request, call.version, partial(_topic_name, services))
+        places = outline.places()
+
+        def matches(chosen: Filter, action: Action) -> bool:
+            return chosen.matches(api, call.client_id, places) and (
+                action.kind != "error" or bool(Refusal(action.error, outline, chosen.covers).refused)
+            )
+
+        action, chosen = self._script.pick(api, matches) or (None, Filter())
+        body, fault = _bytes_of(request, call.version), None if action is None else str(action)
+        arrival = Arrival(self._script.seconds(), api, call.version, call.client_id, places, body, fault)
+        exchange = _Exchange(self._script, self._script.note(arrival), services, call, self._unanswered)
+        try:
+            return exchange.play(handler, outline, action, chosen)
+        except BaseException:  # the dispatcher closes the connection
+            exchange.end(failed=True)
+            raise
+
+
+class _Exchange:
+    """One request, until it is answered or its connection has closed."""
+
+    def __init__(
+        self, script: Script, position: int, services: Services, call: Call, unanswered: Unanswered
+    ) -> None:
+        self._script = script
+        self._position = position
+        self._services = services
+        self._call = call
+        self._connection = cast(Connection, call.connection)
+        self._unanswered = unanswered
+        unanswered.setdefault(self._connection, []).append(self)
+        self._slot = Slot(self._lost)  # the request's place among the responses of its connection
+        self._awaited: Slot | None = None  # the handler's slot, until it is filled
+        self._refusal: Refusal | None = None
+        self._delay_seconds = 0.0
+        self._closes = False  # the connection closes in place of the response
+        self._waits_to_close = False  # for the responses before this one
+        self._is_over = self._failed = False
+
+    def play(self, handler: Handler, outline: Outline, action: Action | None, chosen: Filter) -> Answer:
+        """Do with the request what its fault says, and return the answer for the dispatcher."""
+        request, kind = outline.request, action and action.kind
+        is_unanswered = isinstance(request, ProduceRequest) and request.acks == 0
+        # An error of a Produce with acks=0 closes the connection, as in Kafka.
+        if kind in ("disconnect", "lose_response") or (kind == "error" and is_unanswered):
+            self._closes = True
+            self._connection.pause()  # the requests behind this one are not carried out
+        if action is None or kind == "lose_response":
+            pass
+        elif kind == "disconnect":
+            return self._answer(NO_RESPONSE)
+        elif kind == "delay":
+            self._delay_seconds = action.seconds
+        elif kind == "rebalance":
+            begin_rebalance(self._services, request.group_id)
+        else:
+            self._refusal = Refusal(action.error, outline, chosen.covers)
+            if not action.carried_out and not self._cut(request, self._refusal, action.error):
+                return self._answer(NO_RESPONSE if is_unanswered else None)
+        return self._follow(handler(self._services, self._call, request))
+
+    def _cut(self, request: Any, refusal: Refusal, error: ErrorCode) -> bool:
+        """Take the refused elements out of the request. Return whether the handler has to answer the rest."""
+        if isinstance(request, ProduceRequest) and error.retriable:
+            # As after a refusal of the broker's own: the producer's next batch must not overtake its first.
+            for topic, data in refusal.refused:
+                self._services.partitions.first_batches.note(
+                    topic.name or topic.topic_id,
+                    data.index,
+                    memoryview(data.records or b""),
+                    ErrorCode.NOT_ENOUGH_REPLICAS,
+                )
+        if hasattr(request, "max_wait_ms"):
+            request.max_wait_ms = 0  # a Fetch with an error does not wait for its other partitions
+        return refusal.cut_request()
+
+    def _follow(self, answer: Any) -> Answer:
+        """Wait for the response, in whichever way the handler gives it."""
+        if isinstance(answer, Slot):
+            self._awaited = answer
+            answer.relay_to(self._relayed)
+            return self._slot
+        if isinstance(answer, Large):
+            answer.end()
+            return self._answer(answer.response)
+        return self._answer(answer) if isinstance(answer, Message | NoResponse) else self._await(answer)
+
+    async def _await(self, answer: Coroutine[Any, Any, Any]) -> Answer:
+        try:
+            return self._follow(await answer)
+        except BaseException:  # the dispatcher closes the connection, or the broker ends
+            self.end(failed=True)
+            raise
+
+    def _relayed(self, response: Message | BaseException) -> None:
+        self._awaited = None
+        if isinstance(response, BaseException):
+            self._connection.close(response)
+        else:
+            self._answer(response)
+
+    def _answer(self, given: Message | NoResponse | None) -> Slot | NoResponse:
+        """Send, delay or lose the handler's response. None: the handler was not asked."""
+        response = None if isinstance(given, NoResponse) else self._noted(given)
+        if self._closes:
+            self._waits_to_close = True
+            self._move_on()
+        elif response is None:
+            self.end()
+            return NO_RESPONSE
+        elif self._delay_seconds:
+            clock = self._services.clock
+            clock.call_at(clock.monotonic() + self._delay_seconds, partial(self._send, response))
+        else:
+            self._send(response)
+        return self._slot
+
+    def _noted(self, response: Message | None) -> Message:
+        """Put the fault's error into the response, and take a note of it."""
+        version = self._call.version
+        if response is not None and (self._refusal is not None or self._delay_seconds):
+            # A copy: the broker shares parts of responses, and may delete the files that they point into.
+            response = decode(type(response), version, _bytes_of(response, version))
+        if self._refusal is not None:
+            response = self._refusal.response(response)
+        assert response is not None
+        self._script.note(Response(self._position, list(errors_in(response)), _bytes_of(response, version)))
+        return response
+
+    def _send(self, response: Message) -> None:
+        self._slot.fill(response)
+        self.end()
+
+    def _lost(self) -> None:
+        awaited, self._awaited = self._awaited, None
+        self.end()
+        if awaited is not None and awaited.on_lost is not None:
+            awaited.on_lost()
+
+    def end(self, *, failed: bool = False) -> None:
+        """Note that the broker is done with the request. `failed`: its connection is about to close."""
+        self._is_over = True
+        self._failed |= failed
+        self._move_on()
+
+    def _move_on(self) -> None:
+        """Go through the connection's requests in order, as their responses leave, up to one that is not over."""
+        waiting = self._unanswered.get(self._connection, [])
+        while waiting and waiting[0]._is_over:
+            first = waiting.pop(0)
+            self._script.note(End(first._position, closed=first._failed or not self._connection.open))
+        if not waiting:
+            self._unanswered.pop(self._connection, None)
+        elif waiting[
+            0
+        ]._waits_to_close:  # in the next turn: the responses before it leave at the end of this one
+            clock = self._services.clock
+            clock.call_at(clock.monotonic(), self._connection.close)
+
+
+def _topic_name(services: Services, topic_id: bytes) -> str | None:
+    topic = services.cluster.state.topics_by_id.get(UUID(bytes=topic_id))
+    return None if topic is None else topic.name
+
+
+def _bytes_of(message: Message, version: int) -> bytes:
+    """Encode a message, with the records that it has in files."""
+    parts: list[Any] = encode(message, version)
+    return b"".join(_read(part) if isinstance(part, Region) else part for part in parts)
+
+
+def _read(region: Region) -> memoryview:
+    view = memoryview(bytearray(region.size))
+    region.file.read_into(view, region.at)
+    return view

@@ -1,0 +1,48 @@
+"""Explain why a fault or a wait has met no request, from the requests that did come."""
+
+from __future__ import annotations
+
+from kbroker.testing.faults.chaos import Chaos
+from kbroker.testing.faults.rules import Filter, suggestion
+from kbroker.testing.faults.script import Plan
+from kbroker.testing.faults.timeline import Timeline
+
+
+def is_missed(plan: Plan) -> bool:
+    """Tell whether a fault has tested nothing. A seed may spare all requests of a short test: that is no miss."""
+    return not (plan.drawn if isinstance(plan, Chaos) else plan.hits or plan.optional)
+
+
+def of_fault(plan: Plan, timeline: Timeline) -> str:
+    """Return the sentence for a fault that is missed."""
+    if isinstance(plan, Chaos):
+        return f"{plan} met no request: {_what_came(Filter(), timeline)}"
+    if plan.matched >= plan.nth:
+        why = "earlier faults took every request that it matched"
+    elif plan.matched:
+        why = f"only {plan.matched} matched"
+    else:
+        why = _what_came(plan.filter, timeline)
+    return f"the fault `{plan}` hit no request: {why}"
+
+
+def of_wait(chosen: Filter, nth: int, seconds: float, timeline: Timeline) -> str:
+    """Return the sentence for a `wait_for` whose time is over."""
+    count = len(timeline.requests(chosen))
+    why = f"{count} arrived" if count else _what_came(chosen, timeline)
+    return f"waited {seconds:g} s in vain for {f'number {nth} of ' if nth > 1 else ''}{chosen}: {why}"
+
+
+def _what_came(chosen: Filter, timeline: Timeline) -> str:
+    if not timeline.requests(Filter()):
+        return "no client has used this broker. Does the application get its bootstrap_servers?"
+    of_api = timeline.requests(Filter(chosen.api))
+    if not of_api:
+        return f"no client has sent {chosen.api}"
+    for keyword, wanted in chosen.keywords().items():
+        named = [value for request in of_api for value in request.named(keyword)]
+        if wanted not in named:
+            return f"none had {keyword}={wanted!r}{suggestion(wanted, map(str, named))}"
+    if timeline.requests(chosen):
+        return "those that match came before the fault was planned, or after it was cancelled"
+    return "none matched all filters"

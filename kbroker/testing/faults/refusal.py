@@ -1,0 +1,155 @@
+"""`Refusal`: puts an error code where clients look for it, for some elements of a request or for all of it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from kbroker.cooperative import run_now
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages import APIS, RESPONSES
+from kbroker.protocol.wire import Message, Struct
+from kbroker.server.authorization.denials import denied
+from kbroker.testing.faults.places import (
+    GROUP,
+    NAMING_FIELDS,
+    Level,
+    Outline,
+    Path,
+    Place,
+    fields_of,
+    name_of,
+)
+
+MESSAGE = "a fault of the test"
+
+# These APIs have errors of the group beside those of its partitions, and clients do not take one for the other.
+_WITH_GROUP_ERRORS = ("OffsetFetch", "OffsetDelete")
+_OF_PARTITIONS = frozenset(
+    {
+        ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNSTABLE_OFFSET_COMMIT,
+    }
+)
+_ERROR_FIELDS = ("error_code", "partition_error_code")
+# Kafka's values beside an error, where they are not the defaults of the schema.
+_BESIDE_AN_ERROR: dict[str, Any] = {
+    "error_message": MESSAGE,
+    "records": b"",
+    **dict.fromkeys(("base_offset", "committed_offset", "high_watermark", "low_watermark"), -1),
+    **dict.fromkeys(("node_id", "port", "producer_epoch"), -1),
+}
+# An element of a response repeats these fields of the request's element, beside its name.
+_REPEATED_FIELDS = ("topic_id", "resource_type")
+
+
+def errors_in(struct: Struct) -> Iterator[int]:
+    """Yield every error code in a response, in the order of its fields."""
+    for field in struct.FIELDS:
+        value = getattr(struct, field.name)
+        if field.name in _ERROR_FIELDS and value:
+            yield value
+        elif isinstance(field.of, type) and isinstance(value, list):
+            for element in value:
+                yield from errors_in(element)
+
+
+class Refusal:
+    """The error of one request, for its elements whose places are `chosen`."""
+
+    def __init__(self, code: ErrorCode, outline: Outline, chosen: Callable[[Place], bool]) -> None:
+        self._code = code
+        self._outline = outline
+        self._chosen = chosen
+        self._version = outline.version
+        self._path = _path_to(code, outline)
+        # Each refused element of the request, behind those that it lies in. Empty: the error has no place in the
+        # response, as in that to a Metadata request without topics.
+        depth = len(self._path)
+        self.refused = [
+            elements[:depth]
+            for place, elements in outline.leaves()
+            if chosen(place) and len(elements) >= depth
+        ]
+
+    def cut_request(self) -> bool:
+        """Take the refused elements out of the request. Return whether the handler still has to answer."""
+        request = self._outline.request
+        if self._path:
+            self._cut(request, [level.request for level in self._path], self._outline.top)
+        # The brokers of a Metadata response stand outside its topics.
+        return bool(self._path) and (bool(getattr(request, self._path[0].request)) or _is_metadata(request))
+
+    def response(self, answered: Message | None) -> Message:
+        """Return the handler's response, if there is one, with the error in place of the refused elements."""
+        request = self._outline.request
+        if not self._path:
+            whole = run_now(denied(request, self._version, KafkaError(self._code, MESSAGE)))
+            self._set_error(whole)
+            self._set(whole, member_id=getattr(request, "member_id", ""))
+            return whole
+        response = answered or RESPONSES[request.API_KEY]()
+        self._cut(response, [level.response for level in self._path], self._outline.top)
+        for elements in self.refused:
+            parent: Struct = response
+            for level, element in zip(self._path, elements, strict=True):
+                parent = self._counterpart(parent, level, element)
+            self._set_error(parent)
+        return response
+
+    def _cut(self, parent: Any, lists: list[str], place: Place) -> None:
+        """Remove the refused elements below `parent`, and those that have none left."""
+        kind, kept = self._path[-len(lists)].kind, []
+        for element in getattr(parent, lists[0]) or ():
+            there = self._outline.within(place, kind, element)
+            if lists[1:] and getattr(element, lists[1]):
+                self._cut(element, lists[1:], there)
+                if getattr(element, lists[1]):
+                    kept.append(element)
+            elif not self._is_refused(there):
+                kept.append(element)
+        setattr(parent, lists[0], kept)
+
+    def _is_refused(self, place: Place) -> bool:
+        if self._path == self._outline.path:
+            return self._chosen(place)
+        return any(name_of(group, GROUP, self._version) == place.group for (group,) in self.refused)
+
+    def _counterpart(self, parent: Struct, level: Level, element: Any) -> Struct:
+        """Return the element of the response that answers one of the request. Add it to `parent` if it is missing."""
+        struct = fields_of(type(parent), self._version)[level.response].of
+        assert isinstance(struct, type)
+        naming = dict.fromkeys(NAMING_FIELDS[level.kind], name_of(element, level.kind, self._version))
+        naming.update({name: getattr(element, name) for name in _REPEATED_FIELDS if hasattr(element, name)})
+        naming = {name: naming[name] for name in naming.keys() & fields_of(struct, self._version).keys()}
+        siblings: list[Struct] = getattr(parent, level.response)
+        for sibling in siblings:
+            if all(getattr(sibling, name) == value for name, value in naming.items()):
+                return sibling
+        siblings.append(struct(**naming))
+        return siblings[-1]
+
+    def _set_error(self, struct: Struct) -> None:
+        self._set(struct, **dict.fromkeys(_ERROR_FIELDS, self._code.value), **_BESIDE_AN_ERROR)
+
+    def _set(self, struct: Struct, **values: Any) -> None:
+        """Set those of the fields that the struct has in this version."""
+        for name in values.keys() & fields_of(type(struct), self._version).keys():
+            setattr(struct, name, values[name])
+
+
+def _path_to(code: ErrorCode, outline: Outline) -> Path:
+    """Return the path to the elements that carry this error. Empty: the response itself carries it."""
+    key, path = outline.request.API_KEY, outline.path
+    if APIS[key][1] not in _WITH_GROUP_ERRORS or code in _OF_PARTITIONS:
+        return path
+    if path[0].kind == GROUP:
+        return path[:1]
+    return () if "error_code" in fields_of(RESPONSES[key], outline.version) else path
+
+
+def _is_metadata(request: Message) -> bool:
+    return APIS[request.API_KEY][1] == "Metadata"

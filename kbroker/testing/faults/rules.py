@@ -1,0 +1,170 @@
+"""`Filter`, `Action` and `Rule`: the values that describe a fault, and the checks of what a test says about one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from difflib import get_close_matches
+from math import isfinite
+from typing import Any, Literal, TypedDict
+
+from msgspec import Struct
+
+from kbroker.errors import ErrorCode
+from kbroker.protocol.messages import APIS
+from kbroker.testing.faults.places import Place, kinds_named_by
+
+# A login takes over its connection and carries passwords: its requests are neither hit nor recorded.
+LOGIN_APIS = ("SaslHandshake", "SaslAuthenticate")
+API_KEYS = {name: key for key, (_, name) in APIS.items() if name not in LOGIN_APIS}
+
+
+class Filters(TypedDict, total=False):
+    """The keywords that choose requests."""
+
+    topic: str
+    partition: int
+    group: str
+    transactional_id: str
+    client_id: str
+
+
+class Filter(Struct, frozen=True):
+    """A choice of requests. None: any."""
+
+    api: str | None = None
+    topic: str | None = None
+    partition: int | None = None
+    group: str | None = None
+    transactional_id: str | None = None
+    client_id: str | None = None
+
+    def matches(self, api: str, client_id: str | None, places: Iterable[Place]) -> bool:
+        """Tell whether a request is chosen."""
+        return (
+            self.api in (None, api) and self.client_id in (None, client_id) and any(map(self.covers, places))
+        )
+
+    def covers(self, place: Place) -> bool:
+        """Tell whether a place of a request is chosen."""
+        return (
+            self.topic in (None, place.topic)
+            and self.partition in (None, place.partition)
+            and self.group in (None, place.group)
+            and self.transactional_id in (None, place.transactional_id)
+        )
+
+    def keywords(self) -> dict[str, Any]:
+        """Return the keywords that were given."""
+        return {name: value for name in Filters.__annotations__ if (value := getattr(self, name)) is not None}
+
+    def __str__(self) -> str:
+        given = ", ".join(f"{name}={value!r}" for name, value in self.keywords().items())
+        return (self.api or "any request") + (f" with {given}" if given else "")
+
+
+class Action(Struct, frozen=True):
+    """The thing that is done to a request."""
+
+    kind: Literal["error", "lose_response", "disconnect", "delay", "rebalance"]
+    error: ErrorCode = ErrorCode.NONE
+    carried_out: bool = False  # the request takes effect in spite of its error
+    seconds: float = 0.0
+
+    def __str__(self) -> str:
+        if self.kind == "error":
+            return f"error {self.error.name}" + (" (carried out)" if self.carried_out else "")
+        return f"delay {self.seconds:g} s" if self.kind == "delay" else self.kind
+
+
+class Rule(Struct, tag=True):
+    """A fault that a test has asked for, and what has become of it."""
+
+    action: Action
+    filter: Filter
+    nth: int = 1
+    times: int | None = 1  # None: until it is cancelled
+    optional: bool = False  # the test passes without a hit
+    matched: int = 0  # requests since it was added
+    hits: int = 0
+    cancelled: bool = False
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the request that has just been matched is to be hit."""
+        return self.matched >= self.nth and (self.times is None or self.hits < self.times)
+
+    def __str__(self) -> str:
+        nth = f", nth={self.nth}" if self.nth > 1 else ""
+        times = f", times={self.times}" if self.times != 1 else ""
+        return f"{self.action} for {self.filter}{nth}{times}"
+
+
+def checked_filter(api: str | None, keywords: Mapping[str, Any], others: Iterable[str] = ()) -> Filter:
+    """Return the filter, or raise TypeError or ValueError. `others`: the further keywords of the caller."""
+    if api in LOGIN_APIS:
+        raise ValueError(f"{api} belongs to a login, which has no faults and is not recorded")
+    if api is not None and api not in API_KEYS:
+        raise ValueError(f"there is no API {api!r}{suggestion(api, API_KEYS)}")
+    known = list(Filters.__annotations__)
+    for name, value in keywords.items():
+        if name not in known:
+            raise TypeError(f"there is no filter {name!r}{suggestion(name, [*known, *others])}")
+        if name == "partition":
+            check_count(name, value, at_least=0)
+        else:
+            check_name(name, value)
+        if api is not None and name not in (named := kinds_named_by(API_KEYS[api]) | {"client_id"}):
+            raise ValueError(f"{api} requests name no {name}: filter them by {', '.join(sorted(named))}")
+    return Filter(api, **keywords)
+
+
+def checked_error(error: str | int) -> ErrorCode:
+    """Return the error with this name or code, or raise ValueError."""
+    names = [code.name for code in ErrorCode if code]
+    if error in names:
+        return ErrorCode[str(error)]
+    if isinstance(error, int) and error in [code.value for code in ErrorCode if code]:
+        return ErrorCode(error)
+    near = suggestion(error, names) if isinstance(error, str) else ""
+    raise ValueError(f"there is no error {error!r}{near or ': kbroker.testing.ErrorCode lists them'}")
+
+
+def check_name(name: str, value: object) -> None:
+    """Raise TypeError unless an argument is a text."""
+    if not isinstance(value, str):
+        raise TypeError(f"{name}={value!r}: give a str")
+
+
+def check_count(name: str, value: object, *, at_least: int = 1) -> None:
+    """Raise ValueError unless an argument is a whole number of at least this size."""
+    if isinstance(value, bool) or not isinstance(value, int) or value < at_least:
+        raise ValueError(f"{name}={value!r}: give a whole number, {at_least} or more")
+
+
+def check_duration(name: str, value: object) -> None:
+    """Raise ValueError unless an argument is a length of time."""
+    if isinstance(value, bool) or not isinstance(value, int | float) or not isfinite(value) or value < 0:
+        raise ValueError(f"{name}={value!r}: give a number, 0 or more")
+
+
+# A message lists all names that exist if they are not more than these.
+LISTED_MAX = 10
+
+
+def suggestion(word: object, names: Iterable[str]) -> str:
+    """Return the end of a sentence about an unknown name: the nearest names, else all of a few."""
+    by_letters = {_letters(name): name for name in names}
+    letters = _letters(str(word))
+    if letters in by_letters:
+        near = [letters]
+    else:
+        near = get_close_matches(letters, by_letters) or [each for each in by_letters if letters in each][:3]
+    if near:
+        return f": did you mean {' or '.join(repr(by_letters[each]) for each in near)}?"
+    if 0 < len(by_letters) <= LISTED_MAX:
+        return f": choose among {', '.join(map(repr, sorted(by_letters.values())))}"
+    return ""
+
+
+def _letters(name: str) -> str:
+    return name.lower().replace("_", "")

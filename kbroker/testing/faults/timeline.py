@@ -1,0 +1,185 @@
+"""`Timeline` and `Request`: a broker's notes as a test reads them. Knows nothing of where the notes come from."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from typing import Any
+
+from kbroker.errors import ErrorCode
+from kbroker.protocol.codec import decode
+from kbroker.protocol.messages import REQUESTS, RESPONSES
+from kbroker.testing.faults.notes import Arrival, End, Event, Page, Response
+from kbroker.testing.faults.rules import API_KEYS, Filter
+
+# The printed timeline has this many of the last lines, and as many of the faults and events before them.
+LINES_MAX = 100
+# Partitions or topics that one line names; the others are counted.
+PLACES_MAX = 6
+# Clients repeat these by the clock. Without a fault or an error, a repetition adds to the count of the earlier line.
+_REPEATED_APIS = ("ApiVersions", "Fetch", "Heartbeat", "Metadata", "OffsetCommit")
+
+
+class Request:
+    """A request that the broker has received, and what had become of it when the test last looked."""
+
+    def __init__(self, number: int, arrival: Arrival) -> None:
+        self.number = number  # rises in the order of arrival
+        self.api = arrival.api
+        self.version = arrival.version
+        self.client_id = arrival.client_id
+        self.seconds = arrival.seconds  # since the broker's first start
+        self.fault = arrival.fault  # such as "lose_response"; None: the request was not hit
+        self._arrival = arrival
+        self._response: Response | None = None
+        self._end: End | None = None
+
+    @cached_property
+    def request(self) -> Any:
+        """The decoded request, with the fields of Kafka's schema in snake case."""
+        return decode(REQUESTS[API_KEYS[self.api]], self.version, self._arrival.body)
+
+    @property
+    def response(self) -> Any:
+        """The decoded response, also a lost one. None: the broker has not made one."""
+        noted = self._response
+        return None if noted is None else decode(RESPONSES[API_KEYS[self.api]], self.version, noted.body)
+
+    @property
+    def answered(self) -> bool:
+        """Whether the broker has sent the response."""
+        return self._response is not None and self._end is not None and not self._end.closed
+
+    @property
+    def error(self) -> str | None:
+        """The name of the first error in the response. None: it has none, or there is no response."""
+        return ErrorCode(self._response.errors[0]).name if self._response and self._response.errors else None
+
+    @property
+    def group(self) -> str | None:
+        """The first group that the request names."""
+        return next(iter(self.named("group")), None)
+
+    @property
+    def topics(self) -> list[str]:
+        """The names of the request's topics, also of those that it names by id."""
+        return self.named("topic")
+
+    @property
+    def offsets(self) -> dict[tuple[str, int], int]:
+        """The offsets that the request commits or fetches from, by topic and partition."""
+        return {
+            (topic, partition): offset
+            for _, _, topic, partition, offset in self._arrival.places
+            if topic is not None and partition is not None and offset is not None
+        }
+
+    @property
+    def is_decided(self) -> bool:
+        """Whether the broker has made the response, or never will."""
+        return self._response is not None or self._end is not None or self.fault == "disconnect"
+
+    def named(self, keyword: str) -> list[Any]:
+        """Return the values that the request has for a keyword of a filter."""
+        places = self._arrival.places
+        values = [self.client_id] if keyword == "client_id" else [getattr(each, keyword) for each in places]
+        return [value for value in dict.fromkeys(values) if value is not None]
+
+    def matches(self, chosen: Filter) -> bool:
+        """Tell whether a filter chooses this request."""
+        return chosen.matches(self.api, self.client_id, self._arrival.places)
+
+    def update(self, note: Response | End) -> None:
+        """Take a later note of this request."""
+        if isinstance(note, Response):
+            self._response = note
+        else:
+            self._end = note
+
+    def __str__(self) -> str:
+        named = [f"{kind}={name}" for kind in ("group", "transactional_id") for name in self.named(kind)]
+        places = [
+            topic + ("" if partition is None else f"-{partition}") + ("" if offset is None else f"@{offset}")
+            for _, _, topic, partition, offset in self._arrival.places
+            if topic is not None
+        ]
+        if len(places) > PLACES_MAX:
+            places[PLACES_MAX:] = [f"and {len(places) - PLACES_MAX} more"]
+        fault = f"  <== {self.fault}" if self.fault else ""
+        return f"{' '.join([self.api, *named, *places])} -> {self._outcome()}{fault}"
+
+    def __repr__(self) -> str:
+        return f"<Request of {self.client_id!r}: {self}>"
+
+    def _outcome(self) -> str:
+        closed = self._end is not None and self._end.closed
+        if self._response is None:
+            return "connection closed" if closed else "waiting" if self._end is None else "no response"
+        errors = ", ".join(ErrorCode(code).name for code in dict.fromkeys(self._response.errors)) or "ok"
+        return errors + (
+            "" if self.answered else ", not sent: connection closed" if closed else ", not sent yet"
+        )
+
+
+class Timeline:
+    """The requests and events of one broker, in order."""
+
+    def __init__(self) -> None:
+        self.position = 0  # of the next note
+        self.is_whole = True  # the broker has dropped no note before it was read
+        self._entries: dict[int, Request | Event] = {}  # by the position of the first note
+
+    def extend(self, page: Page) -> None:
+        """Take those notes of a page that are new."""
+        self.is_whole &= page.first <= self.position
+        for position, note in enumerate(page.notes, page.first):
+            if position < self.position:
+                continue
+            self.position = position + 1
+            if isinstance(note, Arrival):
+                self._entries[position] = Request(position, note)
+            elif isinstance(note, Event):
+                self._entries[position] = note
+            elif isinstance(request := self._entries.get(note.request), Request):
+                request.update(note)
+
+    def requests(self, chosen: Filter) -> list[Request]:
+        """Return the requests that a filter chooses."""
+        return [each for each in self._entries.values() if isinstance(each, Request) and each.matches(chosen)]
+
+    def __str__(self) -> str:
+        lines = list(_lines(self._entries.values()))
+        earlier, last = lines[:-LINES_MAX], lines[-LINES_MAX:]
+        marked = [line for line in earlier if line.is_marked][:LINES_MAX]
+        width = max((len(line.client) for line in marked + last), default=0)
+        texts = [line.text(width) for line in marked + last]
+        if len(marked) < len(earlier):
+            texts.insert(len(marked), f"({len(earlier) - len(marked)} lines before this one are left out)")
+        return "\n".join(texts)
+
+
+class _Line:
+    """A line of the printed timeline."""
+
+    def __init__(self, entry: Request | Event) -> None:
+        self.seconds = entry.seconds
+        self.client = "(test)" if isinstance(entry, Event) else entry.client_id or "-"
+        self.words = entry.text if isinstance(entry, Event) else str(entry)
+        self.is_marked = isinstance(entry, Event) or entry.fault is not None
+        self.count = 1
+
+    def text(self, client_width: int) -> str:
+        count = f"  ({self.count} times)" if self.count > 1 else ""
+        return f"{self.seconds:8.3f}  {self.client:<{client_width}}  {self.words}{count}"
+
+
+def _lines(entries: Iterable[Request | Event]) -> Iterator[_Line]:
+    repeatable: dict[tuple[str, str], _Line] = {}  # since the last line that was no routine
+    for entry in entries:
+        line = _Line(entry)
+        if isinstance(entry, Event) or entry.api not in _REPEATED_APIS or entry.fault or entry.error:
+            repeatable.clear()
+        elif (earlier := repeatable.setdefault((line.client, line.words), line)) is not line:
+            earlier.count += 1
+            continue
+        yield line

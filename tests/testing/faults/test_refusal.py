@@ -1,0 +1,41 @@
+"""Every API, in every version, has a place for an error."""
+
+import pytest
+
+from kbroker.errors import ErrorCode
+from kbroker.protocol.codec import decode, encode
+from kbroker.protocol.messages import REQUESTS, RESPONSES
+from kbroker.testing.faults.places import Outline, fields_of
+from kbroker.testing.faults.refusal import Refusal, errors_in
+from kbroker.testing.faults.rules import API_KEYS
+
+FIRST_WITH_ERROR = {"DescribeLogDirs": 3}  # before that Kafka, too, refuses by an empty response
+VALUES = {"string": "name", "int32": 3, "int64": 5, "int8": 1, "uuid": b"a topic's id 16b"}
+
+
+def filled(struct, version):
+    """Return a struct with one element in each of its lists."""
+    values = {}
+    for name, field in fields_of(struct, version).items():
+        if field.type == "array":
+            values[name] = [filled(field.of, version) if isinstance(field.of, type) else VALUES[field.of]]
+        elif field.type in ("string", "uuid"):
+            values[name] = VALUES[field.type]
+    return struct(**values)
+
+
+@pytest.mark.parametrize("api", API_KEYS)
+def test_the_refusal_of_a_request_carries_its_error_in_every_version(api):
+    request, response = REQUESTS[API_KEYS[api]], RESPONSES[API_KEYS[api]]
+    for version in range(FIRST_WITH_ERROR.get(api, request.VALID[0]), request.VALID[1] + 1):
+        for code in (ErrorCode.NOT_COORDINATOR, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
+            outline = Outline(filled(request, version), version, lambda _: "name")
+            refusal = Refusal(code, outline, lambda _: True)
+
+            is_handled = refusal.cut_request()
+            sent = b"".join(encode(refusal.response(None), version))
+
+            assert ({code}, api == "Metadata") == (
+                set(errors_in(decode(response, version, sent))),
+                is_handled,
+            ), version
