@@ -49,7 +49,8 @@ PYTEST := $(BIN)/python -m pytest
 endif
 # The unit tests that `make integration` runs on the build too: the tenth that drives compiled modules hardest,
 # and those of the pytest plug-in, of which one needs Kafka's jars.
-TENTH := tests/test_pytest_plugin.py tests/test_slow_logs.py tests/test_cold_reads.py tests/net tests/replication tests/server/test_large_requests.py
+TENTH := tests/test_pytest_plugin.py tests/testing/faults/test_requests.py tests/testing/faults/test_events.py \
+	tests/test_slow_logs.py tests/test_cold_reads.py tests/net tests/replication tests/server/test_large_requests.py
 # The tenth of the compat scenarios that `make integration` runs on three brokers too: those that meet several brokers.
 CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
 COMPAT_TESTS ?= tests/compat
@@ -87,8 +88,8 @@ integration: $(DEV_STAMP)  ## the compiled build with all clients and faults, th
 		kubernetes-short+containers
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
-	@$(STAGES) --keep-going style+types jars unit unit-image-python aimed many-seeds spec fuzz faults failover compat \
-		compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka image containers kubernetes dist
+	@$(STAGES) --keep-going style+types jars unit unit-image-python aimed many-seeds spec fuzz recipes-and-chaos faults failover \
+		compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka image containers kubernetes dist
 
 style: $(DEV_STAMP)  ## ruff (lint and layout) and the direction of imports
 	$(BIN)/ruff check .
@@ -169,6 +170,11 @@ few-seeds:
 
 many-seeds:
 	@$(MAKE) seeds SEEDS=2000 SIM_LIMIT=7200
+
+# These mostly wait for clients, so more of them run than there are cores.
+recipes-and-chaos: $(DEV_STAMP)
+	KBROKER_RECIPE_ROUNDS=30 KBROKER_CHAOS_SEEDS=100 \
+		$(PYTEST) tests/testing/faults/test_recipes.py tests/testing/faults/test_chaos.py -n 4 $(PYTEST_ARGS)
 
 spec: $(DEV_STAMP)
 	$(BIN)/python -m tests.sim.spec

@@ -135,7 +135,7 @@ def test_first_lines_of_a_client_print_what_they_have_sent(code):
             program.communicate(timeout=LIMIT_S)
 
 
-@pytest.mark.parametrize("text", ["README.md", "docs/testing.md"])
+@pytest.mark.parametrize("text", ["README.md", "docs/testing.md", "docs/faults.md"])
 def test_the_first_test_of_a_text_passes_in_a_folder_of_its_own(text, tmp_path):
     test = re.findall(r"^```python\n(.*?)^```$", (ROOT / text).read_text(), re.DOTALL | re.MULTILINE)[0]
     (tmp_path / "test_first.py").write_text(test)
