@@ -99,7 +99,21 @@ async def consume(
             await read_as_member(reader, group, [topic], where, stop_at_end=stop_at_end)
         else:
             chosen = [(topic, partition) for partition in partitions or known]
-            await assigned(reader, chosen, where or BEGINNING, stop_at_end)
+            if stop_at_end:
+                await _answering_first(reader, chosen, where or BEGINNING)
+            else:
+                await assigned(reader, chosen, where or BEGINNING, stop_at_end)
+
+
+async def _answering_first(reader: Reader, chosen: list[Place], where: Position) -> None:
+    """Read these partitions to their ends. Those that do not answer come last, and may fail then."""
+    from kbroker.client.admin import LATEST, known_offsets
+
+    answering = await known_offsets(reader.cluster, chosen, LATEST)
+    await assigned(reader, [each for each in chosen if each in answering], where, stop_at_end=True)
+    if (missing := [each for each in chosen if each not in answering]) and reader.left != 0:
+        click.echo(f"waiting for partition {', '.join(str(index) for _, index in missing)}", err=True)
+        await assigned(reader, missing, where, stop_at_end=True)
 
 
 async def assigned(reader: Reader, chosen: list[Place], where: Position, stop_at_end: bool) -> None:

@@ -47,6 +47,8 @@ async def list_(session: Session, state: str | None) -> None:
         session.document([dict(zip(names, row, strict=True)) for row in rows])
     else:
         table(["group", "state", "type", "protocol"], rows)
+    if cluster.silent:  # no row can show what is missing
+        raise Failure("the list is incomplete: see kbroker cluster status")
 
 
 @group.command()

@@ -69,6 +69,7 @@ def cli(broker, monkeypatch):
     # nobody sits here who would rather be told than wait; a test of the telling sets its own
     monkeypatch.setattr(connection, "CONNECT_SECONDS_MAX", LIMIT_S)
     monkeypatch.setattr(cluster, "SHORT_WAIT_SECONDS", LIMIT_S)
+    monkeypatch.setattr(cluster, "NEXT_ADDRESS_SECONDS", LIMIT_S)
     monkeypatch.setattr(probe, "STEP_SECONDS_MAX", LIMIT_S)
 
     def run(*args, stdin=b"", code=0):

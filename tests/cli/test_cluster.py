@@ -28,21 +28,27 @@ def test_a_single_broker_has_a_status_for_people_and_for_scripts(cli, process, t
 
 
 def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli, monkeypatch):
-    with Cluster(3) as cluster:
+    with Cluster(3, config={"broker.session.timeout.ms": 2000 * LIMIT_S}) as cluster:
         monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster.bootstrap_servers)
         cli("topic", "create", "safe", "-p", 3, "-r", 3)
         cli("topic", "create", "strict", "-p", 3, "-r", 3, "-c", "min.insync.replicas=3")
+        cli("topic", "create", "single", "-p", 3, "-r", 1)
+        for index in range(3):
+            cli("produce", "single", "-p", index, stdin=b"x\n")
         before = status_when(cli, is_whole)
-        assert ([0, 1, 2], ["strict"]) == (before["voters"], before["fragile_topics"])
+        assert ([0, 1, 2], ["single", "strict"]) == (before["voters"], before["fragile_topics"])
 
         cluster.stop(2)
         during = status_when(cli, lambda found: found["brokers"][2]["state"] == "down")
 
-        assert {("strict", "refuses-writes"), ("safe", "under-replicated")} == {
+        assert {("single", "offline"), ("strict", "refuses-writes"), ("safe", "under-replicated")} == {
             (each["topic"], each["condition"]) for each in during["partitions"]
         }
         assert [False, False, True] == [each["may_stop"] for each in during["brokers"]]
-        assert "refused by strict-0" in cli("cluster", "status", code=1).err
+        assert ", strict-0" in cli("cluster", "status", code=1).err
+        assert "x\nx\n" == cli("consume", "single", "--stop-at-end", "-n", 2).out
+        cli("topic", "delete", "single")
+        status_when(cli, lambda found: "single" not in found["fragile_topics"])
         assert "refuse writes, of strict" in cli("doctor", code=1).out
         assert "no election for safe-" in cli("cluster", "elect-leaders", "safe", code=1).err
 
@@ -51,9 +57,10 @@ def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli,
         assert cli("cluster", "elect-leaders", "-o", "json").json["elected"]
         status_when(cli, lambda found: found["brokers"][2]["leaders"] >= 2)
 
-        monkeypatch.setattr(client, "SHORT_WAIT_SECONDS", 3.0)
+        monkeypatch.setattr(client, "SHORT_WAIT_SECONDS", 2.0)
         cluster.pause(1, 2)  # no majority is left that could fence them
         rows = cli("topic", "describe", "safe").rows
         assert {"-"} == {row[5] for row in rows if row[1] != "0"}
         assert 3 == len(rows)
+        assert "incomplete" in cli("group", "list", code=1).err
         cluster.kill()

@@ -9,7 +9,7 @@ from argparse import Namespace
 from collections.abc import Sequence
 from itertools import groupby
 
-from kbroker.cli.common import Failure, name_silent_brokers
+from kbroker.cli.common import Failure
 from kbroker.cli.fixes import say
 from kbroker.cli.kafka_tools import group_offsets
 from kbroker.cli.kafka_tools.connecting import client_parser, run
@@ -126,7 +126,8 @@ def _check(flags: Namespace, action: str) -> None:
 
 async def _consumer_groups(cluster: Cluster) -> list[ListedGroup]:
     found = await groups.list_groups(cluster)
-    name_silent_brokers(cluster)
+    if cluster.silent:  # as Kafka's tool: --all-groups must not mean some of them
+        raise next(iter(cluster.silent.values()))
     return [each for each in found if each.protocol_type in ("", "consumer")]
 
 
