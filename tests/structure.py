@@ -15,7 +15,7 @@ ROOT = Path(__file__).resolve().parent.parent
 SOURCE = ROOT / "kbroker"
 
 # Folders whose state must have one owner each.
-OWNED = ("storage", "server", "groups", "net", "replication")
+OWNED = ("storage", "server", "groups", "net", "replication", "coordination", "transactions")
 
 MESSAGES = "kbroker.protocol.messages"
 # Variables that hold a message outside the handlers.

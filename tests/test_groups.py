@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.coordination.state_machine_loading import Loading
 from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol
 from kbroker.protocol.messages.offsets import OffsetFetchRequest, OffsetFetchRequestGroup
-from kbroker.replication.state_machine_loading import Loading
 from kbroker.testing import ErrorCode
 from tests.support import raw_groups
 from tests.support.inside import Broker
@@ -49,8 +49,8 @@ def test_groups_resume_after_a_restart(broker, end):
 
 def test_a_start_reads_the_groups_before_anybody_is_served(broker, monkeypatch):
     """Not every client asks again when it is told that they are being read."""
-    monkeypatch.setattr("kbroker.replication.state_machine_loading.SLICE_SECONDS", 0)
-    monkeypatch.setattr("kbroker.replication.state_machine_loading.SLICE_RECORDS", 1)
+    monkeypatch.setattr("kbroker.coordination.state_machine_loading.SLICE_SECONDS", 0)
+    monkeypatch.setattr("kbroker.coordination.state_machine_loading.SLICE_RECORDS", 1)
     monkeypatch.setattr("kbroker.node.node.GROUPS_READ_SECONDS", 60)  # however slow this machine is
     with raw_of(broker) as raw:
         for number in range(100):

@@ -40,7 +40,7 @@ class GroupMetrics:
 
     def render(self) -> Iterator[bytes]:
         """Yield the metrics in parts; none while groups are being loaded."""
-        if self._coordinator.loading:
+        if self._coordinator.shards.loading:
             return
         for _ in self._read_groups():
             yield b""

@@ -57,8 +57,8 @@ class ClusterState:
         self.tombstone_bounds: dict[tuple[UUID, int], c.TombstoneBound] = {}  # by topic id and partition
         self.next_producer_id = 0
         self.next_broker_epoch = 1
-        # Partitions that the groups' topic was created with; 0 without it. Groups would move if later ones counted.
-        self.group_partitions = 0
+        # The partitions that each coordinators' topic had at its first use. Keys would move if later ones counted.
+        self.shard_counts: dict[str, int] = {}
         self.level_in_use = 0  # the highest feature level of any command so far
         # equal sets of replicas are one object: partitions are many, ways to place them few
         self._shared_tuples: dict[tuple[int, ...], tuple[int, ...]] = {}
@@ -157,7 +157,7 @@ class ClusterState:
         named = {(topic.id, index) for topic, index in change.partitions_changed}
         self._raise_to_floors(command.floors, change, named)
         if not command.feature_level and GROUPS_TOPIC in self.topics:  # that version counted at each start
-            self.group_partitions = len(self.topics[GROUPS_TOPIC].partitions)
+            self.shard_counts[GROUPS_TOPIC] = len(self.topics[GROUPS_TOPIC].partitions)
         return broker.epoch
 
     def _fence_broker(self, command: c.FenceBroker, change: Change) -> None:
@@ -278,7 +278,7 @@ class ClusterState:
         self.topics_by_id[topic.id] = topic
         self._remember_collision(topic.name)
         if topic.name == GROUPS_TOPIC:
-            self.group_partitions = len(topic.partitions)
+            self.shard_counts[GROUPS_TOPIC] = len(topic.partitions)
         if configs:
             self.configs[ResourceType.TOPIC, topic.name] = dict(configs)
         change.topics_created.append(topic)
@@ -308,8 +308,7 @@ class ClusterState:
             return KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
         del self.topics[topic.name]
         self._forget_collision(topic.name)
-        if topic.name == GROUPS_TOPIC:
-            self.group_partitions = 0
+        self.shard_counts.pop(topic.name, None)
         self.configs.pop((ResourceType.TOPIC, topic.name), None)
         for index in range(len(topic.partitions)):
             self.tombstone_bounds.pop((topic.id, index), None)
@@ -418,7 +417,7 @@ class ClusterState:
                     key=lambda item: [(type, name or "") for type, name in item[0]],  # no name is empty
                 ),
                 list(self.deleted),
-                self.group_partitions,
+                self.shard_counts.get(GROUPS_TOPIC, 0),
                 self.level_in_use,
                 [
                     (topic.id, index, each.reassignment)
@@ -464,7 +463,8 @@ class ClusterState:
         self.next_producer_id = saved.next_producer_id
         self.next_broker_epoch = saved.next_broker_epoch
         self.deleted = dict.fromkeys(saved.deleted)
-        self.group_partitions = saved.group_partitions or self.group_partitions
+        if saved.group_partitions:
+            self.shard_counts[GROUPS_TOPIC] = saved.group_partitions
         self.level_in_use = saved.level_in_use
         return change
 

@@ -1,4 +1,4 @@
-"""`Upkeep`: the controller's care for partitions: preferred leaders, unclean elections, replicas of the groups' topic.
+"""`Upkeep`: the controller's care for partitions: preferred leaders, unclean elections, replicas of internal topics.
 
 Pure, like the `Controller`. It looks at the partitions only after the state has changed, or when a rebalance is due.
 """
@@ -12,7 +12,7 @@ from kbroker.cluster import features
 from kbroker.cluster.condition import SOUND
 from kbroker.cluster.controller import Decision
 from kbroker.cluster.entities import Change, PartitionState, Topic
-from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.cluster.internal_topics import internal_topics
 from kbroker.cluster.placement import extended
 from kbroker.cluster.reachability import Reachability
 from kbroker.cluster.state import ClusterState
@@ -34,6 +34,7 @@ class Upkeep:
         self._full: set[int] = set()  # brokers whose disks take no writes
         self._paths = Reachability()
         self._weak_topics = WeakTopics(state)
+        self._weak_internal_topics: set[str] = set()  # that a warning has named
 
     def state_changed(self, change: Change) -> None:
         """Look at the partitions again."""
@@ -57,7 +58,7 @@ class Upkeep:
                 self._unclean_elections()
                 or self._leaders_on_full_disks()
                 or self._unreached_leaders()
-                or self._replicas_for_groups()
+                or self._replicas_for_internal_topics()
                 or self._weak_topics.warning(len(self._voters))
             )
             if decision is not None:
@@ -161,13 +162,27 @@ class Upkeep:
             return bool(alive)
         return all(map((partition.condition or SOUND).has_end_of, alive))
 
-    def _replicas_for_groups(self) -> Decision | None:
+    def _replicas_for_internal_topics(self) -> Decision | None:
+        brokers = max(len(self._voters), len(self._state.brokers))
+        for name, wanted in internal_topics(self._settings).items():
+            topic = self._state.topics.get(name)
+            if topic is None:
+                continue
+            if decision := self._more_replicas(topic, min(wanted.replication_factor, brokers)):
+                return decision
+            weak = wanted.replication_factor < 3 <= brokers and len(topic.partitions[0].replicas) < 3
+            if weak and name not in self._weak_internal_topics:
+                self._weak_internal_topics.add(name)
+                event = (
+                    "an internal topic has fewer than three replicas: its coordinators stop with one broker"
+                )
+                cure = f"leave {wanted.replication_option} unset on all brokers; replicas are added then"
+                return Decision(None, event, {"topic": name, "cure": cure}, warning=True)
+        return None
+
+    def _more_replicas(self, topic: Topic, factor: int) -> Decision | None:
         state = self._state
-        topic = state.topics.get(GROUPS_TOPIC)
-        factor = min(
-            self._settings.offsets_topic_replication_factor, max(len(self._voters), len(state.brokers))
-        )
-        if topic is None or len(state.unfenced) < factor:
+        if len(state.unfenced) < factor:
             return None
         moves = [
             c.NewReplicas(topic.id, index, extended(each.replicas, state.unfenced.values(), factor, index))
@@ -176,4 +191,4 @@ class Upkeep:
         ]
         if not moves:
             return None
-        return Decision(c.Reassign(moves), "replicas are added", {"topic": GROUPS_TOPIC, "replicas": factor})
+        return Decision(c.Reassign(moves), "replicas are added", {"topic": topic.name, "replicas": factor})

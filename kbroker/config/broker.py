@@ -483,6 +483,36 @@ class BrokerOptions:
         doc="Codec in which offsets and groups are written: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.",
     )  # fmt: skip
 
+    # Transactions
+    transaction_max_timeout_ms: int = option(
+        "transaction.max.timeout.ms", INT, 900_000, at_least=1,
+        doc="The longest transaction.timeout.ms that a producer may ask for.",
+    )  # fmt: skip
+    transactional_id_expiration_ms: int = option(
+        "transactional.id.expiration.ms", INT, 7 * 24 * 3_600_000, at_least=1,
+        doc="How long a transactional id without an open transaction is kept after its last use.",
+    )  # fmt: skip
+    transaction_remove_expired_transaction_cleanup_interval_ms: int = option(
+        "transaction.remove.expired.transaction.cleanup.interval.ms", INT, 3_600_000, at_least=1,
+        doc="How often transactional ids are checked for expiry.",
+    )  # fmt: skip
+    transaction_state_log_num_partitions: int = option(
+        "transaction.state.log.num.partitions", INT, 50, at_least=1,
+        doc="Partitions of a new __transaction_state.",
+    )  # fmt: skip
+    transaction_state_log_replication_factor: int = option(
+        "transaction.state.log.replication.factor", SHORT, 3, at_least=1,
+        doc="Replicas of __transaction_state; no more than there are brokers.",
+    )  # fmt: skip
+    transaction_state_log_min_isr: int = option(
+        "transaction.state.log.min.isr", INT, 2, at_least=1,
+        doc="min.insync.replicas of a new __transaction_state; at least a majority of its replicas, and at most all.",
+    )  # fmt: skip
+    transaction_state_log_segment_bytes: int = option(
+        "transaction.state.log.segment.bytes", INT, 100 << 20, at_least=1,
+        doc="Segment size of a new __transaction_state.",
+    )  # fmt: skip
+
     # TLS; each also as listener.name.<listener>.<option>
     ssl_client_auth: str = option(
         "ssl.client.auth", STRING, "none", choices=("required", "requested", "none"), dynamic=PER_BROKER,

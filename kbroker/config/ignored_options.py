@@ -233,16 +233,9 @@ share.coordinator.write.timeout.ms|int|5000|1..
 share.coordinator.state.topic.prune.interval.ms|int|300000|1..|i
 share.coordinator.cold.partition.snapshot.interval.ms|int|300000|1..|i
 share.coordinator.cached.buffer.max.bytes|int|1048588|524288..|c
-transaction.state.log.min.isr|int|2|1..
 transaction.state.log.load.buffer.size|int|5242880|1..
-transaction.state.log.replication.factor|short|3|1..
-transaction.state.log.num.partitions|int|50|1..
-transaction.state.log.segment.bytes|int|104857600|1..
 transaction.partition.verification.enable|boolean|true||c
-transactional.id.expiration.ms|int|604800000|1..
-transaction.max.timeout.ms|int|900000|1..
 transaction.abort.timed.out.transaction.cleanup.interval.ms|int|10000|1..
-transaction.remove.expired.transaction.cleanup.interval.ms|int|3600000|1..
 transaction.two.phase.commit.enable|boolean|false
 controller.quorum.voters|list|||
 controller.quorum.bootstrap.servers|list|||

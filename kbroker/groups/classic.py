@@ -16,6 +16,7 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import Any, NamedTuple, Self
 
+from kbroker.coordination.failures import client_error_of
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import (
     Answer,
@@ -41,7 +42,6 @@ from kbroker.groups.events import (
     Write,
     Written,
 )
-from kbroker.groups.failures import client_error_of
 from kbroker.groups.join_phase import JoinPhase
 from kbroker.groups.limits import (
     MEMBER_ID_PREFIX_MAX,

@@ -8,7 +8,7 @@ wire versions.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache, partial
+from functools import partial
 from typing import cast
 from uuid import UUID
 
@@ -16,8 +16,9 @@ from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
 from kbroker.cooperative import RoundRobin, Work, run_now
+from kbroker.coordination.alarms import AlarmOwner, Alarms
+from kbroker.coordination.shards import Shards, spread
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.alarms import AlarmOwner, Alarms
 from kbroker.groups.answers import refusal, reply
 from kbroker.groups.events import (
     Commit,
@@ -55,37 +56,6 @@ FETCHED_PER_SLICE = 1000
 
 MINUTE_MS = 60_000
 
-# Hashes that are remembered, some 10 MB. Those of long ids are not: clients have none, and an id of 32 KB each could fill
-# the memory.
-REMEMBERED_MAX = 65_536
-REMEMBERED_CHARACTERS_MAX = 64
-
-
-def spread(group_id: str) -> int:
-    """Return the hash that picks a group's partition: the absolute value of Java's String.hashCode, over UTF-16
-    units.
-
-    0 for the one value that has no absolute value in Java.
-    """
-    return _remembered(group_id) if len(group_id) <= REMEMBERED_CHARACTERS_MAX else _spread(group_id)
-
-
-def _spread(group_id: str) -> int:
-    value = 0
-    if group_id.isascii():
-        for unit in group_id.encode():
-            value = (31 * value + unit) & 0xFFFFFFFF
-    else:
-        data = group_id.encode("utf-16-be", "surrogatepass")
-        for at in range(0, len(data), 2):
-            value = (31 * value + (data[at] << 8 | data[at + 1])) & 0xFFFFFFFF
-    if value < 1 << 31:
-        return value
-    return (1 << 32) - value if value > 1 << 31 else 0
-
-
-_remembered = lru_cache(maxsize=REMEMBERED_MAX)(_spread)
-
 
 class GroupCoordinator:
     """All groups whose partition is led here. An empty partition costs nothing until a group uses it."""
@@ -102,14 +72,11 @@ class GroupCoordinator:
         random: Random,
         leased: Callable[[], bool] = lambda: True,
     ) -> None:
-        self._leased = leased  # False while the controller may have given this broker's groups to another
         self._settings = settings
         self._state = state
-        self._partitions = partitions
         self._clock = clock
         self._random = random
-        self._stopped = False
-        self._shards: dict[int, GroupShard] = {}
+        self.shards = Shards(GROUPS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased)
         self._to_expire: Iterator[HostedGroup] = iter(())
         self._timer: Timer | None = None
         self._context = GroupContext(
@@ -132,6 +99,9 @@ class GroupCoordinator:
             was_deleted=lambda topic_id: UUID(bytes=topic_id) in state.deleted,
         )
 
+    def _new_shard(self, partition: Partition) -> GroupShard:
+        return GroupShard(partition, self._context)
+
     def _id_of(self, name: str) -> bytes | None:
         topic = self._state.topics.get(name)
         return None if topic is None else topic.id.bytes
@@ -146,112 +116,31 @@ class GroupCoordinator:
 
         Loading goes on in the background.
         """
-        for partition in self._partitions:
-            if partition.tp.topic == GROUPS_TOPIC:
-                self._load_if_led(partition)
+        self.shards.start()
         self._schedule(self._settings.offsets_retention_check_interval_ms * 0.001, self._begin_expiry)
-
-    @property
-    def loading(self) -> bool:
-        """Whether some groups are still being loaded."""
-        return any(shard.error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS for shard in self._shards.values())
 
     def stop(self) -> None:
         """Stop serving, and answer members that wait."""
-        self._stopped = True
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        for index in list(self._shards):
-            self.resign(index)
+        self.shards.stop()
         self._context.alarms.stop()
 
-    def lead(self, partition: Partition) -> None:
-        """Load the groups of a partition that this broker leads now, or leads in a new epoch."""
-        self.resign(partition.tp.partition)
-        shard = self._shards[partition.tp.partition] = GroupShard(partition, self._context)
-        shard.state_log.load()
-
-    def resign(self, index: int) -> None:
-        """Stop serving the groups of a partition."""
-        shard = self._shards.pop(index, None)
-        if shard is not None:
-            shard.end()
-
-    def resign_moved(self, change: Change) -> None:
-        """Stop serving the groups whose leader epoch a change has ended.
-
-        Called before `Replicas` applies the change: a shard whose writes fail first would begin to load again.
-        """
-        if any(topic.name == GROUPS_TOPIC for topic in change.topics_deleted):
-            for index in list(self._shards):
-                self.resign(index)
-        for topic, index in change.partitions_changed:
-            shard = self._shards.get(index) if topic.name == GROUPS_TOPIC else None
-            if shard is not None:
-                view = topic.partitions[index]
-                if view.leader_epoch != shard.epoch or view.leader != shard.state_log.partition.leader:
-                    self.resign(index)
-
     def apply(self, change: Change) -> None:
-        """Load groups and remove offsets after a change of the cluster state. `Replicas` must have applied it before."""
+        """Remove offsets and load groups after a change of the cluster state. `Replicas` must have applied it before."""
         if change.topics_deleted:
             self.topics_deleted(frozenset(topic.name for topic in change.topics_deleted))
-        if self._timer is None:  # before the start, or after the stop
-            return
-        for topic, index in change.partitions_changed:
-            if topic.name == GROUPS_TOPIC:
-                self._load_if_led(self._partitions.if_open(GROUPS_TOPIC, index))
-
-    def _load_if_led(self, partition: Partition | None) -> None:
-        """Load stored groups without waiting for a request: their sessions must end, and ListGroups must name them."""
-        if (
-            partition is not None
-            and partition.is_leader
-            and partition.log.end > partition.log.start
-            and partition.tp.partition not in self._shards
-        ):
-            self.lead(partition)
+        self.shards.load_led(change)
 
     def topics_deleted(self, names: frozenset[str]) -> None:
         """Remove the offsets of deleted topics."""
-        for shard in self._shards.values():
+        for shard in self.shards:
             shard.topics_deleted(names)
 
     def partition_of(self, group_id: str) -> int:
-        """Return the partition that holds a group.
-
-        Partitions that were added to the topic after its creation do not count: groups would move.
-        """
-        return spread(group_id) % (
-            self._state.group_partitions or self._settings.offsets_topic_num_partitions
-        )
-
-    def _serving_shard(self, group_id: str) -> GroupShard:
-        """Return the shard that serves a group. KafkaError for the client if there is none, or not yet."""
-        if self._stopped:
-            raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
-        count = self._state.group_partitions
-        if not count or not self._leased():
-            raise KafkaError(ErrorCode.NOT_COORDINATOR)
-        index = spread(group_id) % count
-        shard = self._shards.get(index)
-        if shard is None:
-            shard = self._open(index)
-        error = shard.error
-        if error:
-            raise KafkaError(error)
-        return shard
-
-    def _open(self, index: int) -> GroupShard:
-        try:
-            partition = self._partitions.get(GROUPS_TOPIC, index)
-        except KafkaError as error:  # said in the log by the partitions
-            raise KafkaError(ErrorCode.NOT_COORDINATOR) from error
-        if partition is None or not partition.is_leader:
-            raise KafkaError(ErrorCode.NOT_COORDINATOR)
-        self.lead(partition)
-        return self._shards[index]
+        """Return the partition that holds a group."""
+        return spread(group_id) % (self.shards.count or self._settings.offsets_topic_num_partitions)
 
     # -- members
 
@@ -263,7 +152,7 @@ class GroupCoordinator:
         try:
             if not group_id:
                 raise KafkaError(ErrorCode.INVALID_GROUP_ID)
-            shard = self._serving_shard(group_id)
+            shard = self.shards.serving(group_id)
         except KafkaError as error:
             return reply(event.to, refusal(event, error.code))
         shard.handle(group_id, event)
@@ -276,7 +165,7 @@ class GroupCoordinator:
         `commit.to(CommitResult)` is called once they are on every in-sync replica, or with the error.
         """
         try:
-            shard = self._serving_shard(group_id)
+            shard = self.shards.serving(group_id)
         except KafkaError as error:
             return reply(commit.to, CommitResult(error.code))
         shard.commit(group_id, commit)
@@ -292,7 +181,7 @@ class GroupCoordinator:
         Yields the number of offsets looked up since the last pause. Commits in between do not change the result.
         """
         try:
-            hosted = self._serving_shard(group_id).groups.get(group_id)
+            hosted = self.shards.serving(group_id).groups.get(group_id)
         except KafkaError as error:
             return FetchedOffsets(error.code, {})
         if hosted is None:
@@ -322,7 +211,7 @@ class GroupCoordinator:
         Commits in between do not change the result.
         """
         try:
-            hosted = self._serving_shard(group_id).groups.get(group_id)
+            hosted = self.shards.serving(group_id).groups.get(group_id)
         except KafkaError:
             return
         if hosted is not None:
@@ -338,7 +227,7 @@ class GroupCoordinator:
         try:
             if not group_id:
                 raise KafkaError(ErrorCode.INVALID_GROUP_ID)
-            shard = self._serving_shard(group_id)
+            shard = self.shards.serving(group_id)
         except KafkaError as error:
             return reply(request.to, DeleteOffsetsResult(error.code))
         shard.delete_offsets(group_id, request)
@@ -363,14 +252,14 @@ class GroupCoordinator:
 
     def _delete(self, group_id: str, deleted: Callable[[str, ErrorCode], None]) -> None:
         try:
-            shard = self._serving_shard(group_id)
+            shard = self.shards.serving(group_id)
         except KafkaError as error:
             return deleted(group_id, error.code)
         shard.delete(group_id, lambda error: deleted(group_id, error))
 
     def list(self) -> tuple[ErrorCode, Iterable[Listed]]:
         """Return all groups, each described when it is reached; an error while some are being loaded."""
-        if self.loading:
+        if self.shards.loading:
             return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []
         groups = list(self.hosted_groups())
         return ErrorCode.NONE, (hosted.group.listed() for hosted in groups if not hosted.gone)
@@ -378,7 +267,7 @@ class GroupCoordinator:
     def describe(self, group_id: str) -> Described:
         """Describe one group."""
         try:
-            hosted = self._serving_shard(group_id).groups.get(group_id)
+            hosted = self.shards.serving(group_id).groups.get(group_id)
         except KafkaError as error:
             return Described(error.code, "")
         if hosted is None:
@@ -387,7 +276,7 @@ class GroupCoordinator:
 
     def hosted_groups(self) -> Iterator[HostedGroup]:
         """Yield the groups of all shards that are loaded."""
-        for shard in self._shards.values():
+        for shard in self.shards:
             yield from shard.groups.values()
 
     # -- expiry of offsets

@@ -11,6 +11,8 @@ from functools import partial
 from typing import Any
 
 from kbroker.cooperative import RoundRobin
+from kbroker.coordination.failures import client_error_of
+from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode
 from kbroker.groups.answers import reply
 from kbroker.groups.committed_offsets import (
@@ -21,9 +23,7 @@ from kbroker.groups.committed_offsets import (
     is_subscribed,
 )
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
-from kbroker.groups.failures import client_error_of
 from kbroker.groups.records import OffsetKeys, Record, offset_value
-from kbroker.replication.state_machine_log import StateMachineLog
 
 # Offsets of one commit that are encoded, or stored, in one slice: a few milliseconds.
 OFFSETS_PER_SLICE = 2000
@@ -163,6 +163,7 @@ class GroupOffsets:
             [(key(topic, partition), offset_value(offset)) for topic, partition, offset in offsets],
             pending.ended,
             pending.committed,
+            divisible=True,
         )
 
     def _commit_in_slices(
@@ -182,7 +183,7 @@ class GroupOffsets:
                 self.discard(pending)
                 reply(commit.to, CommitResult(error))
         if not error:
-            self._log.append(records, pending.ended, pending.committed)
+            self._log.append(records, pending.ended, pending.committed, divisible=True)
 
     def store(self, commit: PendingCommit) -> None:
         """Add the offsets of a commit to the committed ones."""
@@ -260,7 +261,9 @@ class GroupOffsets:
     def remove(self, partitions: Iterable[PartitionKey], done: Callable[[ErrorCode], None]) -> None:
         """Write tombstones for offsets, which are removed from memory once these are committed; then call `done`."""
         partitions = list(partitions)
-        self._log.append(self.tombstones(partitions), done, partial(self._removed, partitions))
+        self._log.append(
+            self.tombstones(partitions), done, partial(self._removed, partitions), divisible=True
+        )
 
     def _removed(self, partitions: list[PartitionKey]) -> None:
         committed = self.committed

@@ -14,9 +14,11 @@ from math import inf
 from typing import NamedTuple
 
 from kbroker.cooperative import RoundRobin
+from kbroker.coordination.alarms import Alarms
+from kbroker.coordination.failures import client_error_of
+from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups import group_logging
-from kbroker.groups.alarms import Alarms
 from kbroker.groups.answers import refusal, reply, unknown_group
 from kbroker.groups.classic import ClassicGroup
 from kbroker.groups.committed_offsets import CommittedOffsets
@@ -38,7 +40,6 @@ from kbroker.groups.events import (
     Write,
     Written,
 )
-from kbroker.groups.failures import client_error_of
 from kbroker.groups.group_offsets import TOMBSTONES_PER_SLICE, GroupOffsets
 from kbroker.groups.limits import GroupLimits
 from kbroker.groups.records import (
@@ -52,7 +53,6 @@ from kbroker.groups.records import (
 from kbroker.observe import logs
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.replication.partition import Partition
-from kbroker.replication.state_machine_log import LogState, StateMachineLog
 from kbroker.seams import Clock, Threads
 from kbroker.turn import Turn
 
@@ -237,15 +237,6 @@ class GroupShard:
             loaders=context.loaders,
             codec=context.codec,
         )
-
-    @property
-    def error(self) -> ErrorCode:
-        """The error for every request; NONE while groups are served."""
-        state = self.state_log.state
-        if state is LogState.SERVING:
-            return ErrorCode.NONE
-        loading = state is LogState.LOADING
-        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if loading else ErrorCode.NOT_COORDINATOR
 
     def end(self) -> None:
         """Stop serving, and tell members that wait to look for the coordinator again."""
@@ -470,7 +461,7 @@ class GroupShard:
                 self._put_back(hosted)
             done(client_error_of(error))
 
-        self.state_log.append(records, removed, _nothing)
+        self.state_log.append(records, removed, _nothing, divisible=True)
 
     def _put_back(self, hosted: HostedGroup) -> None:
         if hosted.group.group_id in self.groups:

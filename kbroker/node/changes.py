@@ -61,7 +61,7 @@ class Changes:
             self._follow_quotas()
         if change.acls_added or change.acls_removed:
             self._follow_acls(change.acls_added, change.acls_removed)
-        services.groups.resign_moved(change)
+        services.groups.shards.resign_moved(change)
         services.partitions.apply(change)
         services.groups.apply(change)
 

@@ -360,7 +360,7 @@ class Node:
 
     async def _wait_for_groups(self) -> None:
         """Wait until small groups are loaded: not every client asks a coordinator again that is still loading."""
-        await waiting.until(self._clock, lambda: not self.groups.loading, GROUPS_READ_SECONDS)
+        await waiting.until(self._clock, lambda: not self.groups.shards.loading, GROUPS_READ_SECONDS)
 
     # -- while it serves
 

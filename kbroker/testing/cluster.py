@@ -263,7 +263,7 @@ class Cluster:
 
     def _partition_of(self, group: str) -> int:
         """Return a group's partition of `__consumer_offsets`, which the first search for a coordinator creates."""
-        from kbroker.groups.coordinator import spread  # with half of the broker's modules
+        from kbroker.coordination.shards import spread  # with half of the broker's modules
 
         until(lambda: leaders.find_coordinator(partial(self._ask, self[self.controller()]), group))
         self._wait_for(

@@ -8,9 +8,10 @@ import pytest
 
 from kbroker.cluster.commands import CreatePartitions, MorePartitions
 from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.coordination.shards import spread
 from kbroker.errors import ErrorCode
 from kbroker.groups import coordinator
-from kbroker.groups.coordinator import FETCHED_PER_SLICE, spread
+from kbroker.groups.coordinator import FETCHED_PER_SLICE
 from kbroker.groups.events import (
     Heartbeat,
     HeartbeatResult,
@@ -542,7 +543,7 @@ def test_groups_without_members_and_offsets_are_removed():
 
 def test_many_kinds_of_damaged_records_make_few_log_lines(house, caplog):
     house.commit("g", {T: 5})
-    [shard] = house.groups._shards.values()
+    [shard] = house.groups.shards
     for number in range(100):
         shard.apply(Unreadable(f"damage of kind {number}"))
     for _ in shard.finish():

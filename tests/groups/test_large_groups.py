@@ -217,7 +217,7 @@ def test_a_removal_that_a_reload_interrupts_is_done_after_it(house):
     committed(house, 10)
     house.delete_topic("t")
 
-    house.groups._shards[0].state_log.read_anew()
+    house.groups.shards.at(0).state_log.read_anew()
     house.settle()
 
     assert [{}] * 10 == [house.committed(f"g{number}") for number in range(10)]
@@ -230,7 +230,7 @@ def test_queued_removals_are_all_done_after_a_reload(house, caplog):
     house.delete_topic("t")
     house.delete_topic("u")
 
-    house.groups._shards[0].state_log.read_anew()
+    house.groups.shards.at(0).state_log.read_anew()
     house.settle()
 
     assert [{}] * 10 == [house.committed(f"g{number}") for number in range(10)]
@@ -335,7 +335,7 @@ def test_a_committed_large_commit_is_seen_whole(house):
     while not answers:
         house.broker.settle()
         house.clock.advance(0)
-    assert house.groups._shards[0].groups["g"].offsets._storing is not None  # not all are stored yet
+    assert house.groups.shards.at(0).groups["g"].offsets._storing is not None  # not all are stored yet
 
     assert {("t", index): 5 for index in range(45)} == house.committed("g")
 

@@ -113,7 +113,7 @@ class GroupHouse:
     def do(self, command: Any) -> Any:
         """Apply a command, and let everybody hear of it."""
         result, change = self.state.apply(command)
-        self.groups.resign_moved(change)
+        self.groups.shards.resign_moved(change)
         self.partitions.apply(change)
         self.groups.apply(change)
         return result

@@ -6,6 +6,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from kbroker.cluster.commands import CreateTopics, NewTopic
+from kbroker.cluster.internal_topics import internal_topics
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cluster.placement import place_in, replicas_max
 from kbroker.config.checks import check_topic
@@ -50,7 +51,7 @@ async def _create_topic_and_answer(services: Services, call: Call, request: Find
     pace = Pace()
     for key in request.coordinator_keys or [request.key]:
         if call.shows(Resource.GROUP, key):
-            await create_groups_topic(services, call)
+            await create_internal_topic(services, call, GROUPS_TOPIC)
             break
         if pace.over():
             await breathe()
@@ -58,42 +59,36 @@ async def _create_topic_and_answer(services: Services, call: Call, request: Find
     return answer if isinstance(answer, FindCoordinatorResponse) else await answer
 
 
-async def create_groups_topic(services: Services, call: Call) -> None:
-    """Create `__consumer_offsets` by the broker's options. If that fails, log why: the client will ask again."""
+async def create_internal_topic(services: Services, call: Call, name: str) -> None:
+    """Create a coordinators' topic by the broker's options. If that fails, log why: the client will ask again."""
     try:
-        [result] = await proposed_briefly(services, CreateTopics([groups_topic(services)]), 1)
+        [result] = await proposed_briefly(services, CreateTopics([_new_topic(services, name)]), 1)
     except KafkaError as error:
         result = error
     # others may have made it meanwhile
     if isinstance(result, KafkaError) and result.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
         services.unsupported_clients.tell(
             call,
-            "topic of the groups not created",
-            topic=GROUPS_TOPIC,
+            "topic of the groups not created" if name == GROUPS_TOPIC else "internal topic not created",
+            topic=name,
             error=str(result),
             cure="start the brokers that are missing; clients ask again by themselves",
         )
 
 
-def groups_topic(services: Services) -> NewTopic:
-    """Return `__consumer_offsets` with Kafka's configs for it, and not more replicas than the cluster has brokers.
+def _new_topic(services: Services, name: str) -> NewTopic:
+    """Return an internal topic with Kafka's configs for it, and not more replicas than the cluster has brokers.
 
     Voters count before they have registered: KafkaError while those that the replicas need are missing.
     """
     settings, state = services.settings, services.cluster.state
+    wanted = internal_topics(settings)[name]
     brokers = max(len(state.brokers), len(settings.cluster.voters) if settings.cluster else 1)
-    replicas = place_in(
-        state,
-        partitions=settings.offsets_topic_num_partitions,
-        replication_factor=min(settings.offsets_topic_replication_factor, replicas_max(state, brokers)),
-        start=services.random.randrange(0, brokers),
-    )
-    configs = {
-        "cleanup.policy": "compact",
-        "compression.type": "producer",
-        "segment.bytes": str(settings.offsets_topic_segment_bytes),
-    }
-    return NewTopic(GROUPS_TOPIC, new_uuid(services.random), replicas, check_topic(settings, configs))
+    factor = min(wanted.replication_factor, replicas_max(state, brokers))
+    start = services.random.randrange(0, brokers)
+    replicas = place_in(state, partitions=wanted.partitions, replication_factor=factor, start=start)
+    configs = check_topic(settings, wanted.configs_for(factor))
+    return NewTopic(name, new_uuid(services.random), replicas, configs)
 
 
 def _answer(

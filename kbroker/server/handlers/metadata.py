@@ -28,7 +28,7 @@ from kbroker.protocol.messages.metadata import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.coordinators import create_groups_topic
+from kbroker.server.handlers.coordinators import create_internal_topic
 from kbroker.server.handlers.shared import (
     OPERATIONS_NOT_ASKED,
     reachable,
@@ -132,7 +132,7 @@ def _is_missing(services: Services, name: str) -> bool:
     """Tell whether a topic does not exist and can be created."""
     return (
         name not in services.cluster.state.topics
-        and (name == GROUPS_TOPIC or name not in INTERNAL_TOPICS)  # nothing writes to the others yet
+        and (name == GROUPS_TOPIC or name not in INTERNAL_TOPICS)  # FindCoordinator creates the others
         and name != CLUSTER_METADATA_TOPIC
         and _why_missing(name) is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     )
@@ -159,7 +159,7 @@ def _why_missing(name: str) -> ErrorCode:
 
 async def _create(services: Services, call: Call, missing: list[str]) -> dict[str, KafkaError]:
     if GROUPS_TOPIC in missing:
-        await create_groups_topic(services, call)  # with configs of its own
+        await create_internal_topic(services, call, GROUPS_TOPIC)  # with configs of its own
     return await auto_create(services, call, [name for name in missing if name != GROUPS_TOPIC])
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from kbroker.groups.alarms import HEAP_TIDY_MIN, Alarms
+from kbroker.coordination.alarms import HEAP_TIDY_MIN, Alarms
 from tests.support.storage import ManualClock
 
 

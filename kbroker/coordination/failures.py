@@ -1,4 +1,4 @@
-"""Translate errors of the log into those that clients of a group get: find the coordinator again, or just retry."""
+"""Translate errors of the log into those that clients of a coordinator get: find the coordinator again, or just retry."""
 
 from __future__ import annotations
 

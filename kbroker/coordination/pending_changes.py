@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from kbroker.coordination.record_building import Record
 from kbroker.errors import ErrorCode
 from kbroker.observe import logs
-from kbroker.replication.record_building import Record
 
 logger = logs.get_logger("replication")
 
@@ -15,12 +15,17 @@ logger = logs.get_logger("replication")
 class PendingChange:
     """Records of one change, with the callbacks for its outcome."""
 
-    __slots__ = ("answered", "committed", "done", "error", "in_log", "over", "records")
+    __slots__ = ("answered", "committed", "divisible", "done", "error", "in_log", "over", "records")
 
     def __init__(
-        self, records: Sequence[Record], done: Callable[[ErrorCode], None], committed: Callable[[], None]
+        self,
+        records: Sequence[Record],
+        done: Callable[[ErrorCode], None],
+        committed: Callable[[], None],
+        divisible: bool,
     ) -> None:
         self.records = records
+        self.divisible = divisible  # each record is right without the others
         self.done = done
         self.committed = committed
         self.answered = False

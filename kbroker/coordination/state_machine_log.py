@@ -4,8 +4,10 @@ Knows records as bytes; their meaning is the `StateMachine`'s. A change is appli
 of the log. A write that fails therefore leaves nothing to take back: memory holds what a restart would read. A change
 that takes longer than its timeout is answered REQUEST_TIMED_OUT and still applied if it is committed later.
 
-Reloads the state when memory and log may differ: after a change that was written only in part, or that failed after
-its caller had been told REQUEST_TIMED_OUT.
+A change is one batch, so it is committed whole or not at all. Only a change that is declared divisible may be larger.
+
+Reloads the state when memory and log may differ: after a divisible change that was written only in part, or a change
+that failed after its caller had been told REQUEST_TIMED_OUT.
 """
 
 from __future__ import annotations
@@ -16,15 +18,15 @@ from enum import Enum
 from functools import partial
 
 from kbroker.cooperative import RoundRobin
+from kbroker.coordination.pending_changes import PendingChange, SentChanges
+from kbroker.coordination.record_building import RECORD_OVERHEAD_MAX, Record, build
+from kbroker.coordination.state_machine_loading import Loading, StateMachine
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.protocol import compression
 from kbroker.protocol.records import HEADER_BYTES, RecordBatch
 from kbroker.replication.partition import COMMITTED, Partition
-from kbroker.replication.pending_changes import PendingChange, SentChanges
-from kbroker.replication.record_building import RECORD_OVERHEAD_MAX, Record, build
-from kbroker.replication.state_machine_loading import Loading, StateMachine
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.turn import Turn
 
@@ -165,15 +167,19 @@ class StateMachineLog:
         records: Sequence[Record],
         done: Callable[[ErrorCode], None],
         committed: Callable[[], None],
+        *,
+        divisible: bool = False,
     ) -> None:
         """Write records to the log, together with all other changes of this turn.
 
         `committed()` is called once they are committed, in the order of the log. `done` is called once: with NONE
         after that, or with the error that ended the wait: REQUEST_TIMED_OUT (they may still be committed),
-        MESSAGE_TOO_LARGE (one record is larger than the topic's max.message.bytes or segment), or the partition's
-        error.
+        MESSAGE_TOO_LARGE (they are larger than the topic's max.message.bytes or segment), or the partition's error.
+        `divisible`: each record is right without the others, so records that fit no batch together may take several.
         """
-        change = PendingChange(records, done, committed)
+        self._add(PendingChange(records, done, committed, divisible))
+
+    def _add(self, change: PendingChange) -> None:
         if self.state is not LogState.SERVING:
             return change.answer(ErrorCode.NOT_COORDINATOR)
         self._waiting.append(change)
@@ -218,16 +224,16 @@ class StateMachineLog:
                 len(key) + (0 if value is None else len(value)) + RECORD_OVERHEAD_MAX
                 for key, value in change.records
             ]
-            if max(sizes, default=0) > room:
+            total = sum(sizes)
+            if total > room and (not change.divisible or max(sizes) > room):
                 change.answer(ErrorCode.MESSAGE_TOO_LARGE)
                 continue
-            total = sum(sizes)
             if size + total <= room:
                 records += change.records
                 size += total
             else:
                 for number, (record, bytes_) in enumerate(zip(change.records, sizes, strict=True)):
-                    if size + bytes_ > room:
+                    if size + (total if not number and total <= room else bytes_) > room:
                         if number:
                             parts.append(change)
                         self._append_batch(records, changes, parts)

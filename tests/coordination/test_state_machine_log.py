@@ -8,13 +8,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from kbroker.coordination import state_machine_loading, state_machine_log
+from kbroker.coordination.record_building import build
+from kbroker.coordination.state_machine_loading import SLICE_RECORDS
+from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode
 from kbroker.protocol import compression
 from kbroker.protocol.records import Record, RecordBatch, build_batch, record
-from kbroker.replication import state_machine_loading, state_machine_log
-from kbroker.replication.record_building import build
-from kbroker.replication.state_machine_loading import SLICE_RECORDS
-from kbroker.replication.state_machine_log import LogState, StateMachineLog
 from tests.support import compacting
 from tests.support.partitions import Stand
 from tests.support.storage import ManualClock, config
@@ -78,7 +78,7 @@ class Bench:
                 return
             self.stand.clock.advance(0)
 
-    def put(self, name, *records):
+    def put(self, name, *records, divisible=True):
         """Append; under `name` its answer will be noted, and the rows change when it counts."""
 
         def done(error):
@@ -89,7 +89,7 @@ class Bench:
             for each in records:
                 self.table.apply(each)
 
-        self.state_log.append(list(records), done, committed)
+        self.state_log.append(list(records), done, committed, divisible=divisible)
 
     def reread(self):
         """Return the state that another state machine loads from the same log."""
@@ -110,6 +110,26 @@ def test_changes_of_one_turn_are_one_batch():
     assert {"a": ErrorCode.NONE, "b": ErrorCode.NONE} == bench.answers
     assert [3] == [batch.count for batch in bench.stand.batches()]
     assert {b"k": b"3", b"l": b"2"} == bench.table.rows == bench.reread()
+
+
+@pytest.mark.parametrize("divisible", [False, True])
+def test_a_change_that_fits_a_batch_is_never_split(divisible):
+    bench = Bench(max_message_bytes=250)
+    bench.put("a", (b"a", b"x" * 50))
+    bench.put("b", (b"b", b"x" * 50), (b"c", b"x" * 50), divisible=divisible)
+    bench.settle()
+
+    assert [1, 2] == [batch.count for batch in bench.stand.batches()]
+
+
+def test_a_change_that_fits_no_batch_is_refused_unless_it_is_divisible():
+    bench = Bench(max_message_bytes=200)
+    bench.put("whole", (b"a", b"x" * 50), (b"b", b"x" * 50), divisible=False)
+    bench.put("divisible", (b"c", b"x" * 50), (b"d", b"x" * 50))
+    bench.settle()
+
+    assert {"whole": ErrorCode.MESSAGE_TOO_LARGE, "divisible": ErrorCode.NONE} == bench.answers
+    assert {b"c", b"d"} == bench.reread().keys()
 
 
 def test_very_many_records_are_written_a_batch_in_each_turn(monkeypatch):

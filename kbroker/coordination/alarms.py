@@ -1,6 +1,6 @@
-"""`Alarms`: calls each group at the time that it asks for, with one timer for all. Moving an alarm to a later time is free.
+"""`Alarms`: calls each owner at the time that it asks for, with one timer for all. Moving an alarm to a later time is free.
 
-Knows nothing of groups but that they have an alarm. An outdated heap entry stays until its time comes, or until most
+Knows nothing of owners but that they have an alarm. An outdated heap entry stays until its time comes, or until most
 entries are outdated.
 """
 

@@ -1,0 +1,47 @@
+"""The table of the internal topics that coordinators write: their partitions, replicas and configs by the options."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.config import Settings
+
+
+class InternalTopic(NamedTuple):
+    """The options for one internal topic."""
+
+    partitions: int
+    replication_factor: int  # where the cluster has so many brokers
+    replication_option: str
+    configs: dict[str, str]
+    min_insync_replicas: int = 1
+
+    def configs_for(self, replicas: int) -> dict[str, str]:
+        """Return the topic's configs. `min.insync.replicas` stays a majority unless its option asks for more."""
+        least = min(self.min_insync_replicas, replicas)
+        return self.configs | ({"min.insync.replicas": str(least)} if least > replicas // 2 + 1 else {})
+
+
+def internal_topics(settings: Settings) -> dict[str, InternalTopic]:
+    """Return the topics by name."""
+    return {
+        GROUPS_TOPIC: InternalTopic(
+            settings.offsets_topic_num_partitions,
+            settings.offsets_topic_replication_factor,
+            "offsets.topic.replication.factor",
+            _compacted(settings.offsets_topic_segment_bytes) | {"compression.type": "producer"},
+        ),
+        TRANSACTIONS_TOPIC: InternalTopic(
+            settings.transaction_state_log_num_partitions,
+            settings.transaction_state_log_replication_factor,
+            "transaction.state.log.replication.factor",
+            _compacted(settings.transaction_state_log_segment_bytes)
+            | {"compression.type": "uncompressed", "unclean.leader.election.enable": "false"},
+            settings.transaction_state_log_min_isr,
+        ),
+    }
+
+
+def _compacted(segment_bytes: int) -> dict[str, str]:
+    return {"cleanup.policy": "compact", "segment.bytes": str(segment_bytes)}

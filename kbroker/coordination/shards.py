@@ -1,0 +1,180 @@
+"""`Shards`: the partitions of an internal topic that this broker leads, each with the state that its log holds.
+
+Finds the shard of a key, loads a shard when its partition is led here, and ends it with the leader epoch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import lru_cache
+from typing import Generic, Protocol, TypeVar
+
+from kbroker.cluster.state import Change, ClusterState
+from kbroker.coordination.state_machine_log import LogState, StateMachineLog
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.replication.partition import Partition
+from kbroker.replication.replicas import Replicas
+
+# Hashes that are remembered, some 10 MB. Those of long keys are not: clients have none, and a key of 32 KB each could fill
+# the memory.
+REMEMBERED_MAX = 65_536
+REMEMBERED_CHARACTERS_MAX = 64
+
+
+class Shard(Protocol):
+    """The state that one partition holds, in one leader epoch."""
+
+    epoch: int
+    state_log: StateMachineLog
+
+    def end(self) -> None:
+        """Stop serving, and answer all who wait."""
+
+
+S = TypeVar("S", bound=Shard)
+
+
+class Shards(Generic[S]):
+    """The shards of one internal topic. An empty partition costs nothing until a key uses it."""
+
+    def __init__(
+        self,
+        topic: str,
+        new_shard: Callable[[Partition], S],
+        *,
+        state: ClusterState,
+        partitions: Replicas,
+        leased: Callable[
+            [], bool
+        ],  # False while the controller may have given the partitions to another broker
+    ) -> None:
+        self._topic = topic
+        self._new_shard = new_shard
+        self._state = state
+        self._partitions = partitions
+        self._leased = leased
+        self._led: dict[int, S] = {}
+        self._started = self._stopped = False
+        self._known_count = 0
+
+    def __iter__(self) -> Iterator[S]:
+        return iter(list(self._led.values()))
+
+    @property
+    def count(self) -> int:
+        """The partitions over which keys are spread; 0 while the topic is not in use."""
+        return self._state.shard_counts.get(self._topic, 0)
+
+    @property
+    def loading(self) -> bool:
+        """Whether some shards are still being loaded."""
+        return any(shard.state_log.state is LogState.LOADING for shard in self._led.values())
+
+    def serving(self, key: str) -> S:
+        """Return the shard that serves a key. KafkaError for the client if there is none here, or not yet."""
+        return self.at(spread(key) % (self.count or 1))
+
+    def at(self, index: int) -> S:
+        """Return the shard of a partition, as `serving` does."""
+        if self._stopped:
+            raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        if self._topic not in self._state.shard_counts or not self._leased():
+            raise KafkaError(ErrorCode.NOT_COORDINATOR)
+        shard = self._led.get(index)
+        if shard is None:
+            shard = self._open(index)
+        state = shard.state_log.state
+        if state is not LogState.SERVING:
+            loading = state is LogState.LOADING
+            raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if loading else ErrorCode.NOT_COORDINATOR)
+        return shard
+
+    def start(self) -> None:
+        """Load the shards that are stored here, in the background."""
+        self._started, self._known_count = True, self.count
+        for partition in self._partitions:
+            if partition.tp.topic == self._topic:
+                self._load_if_led(partition)
+
+    def stop(self) -> None:
+        """End all shards, and serve no more."""
+        self._started, self._stopped = False, True
+        self._resign_all()
+
+    def resign_moved(self, change: Change) -> None:
+        """End the shards whose leader epoch a change has ended.
+
+        Called before `Replicas` applies the change: a shard whose writes fail first would begin to load again.
+        """
+        if any(topic.name == self._topic for topic in change.topics_deleted):
+            self._resign_all()
+        for topic, index in change.partitions_changed:
+            shard = self._led.get(index) if topic.name == self._topic else None
+            if shard is not None:
+                view = topic.partitions[index]
+                if view.leader_epoch != shard.epoch or view.leader != shard.state_log.partition.leader:
+                    self._led.pop(index).end()
+
+    def load_led(self, change: Change) -> None:
+        """Load the shards that a change has brought here. `Replicas` must have applied it before."""
+        if not self._started:
+            return
+        if self.count != self._known_count:
+            return self.start()
+        for topic, index in change.partitions_changed:
+            if topic.name == self._topic:
+                self._load_if_led(self._partitions.if_open(self._topic, index))
+
+    def _load_if_led(self, partition: Partition | None) -> None:
+        """Load stored state without waiting for a request: its time-outs must run, and listings must name it."""
+        if (
+            self.count
+            and partition is not None
+            and partition.is_leader
+            and partition.log.end > partition.log.start
+            and partition.tp.partition not in self._led
+        ):
+            self._load(partition)
+
+    def _open(self, index: int) -> S:
+        try:
+            partition = self._partitions.get(self._topic, index)
+        except KafkaError as error:  # said in the log by the partitions
+            raise KafkaError(ErrorCode.NOT_COORDINATOR) from error
+        if partition is None or not partition.is_leader:
+            raise KafkaError(ErrorCode.NOT_COORDINATOR)
+        return self._load(partition)
+
+    def _load(self, partition: Partition) -> S:
+        shard = self._led[partition.tp.partition] = self._new_shard(partition)
+        shard.state_log.load()
+        return shard
+
+    def _resign_all(self) -> None:
+        while self._led:
+            self._led.popitem()[1].end()
+
+
+def spread(key: str) -> int:
+    """Return the hash that picks a key's partition: the absolute value of Java's String.hashCode, over UTF-16 units.
+
+    0 for the one value that has no absolute value in Java.
+    """
+    return _remembered(key) if len(key) <= REMEMBERED_CHARACTERS_MAX else _spread(key)
+
+
+def _spread(key: str) -> int:
+    value = 0
+    if key.isascii():
+        for unit in key.encode():
+            value = (31 * value + unit) & 0xFFFFFFFF
+    else:
+        data = key.encode("utf-16-be", "surrogatepass")
+        for at in range(0, len(data), 2):
+            value = (31 * value + (data[at] << 8 | data[at + 1])) & 0xFFFFFFFF
+    if value < 1 << 31:
+        return value
+    return (1 << 32) - value if value > 1 << 31 else 0
+
+
+_remembered = lru_cache(maxsize=REMEMBERED_MAX)(_spread)
