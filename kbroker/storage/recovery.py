@@ -17,6 +17,7 @@ from kbroker.storage.index import OffsetIndex, TimeIndex
 from kbroker.storage.scan import SLICE_BYTES
 from kbroker.storage.segment import (
     ABORTED,
+    ABORTED_CHECKSUMS,
     CLEANED,
     DELETED,
     GAP_IN_SEGMENT_MAX,
@@ -48,6 +49,7 @@ class RecoveredLog:
     lost: bool = False  # something below the recovery point is gone or damaged
     snapshot: int = -1  # offset of the newest producer snapshot; -1: none
     aborted: list[int] = field(default_factory=list)  # offsets in the names of its `.txnindex` files
+    had_aborted: bool = False  # the checksums of these files are there
     markers: bool = False  # transactions end, or go on, in the checked batches
 
 
@@ -177,7 +179,12 @@ def find_segments(disk: Disk, folder: str, config: TopicConfig, *, known: int = 
         empty.remove()  # of a roll that failed: no hole
         segments.remove(empty)
     snapshots, aborted = (_offsets(names, suffix) for suffix in (SNAPSHOT, ABORTED))
-    return RecoveredLog(segments, snapshot=snapshots[-1] if snapshots else -1, aborted=aborted)
+    return RecoveredLog(
+        segments,
+        snapshot=snapshots[-1] if snapshots else -1,
+        aborted=aborted,
+        had_aborted=ABORTED_CHECKSUMS in names,
+    )
 
 
 def _offsets(names: list[str], suffix: str) -> list[int]:

@@ -26,6 +26,7 @@ DELETED = ".deleted"
 CLEANED = ".cleaned"
 STRAY = "-stray"
 ABORTED = ".txnindex"
+ABORTED_CHECKSUMS = "aborted-checksums"  # one file in a partition's folder, for all of these
 SNAPSHOT = ".snapshot"
 # of a first batch without one: older than anything, so that every append looks at the clock
 NO_TIMESTAMP = -(2**62)

@@ -9,6 +9,7 @@ import pytest
 
 from kbroker.errors import KafkaError
 from kbroker.protocol.records import split_batches
+from kbroker.storage.checkpoints import replace_file
 from kbroker.storage.derived import transaction_files
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segment import OFFSET_MAX
@@ -178,11 +179,30 @@ def test_lost_indexes_are_made_anew(clean, segment_bytes):
     assert lost == {path: raw for path, raw in indexes(start.disk).items() if raw}
 
 
+@pytest.mark.parametrize("clean", [True, False], ids=["stopped", "crashed"])
+@pytest.mark.parametrize("segment_bytes", [160, 1 << 20])
+@pytest.mark.parametrize("damage", ["removed", "last entry lost", "other producer", "checksums zeroed"])
+def test_damage_that_leaves_a_valid_index_is_found_by_its_checksum(damage, clean, segment_bytes):
+    start = Start(segment_bytes=segment_bytes)
+    mixed(start.writer)
+    start = start.again()
+    path, raw = max((path, raw) for path, raw in indexes(start.disk).items() if raw)
+    if damage == "checksums zeroed":
+        path, raw = f"{FOLDER}/aborted-checksums", bytes(24)
+    start.disk.remove(path)
+    if damage != "removed":
+        changed = {"last entry lost": raw[:-34], "other producer": raw[:9] + b"\x09" + raw[10:]}
+        replace_file(start.disk, path, changed.get(damage, raw), fsync=True)
+    start.disk.sync_dir(FOLDER)
+
+    assert MIXED == start.again(clean=clean).known()
+
+
 def test_of_a_large_log_only_the_newest_segments_are_read_for_lost_indexes(monkeypatch):
     start = Start(segment_bytes=160)
     mixed(start.writer)
     start = start.again()
-    for path in indexes(start.disk):
+    for path in (*indexes(start.disk), f"{FOLDER}/aborted-checksums"):  # Apache Kafka writes no checksums
         start.disk.remove(path)
     start.disk.sync_dir(FOLDER)
     newest = sum(segment.size for segment in start.log.segments[-2:])

@@ -14,6 +14,8 @@ from itertools import repeat
 from operator import lt
 from typing import NamedTuple
 
+from kbroker.protocol.crc import crc32c
+
 _ENTRY = struct.Struct(">hqqqq")
 ENTRY_SIZE = _ENTRY.size
 _VERSION = 0
@@ -70,6 +72,10 @@ class AbortedIndex:
     def encode(self) -> bytes:
         """Return the content of a `.txnindex` file."""
         return b"".join(map(_ENTRY.pack, repeat(_VERSION, len(self)), *self._columns()))
+
+    def checksum(self) -> int:
+        """Return a CRC of all entries; 0 without any."""
+        return crc32c(b"".join([numbers.tobytes() for numbers in self._columns()]))
 
     def __len__(self) -> int:
         return len(self._markers)

@@ -92,7 +92,7 @@ class DerivedState:
             states = self._producers or ProducerStates()
             noted = states.begun(), states.have_ended
         begun, have_ended = noted
-        if begun or have_ended or found.aborted or found.markers:
+        if begun or have_ended or found.aborted or found.had_aborted or found.markers:
             compacted = compacted or self._folder.tp in self._folder.context.compacted.offsets
             loading = self._transaction_files(end).load(
                 found.aborted, begun, start=start, trusted=trusted, compacted=compacted
@@ -194,7 +194,7 @@ class DerivedState:
     def keep_aborted(self, first: int, after: int, markers: list[int]) -> None:
         """Forget the aborted transactions from offset `first` to below `after` whose marker compaction has dropped."""
         if self.transactions is not None:
-            self.transactions.aborted.keep(first, after, frozenset(markers))
+            self.transactions.compacted(first, after, frozenset(markers))
 
     def expire_producers(self, now_ms: int) -> None:
         """Forget the producers that have been idle for `producer.id.expiration.ms`."""

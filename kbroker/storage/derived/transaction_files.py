@@ -2,10 +2,14 @@
 
 Truth is the `.log` files. What lies below a log's recovery point was synced with its `.txnindex` files, and is believed;
 what lies beyond is read from the batches again, and so is whatever a damaged file would have said.
+
+Kafka's `.txnindex` has no checksum, and a lost entry would show aborted records. So the file `aborted-checksums` has one
+for each segment with entries: its base offset and `AbortedIndex.checksum`. Where the two differ, the segment is read.
 """
 
 from __future__ import annotations
 
+from struct import Struct, error
 from typing import TYPE_CHECKING
 
 from kbroker.cooperative import Work
@@ -17,7 +21,7 @@ from kbroker.storage.checkpoints import replace_file
 from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
 from kbroker.storage.derived.transactions import Transactions
 from kbroker.storage.scan import SLICE_BYTES
-from kbroker.storage.segment import ABORTED, Segment, segment_name
+from kbroker.storage.segment import ABORTED, ABORTED_CHECKSUMS, Segment, segment_name
 
 if TYPE_CHECKING:
     from kbroker.seams import File
@@ -30,6 +34,8 @@ logger = logs.get_logger("storage")
 # Of a log whose files of aborted transactions may be lost: some thousand batches. What lies before is believed to hold no
 # aborted transaction, as Kafka believes it of the whole log.
 LOOKED_THROUGH_BYTES_MAX = 16 << 20
+
+_CHECKSUM = Struct(">qI")
 
 
 class TransactionFiles:
@@ -57,7 +63,10 @@ class TransactionFiles:
             if self._disk.exists(self._path(base)):  # recovery may have taken its segment out
                 files[base] = self._read(base)
                 yield 0
-        if not files:
+        checksums = self._read_checksums()
+        differing = [] if checksums is None else self._differing(files, checksums)
+        files |= dict.fromkeys(differing)
+        if not files and checksums is None:
             files = self._missing()
         index = AbortedIndex()
         for each in files.values():
@@ -81,8 +90,36 @@ class TransactionFiles:
         else:
             transactions = Transactions(begun)
         self._correct(index, files, trusted)
-        transactions.take_index(index, saved_to=trusted, unsaved=stale or index.last_marker >= trusted)
+        lacks_checksums = bool(index) if checksums is None else bool(differing)
+        unsaved = stale or index.last_marker >= trusted or lacks_checksums
+        transactions.take_index(index, saved_to=trusted, unsaved=unsaved)
         return transactions
+
+    def _read_checksums(self) -> dict[int, int] | None:
+        """Return the checksums by base offset. None if their file is missing or cut off: the indexes are believed then."""
+        try:
+            return dict(_CHECKSUM.iter_unpack(self._disk.read(f"{self._folder.path}/{ABORTED_CHECKSUMS}")))
+        except (FileNotFoundError, error):
+            return None
+
+    def _differing(self, files: dict[int, AbortedIndex | None], checksums: dict[int, int]) -> list[int]:
+        """Return the segments whose index is not the one that was saved last: by damage, or by a crash in between."""
+        indexes = ((each.base, files.get(each.base) or AbortedIndex()) for each in self._segments.all)
+        return [base for base, index in indexes if index.checksum() != checksums.get(base, 0)]
+
+    def _save_checksums(self, index: AbortedIndex) -> File:
+        """Write the checksums in place: a torn file only makes the next start read some segments."""
+        parts = (
+            (each.base, index.between(each.base, self._end_of(at)))
+            for at, each in enumerate(self._segments.all)
+        )
+        file = self._disk.open(f"{self._folder.path}/{ABORTED_CHECKSUMS}", create=True)
+        try:
+            file.truncate(0)
+            file.append([b"".join(_CHECKSUM.pack(base, part.checksum()) for base, part in parts if part)])
+        finally:
+            file.close()
+        return file
 
     def _missing(self) -> dict[int, AbortedIndex | None]:
         """Return the newest segments as if their `.txnindex` files were damaged, as many as are read in a moment.
@@ -141,6 +178,10 @@ class TransactionFiles:
                 finally:
                     file.close()
                 written.append(file)
+        had_checksums = disk.exists(f"{self._folder.path}/{ABORTED_CHECKSUMS}")
+        if index or had_checksums:
+            names_new |= not had_checksums
+            written.append(self._save_checksums(index))
         transactions.index_saved(self._end, names_new=names_new)
         return written
 

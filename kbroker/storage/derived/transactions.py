@@ -92,6 +92,11 @@ class Transactions:
         self.saved_to, self.unsaved = end, False
         self.names_new |= names_new
 
+    def compacted(self, first: int, after: int, markers: frozenset[int]) -> None:
+        """Keep only these markers from offset `first` to below `after`. Compaction has written their segment's file."""
+        self.unsaved |= bool(self.aborted.between(first, after))  # its checksum
+        self.aborted.keep(first, after, markers)
+
     def names_saved(self) -> bool:
         """Take note that the names of new files are about to be synced. False: there are none."""
         names_new, self.names_new = self.names_new, False
