@@ -51,7 +51,7 @@ def test_a_start_reads_the_groups_before_anybody_is_served(broker, monkeypatch):
     """Not every client asks again when it is told that they are being read."""
     monkeypatch.setattr("kbroker.coordination.state_machine_loading.SLICE_SECONDS", 0)
     monkeypatch.setattr("kbroker.coordination.state_machine_loading.SLICE_RECORDS", 1)
-    monkeypatch.setattr("kbroker.node.node.GROUPS_READ_SECONDS", 60)  # however slow this machine is
+    monkeypatch.setattr("kbroker.node.node.LOAD_SECONDS", 60)  # however slow this machine is
     with raw_of(broker) as raw:
         for number in range(100):
             raw_groups.commit(raw, "simple", {T: number})
@@ -66,7 +66,7 @@ def test_a_start_reads_the_groups_before_anybody_is_served(broker, monkeypatch):
 def test_a_start_does_not_wait_for_ever_for_groups(broker, monkeypatch):
     with raw_of(broker) as raw:
         raw_groups.commit(raw, "simple", {T: 1})
-    monkeypatch.setattr("kbroker.node.node.GROUPS_READ_SECONDS", 0.01)
+    monkeypatch.setattr("kbroker.node.node.LOAD_SECONDS", 0.01)
     monkeypatch.setattr(Loading, "start", lambda loading: None)
 
     broker.restart()

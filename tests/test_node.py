@@ -25,8 +25,8 @@ from kbroker.cluster.commands import (
 )
 from kbroker.config import ResourceType, Settings
 from kbroker.config.alter import SET, ConfigOp
+from kbroker.coordination.shards import Shards
 from kbroker.errors import DiskFailed, ErrorCode, KafkaError, StartError
-from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import TopicPartition
 from kbroker.net.buffers import OWN_LIMIT_MIN
 from kbroker.net.listening import listen
@@ -517,7 +517,7 @@ async def test_a_port_in_use_ends_the_start_before_the_disk_is_touched(lives, di
         (Changes, "load_configs"),
         (startup, "open_partitions"),
         (startup, "register"),
-        (Node, "_wait_for_groups"),
+        (Node, "_wait_for_coordinators"),
     ],
 )
 async def test_a_start_that_fails_half_way_closes_what_it_opened(lives, disk, monkeypatch, owner, step):
@@ -652,17 +652,17 @@ async def test_the_metadata_file_of_a_partition_is_read_once(lives, disk, monkey
 async def test_a_start_waits_for_groups_to_load_up_to_a_limit(lives, monkeypatch):
     asked = []
 
-    def loading(_: GroupCoordinator) -> bool:
+    def loading(_: Shards) -> bool:
         asked.append(True)
         return len(asked) < 3 or endless
 
-    monkeypatch.setattr(GroupCoordinator, "loading", property(loading))
+    monkeypatch.setattr(Shards, "loading", property(loading))
     endless = False
     await lives(log_dirs="/one").start()
-    assert 3 == len(asked)
+    assert 4 == len(asked)  # the last time, those of transactions too
 
     endless = True
-    monkeypatch.setattr("kbroker.node.node.GROUPS_READ_SECONDS", 0.05)
+    monkeypatch.setattr("kbroker.node.node.LOAD_SECONDS", 0.05)
     await lives(log_dirs="/other").start()
 
 

@@ -15,6 +15,7 @@ from kbroker.admin.cluster_metrics import cluster_metrics
 from kbroker.admin.group_metrics import GroupMetrics
 from kbroker.admin.partition_metrics import PartitionMetrics
 from kbroker.admin.sources import Sources
+from kbroker.cooperative import Pace
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import render, render_histograms, render_labelled
@@ -24,6 +25,8 @@ from kbroker.protocol.messages import APIS
 from kbroker.seams import Disk
 from kbroker.server.request_meters import RequestMeters
 from kbroker.storage.health import DirectoryHealth
+from kbroker.transactions.coordinator import TransactionCoordinator
+from kbroker.transactions.machine import Status
 
 # These series begin at 0, since Prometheus sees no increase in the first value of a series, and an alert watches them.
 WATCHED_ERRORS = [
@@ -57,6 +60,7 @@ def broker_metrics(sources: Sources) -> Iterator[bytes]:
     partitions, groups = PartitionMetrics(sources.services), GroupMetrics(sources.services)
     yield from partitions.render()
     yield from groups.render()
+    yield from _transactions(sources.services.transactions)
     yield render_labelled(m.TRUNCATED, partitions.truncated | groups.truncated)
 
 
@@ -69,6 +73,18 @@ def _requests(requests: RequestMeters) -> Iterator[bytes]:
             errors[api, ErrorCode(code).name] = count
     yield render_labelled(m.REQUEST_ERRORS, errors)
     yield from render_histograms(m.REQUEST_DURATION, {api: meter.durations for api, meter in meters.items()})
+
+
+def _transactions(coordinator: TransactionCoordinator) -> Iterator[bytes]:
+    counts, pace = dict.fromkeys(Status, 0), Pace()
+    for hosted in coordinator.ids():
+        if hosted.state is not None:
+            counts[hosted.state.status] += 1
+        if pace.over():
+            yield b""
+    yield render_labelled(m.TRANSACTIONS, coordinator.outcomes)
+    yield render_labelled(m.TRANSACTIONAL_IDS, {status.text: count for status, count in counts.items()})
+    yield render(m.OLDEST_TRANSACTION, coordinator.left_open.oldest_seconds())
 
 
 def _clients(sources: Sources) -> Iterator[bytes]:

@@ -306,6 +306,13 @@ class ReportReplicas(msgspec.Struct, frozen=True, array_like=True, tag="replicas
     reports: Sequence[ReplicaReport]
 
 
+class EnableTransactions(msgspec.Struct, frozen=True, array_like=True, tag="transactions"):
+    """Begin to use `__transaction_state`, and keep older versions out. Result: None or a KafkaError.
+
+    Nothing transactional is written before it.
+    """
+
+
 Command = (
     FormCluster
     | RegisterBroker
@@ -319,6 +326,7 @@ Command = (
     | AllocateProducerIds
     | RaiseEpochs
     | RaiseTombstoneBounds
+    | EnableTransactions
     | AdoptTopics
     | AlterInSync
     | ElectLeaders

@@ -148,6 +148,7 @@ class Change:
         "configs_changed",
         "partitions_changed",
         "quotas_changed",
+        "shards_changed",
         "topics_created",
         "topics_deleted",
     )
@@ -160,6 +161,7 @@ class Change:
         self.brokers_changed: list[BrokerId] = []
         self.configs_changed: list[tuple[int, str]] = []  # (resource type, name)
         self.quotas_changed = False
+        self.shards_changed = False  # a coordinators' topic that was there has come into use
         self.acls_added: list[Acl] = []
         self.acls_removed: list[Acl] = []
 
@@ -173,6 +175,7 @@ class Change:
             or self.brokers_changed
             or self.configs_changed
             or self.quotas_changed
+            or self.shards_changed
             or self.acls_added
             or self.acls_removed
         )

@@ -16,8 +16,9 @@ REPLICATION = 2  # followers, in-sync sets, reassignments
 MOVE_LEADERS = 3  # leaders leave a full disk
 DAMAGED_LOGS = 4  # a registration tells damaged logs from lost ones
 REPAIR = 5  # the cluster works around damaged disks and broken paths
+TRANSACTIONS = 6  # transaction coordinators, markers, and calls between brokers
 
-LEVEL = REPAIR  # the highest that this version knows
+LEVEL = TRANSACTIONS  # the highest that this version knows
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
 _LEVELS: dict[type, int] = {
@@ -28,6 +29,7 @@ _LEVELS: dict[type, int] = {
     c.HandOver: REPAIR,
     c.ReportReplicas: REPAIR,
     c.RaiseTombstoneBounds: REPAIR,
+    c.EnableTransactions: TRANSACTIONS,
 }
 
 

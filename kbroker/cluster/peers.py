@@ -35,6 +35,15 @@ class Channel(IntEnum):
     VIEWS = 4
 
 
+class Purpose(IntEnum):
+    """The use of a further connection. The numbers are on the wire."""
+
+    REPLICATION = 0
+    CALLS = (
+        1  # from the feature level TRANSACTIONS on: an older broker would take its frames for a follower's
+    )
+
+
 class Peers(Protocol):
     """Authenticated links to the other brokers.
 
@@ -96,8 +105,17 @@ class PeerConnections(Protocol):
     connection alive: its user limits the time that it waits for an answer.
     """
 
-    def open_connection(self, to: BrokerId, on_open: OnOpen, on_frame: OnFrame, on_close: OnClose) -> None:
+    def open_connection(
+        self,
+        to: BrokerId,
+        on_open: OnOpen,
+        on_frame: OnFrame,
+        on_close: OnClose,
+        purpose: Purpose = Purpose.REPLICATION,
+    ) -> None:
         """Try once to connect. Later `on_open(connection, "")` or `on_open(None, why)` is called."""
 
-    def serve_connections(self, on_frame: OnFrame, on_close: OnClose) -> None:
-        """Accept the connections that other brokers open. Before this call they are refused."""
+    def serve_connections(
+        self, on_frame: OnFrame, on_close: OnClose, purpose: Purpose = Purpose.REPLICATION
+    ) -> None:
+        """Accept the connections that other brokers open for a purpose. Before this call they are refused."""

@@ -38,6 +38,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     acls: list[Acl] = []
     tombstone_bounds: list[c.TombstoneBound] = []
     conditions: list[tuple[UUID, int, Condition]] = []
+    transaction_partitions: int = 0  # 0: transactions are not enabled
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

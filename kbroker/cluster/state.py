@@ -17,7 +17,7 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import features, snapshot
 from kbroker.cluster.entities import Broker, Change, PartitionState, Topic
 from kbroker.cluster.leadership import Leadership
-from kbroker.cluster.names import GROUPS_TOPIC, collision_key
+from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC, collision_key
 from kbroker.cluster.snapshot import Row, Snapshot
 from kbroker.config.alter import altered
 from kbroker.config.options import ResourceType
@@ -396,6 +396,20 @@ class ClusterState:
         self.next_producer_id += command.count
         return first
 
+    def _enable_transactions(self, command: c.EnableTransactions, change: Change) -> KafkaError | None:
+        topic = self.topics.get(TRANSACTIONS_TOPIC)
+        if topic is None:
+            return KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        try:
+            features.check(
+                command, self.brokers.values()
+            )  # an older broker may have registered since the proposal
+        except KafkaError as refusal:
+            return refusal.with_traceback(None)
+        self.shard_counts.setdefault(TRANSACTIONS_TOPIC, len(topic.partitions))
+        change.shards_changed = True
+        return None
+
     # Snapshot --------------------------------------------------------------------------------------------------
 
     def snapshot(self) -> bytes:
@@ -433,6 +447,7 @@ class ClusterState:
                     if each.condition
                 ],
                 tombstone_bounds=sorted(self.tombstone_bounds.values()),
+                transaction_partitions=self.shard_counts.get(TRANSACTIONS_TOPIC, 0),
             )
         )
 
@@ -465,6 +480,9 @@ class ClusterState:
         self.deleted = dict.fromkeys(saved.deleted)
         if saved.group_partitions:
             self.shard_counts[GROUPS_TOPIC] = saved.group_partitions
+        if saved.transaction_partitions:
+            change.shards_changed = TRANSACTIONS_TOPIC not in self.shard_counts
+            self.shard_counts[TRANSACTIONS_TOPIC] = saved.transaction_partitions
         self.level_in_use = saved.level_in_use
         return change
 
@@ -513,6 +531,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.AllocateProducerIds: ClusterState._allocate_producer_ids,
     c.RaiseEpochs: ClusterState._raise_epochs,
     c.RaiseTombstoneBounds: ClusterState._raise_tombstone_bounds,
+    c.EnableTransactions: ClusterState._enable_transactions,
     c.AdoptTopics: ClusterState._adopt_topics,
     c.AlterInSync: ClusterState._alter_in_sync,
     c.ElectLeaders: ClusterState._elect_leaders,

@@ -8,6 +8,7 @@ from typing import Protocol
 from kbroker.coordination.record_building import Record
 from kbroker.errors import ErrorCode
 from kbroker.observe import logs
+from kbroker.replication.transaction_rules import EndMarker, Permit
 
 logger = logs.get_logger("replication")
 
@@ -15,7 +16,17 @@ logger = logs.get_logger("replication")
 class PendingChange:
     """Records of one change, with the callbacks for its outcome."""
 
-    __slots__ = ("answered", "committed", "divisible", "done", "error", "in_log", "over", "records")
+    __slots__ = (
+        "answered",
+        "committed",
+        "divisible",
+        "done",
+        "error",
+        "in_log",
+        "over",
+        "records",
+        "transaction",
+    )
 
     def __init__(
         self,
@@ -23,9 +34,11 @@ class PendingChange:
         done: Callable[[ErrorCode], None],
         committed: Callable[[], None],
         divisible: bool,
+        transaction: Permit | EndMarker | None = None,
     ) -> None:
         self.records = records
         self.divisible = divisible  # each record is right without the others
+        self.transaction = transaction  # the change is a batch of its own: of a transaction, or its marker
         self.done = done
         self.committed = committed
         self.answered = False

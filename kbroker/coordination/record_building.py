@@ -29,8 +29,14 @@ _VARINTS = tuple(_varint(value) for value in range(_TABLE))
 _NULL = _varint(-1)
 
 
-def build(records: Sequence[Record], timestamp_ms: int, codec: int = compression.NONE) -> bytearray:
-    """Return a batch of `records`, all with the same time. The log stamps its offset and epoch."""
+def build(
+    records: Sequence[Record],
+    timestamp_ms: int,
+    codec: int = compression.NONE,
+    producer_id: int = -1,
+    producer_epoch: int = -1,
+) -> bytearray:
+    """Return a batch of `records`, all with the same time; with a producer id, a transactional one."""
     varints = _VARINTS
     parts: list[bytes] = []
     for delta, (key, value) in enumerate(records):
@@ -44,4 +50,4 @@ def build(records: Sequence[Record], timestamp_ms: int, codec: int = compression
             middle = varints[value_size] if value_size < _TABLE else _varint(value_size)
         size = len(head) + key_size + len(middle) + len(value) + 1
         parts += (varints[size] if size < _TABLE else _varint(size), head, key, middle, value, b"\0")
-    return seal_records(b"".join(parts), len(records), timestamp_ms, codec)
+    return seal_records(b"".join(parts), len(records), timestamp_ms, codec, producer_id, producer_epoch)

@@ -12,6 +12,7 @@ from typing import Generic, Protocol, TypeVar
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import NO_BROKER, BrokerId
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 
@@ -55,7 +56,6 @@ class Shards(Generic[S]):
         self._leased = leased
         self._led: dict[int, S] = {}
         self._started = self._stopped = False
-        self._known_count = 0
 
     def __iter__(self) -> Iterator[S]:
         return iter(list(self._led.values()))
@@ -91,7 +91,7 @@ class Shards(Generic[S]):
 
     def start(self) -> None:
         """Load the shards that are stored here, in the background."""
-        self._started, self._known_count = True, self.count
+        self._started = True
         for partition in self._partitions:
             if partition.tp.topic == self._topic:
                 self._load_if_led(partition)
@@ -119,7 +119,7 @@ class Shards(Generic[S]):
         """Load the shards that a change has brought here. `Replicas` must have applied it before."""
         if not self._started:
             return
-        if self.count != self._known_count:
+        if change.shards_changed:
             return self.start()
         for topic, index in change.partitions_changed:
             if topic.name == self._topic:
@@ -153,6 +153,12 @@ class Shards(Generic[S]):
     def _resign_all(self) -> None:
         while self._led:
             self._led.popitem()[1].end()
+
+
+def coordinator_of(state: ClusterState, topic: str, key: str) -> BrokerId:
+    """Return the broker that leads a key's partition of an internal topic; NO_BROKER if none does now."""
+    count = state.shard_counts.get(topic)
+    return state.topics[topic].partitions[spread(key) % count].leader if count else NO_BROKER
 
 
 def spread(key: str) -> int:

@@ -35,9 +35,6 @@ READ_PAUSE_SECONDS = 0.05
 DAMAGE_PAUSE_SECONDS = 1.0
 
 
-_Decoded = tuple[int, bytes | None, Any]  # a record's offset, its key, and its meaning
-
-
 class StateMachine(Protocol):
     """The state behind a `StateMachineLog`: gives its records their meaning."""
 
@@ -47,8 +44,11 @@ class StateMachine(Protocol):
     def reset(self) -> None:
         """Drop all state: the log is about to be read."""
 
-    def apply(self, entry: Any) -> None:
-        """Apply the next decoded record of the log."""
+    def apply(self, entry: Any, producer_id: int) -> None:
+        """Apply the next decoded record of the log. `producer_id`: of the transaction that it is part of, or -1."""
+
+    def end_transaction(self, producer_id: int, commit: bool) -> None:
+        """Apply the next marker of the log."""
 
     def finish(self) -> Iterator[None]:
         """Complete the state, in small steps, once the log has been read to its end."""
@@ -87,10 +87,6 @@ class Loading:
         self._next_offset = partition.log.start
         self._end_offset = partition.log.end
         self._failed_reads = 0  # in a row
-        # by producer: records of a transaction whose end was not read yet
-        self._open_transactions: dict[int, list[_Decoded]] = {}
-        # only while there are any: the offset of each key's newest applied record
-        self._newest_offsets: dict[bytes | None, int] = {}
         self._damaged_batches = 0  # left out
         self._first_damage = ""
 
@@ -219,65 +215,48 @@ class Loading:
         Leaves out and counts damaged ones: an older state of some keys is better than none at all.
         """
         for batch in split_batches(data):
-            decoded: list[_Decoded] = []
+            decoded: list[Any] = []
             try:
                 if not batch.crc_ok:
                     raise ProtocolError("its checksum is wrong")
                 if batch.is_control:
-                    decoded = self._end_transaction(batch)
+                    marker = marker_in(batch.view)
+                    self._machine.end_transaction(
+                        batch.producer_id, marker is not None and marker.kind == COMMIT
+                    )
                 else:
                     yield from self._decode(batch, decoded)
             except (KafkaError, ProtocolError) as error:
                 self._damaged_batches += 1
                 self._first_damage = self._first_damage or f"batch at offset {batch.base_offset}: {error}"
             else:
-                if batch.is_transactional and not batch.is_control:
-                    self._open_transactions.setdefault(batch.producer_id, []).extend(decoded)
-                else:
-                    yield from self._apply(decoded)
+                yield from self._apply(decoded, batch.producer_id if batch.is_transactional else -1)
             self._next_offset = batch.next_offset
             yield
 
-    def _decode(self, batch: RecordBatch, decoded: list[_Decoded]) -> Iterator[None]:
+    def _decode(self, batch: RecordBatch, decoded: list[Any]) -> Iterator[None]:
         decode, start = self._machine.decode, self._next_offset
         for number, record in enumerate(decode_records(batch), 1):
             if record.offset >= start:
                 each = decode(record.key, record.value)
                 if each is not None:
-                    decoded.append((record.offset, record.key, each))
+                    decoded.append(each)
             if number % SLICE_RECORDS == 0:
                 yield
 
-    def _end_transaction(self, batch: RecordBatch) -> list[_Decoded]:
-        """Return the records of a transaction if it was committed, but for keys that a later record has changed."""
-        decoded = self._open_transactions.pop(batch.producer_id, [])
-        marker = marker_in(batch.view)
-        if marker is None or marker.kind != COMMIT:
-            return []
-        newest = self._newest_offsets
-        return [each for each in decoded if each[0] > newest.get(each[1], -1)]
-
-    def _apply(self, decoded: list[_Decoded]) -> Iterator[None]:
+    def _apply(self, decoded: list[Any], producer_id: int) -> Iterator[None]:
         self.records += len(decoded)
         apply = self._machine.apply
-        if self._open_transactions:
-            self._newest_offsets.update((key, offset) for offset, key, _ in decoded)
-        elif self._newest_offsets:
-            self._newest_offsets = {}
-        for number, (_, _, each) in enumerate(decoded, 1):
-            apply(each)
+        for number, each in enumerate(decoded, 1):
+            apply(each, producer_id)
             if number % SLICE_RECORDS == 0:
                 yield
 
     def _log_skipped(self) -> None:
-        partition = str(self._partition.tp)
         if self._damaged_batches:
+            partition = str(self._partition.tp)
             logger.error(
                 "batches left out", partition=partition, why=self._first_damage, count=self._damaged_batches
-            )
-        if self._open_transactions:
-            logger.warning(
-                "open transactions left out", partition=partition, producers=len(self._open_transactions)
             )
 
 

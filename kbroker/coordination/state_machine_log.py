@@ -26,7 +26,8 @@ from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.protocol import compression
 from kbroker.protocol.records import HEADER_BYTES, RecordBatch
-from kbroker.replication.partition import COMMITTED, Partition
+from kbroker.replication.partition import COMMITTED, Appended, Partition
+from kbroker.replication.transaction_rules import EndMarker, Permit
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.turn import Turn
 
@@ -179,6 +180,22 @@ class StateMachineLog:
         """
         self._add(PendingChange(records, done, committed, divisible))
 
+    def append_in_transaction(
+        self,
+        records: Sequence[Record],
+        permit: Permit,
+        done: Callable[[ErrorCode], None],
+        committed: Callable[[], None],
+    ) -> None:
+        """Write records as `append` does, but as a batch of a producer's transaction."""
+        self._add(PendingChange(records, done, committed, False, permit))
+
+    def append_marker(
+        self, marker: EndMarker, done: Callable[[ErrorCode], None], committed: Callable[[], None]
+    ) -> None:
+        """Write the marker of a transaction behind all earlier changes, as `append` does."""
+        self._add(PendingChange((), done, committed, False, marker))
+
     def _add(self, change: PendingChange) -> None:
         if self.state is not LogState.SERVING:
             return change.answer(ErrorCode.NOT_COORDINATOR)
@@ -228,6 +245,11 @@ class StateMachineLog:
             if total > room and (not change.divisible or max(sizes) > room):
                 change.answer(ErrorCode.MESSAGE_TOO_LARGE)
                 continue
+            if change.transaction is not None:
+                self._append_batch(records, changes, parts)
+                records, changes, parts, size = [], [], [], 0
+                self._append_batch(list(change.records), [change], [], change.transaction)
+                continue
             if size + total <= room:
                 records += change.records
                 size += total
@@ -253,24 +275,36 @@ class StateMachineLog:
         self.read_anew()
 
     def _append_batch(
-        self, records: list[Record], changes: list[PendingChange], parts: list[PendingChange]
+        self,
+        records: list[Record],
+        changes: list[PendingChange],
+        parts: list[PendingChange],
+        transaction: Permit | EndMarker | None = None,
     ) -> None:
         if self.state is not LogState.SERVING:
             return  # a batch before broke it off: all are answered
         now = self._clock.monotonic()
         sent = SentChanges(self, changes, parts, now + self._timeout_ms() * 0.001)
-        if not records:
+        if not records and transaction is None:
             return self._settle(sent, ErrorCode.NONE)
         partition = self.partition
         try:
-            data = build(records, self._clock.wall_ms(), self._codec)
-            appended = partition.append_own(RecordBatch(memoryview(data)))
+            appended = self._append_to_partition(records, transaction)
         except KafkaError as error:
             return self._settle(sent, error.code)
         self._sent.append(sent)
         partition.when(appended, COMMITTED, FOREVER_MS, sent)
         if self._timer is None and self._sent:
             self._timer = self._clock.call_at(sent.deadline, self._time_out_changes)
+
+    def _append_to_partition(self, records: list[Record], transaction: Permit | EndMarker | None) -> Appended:
+        now_ms = self._clock.wall_ms()
+        if transaction is None:
+            return self.partition.append_own(RecordBatch(memoryview(build(records, now_ms, self._codec))))
+        if isinstance(transaction, EndMarker):
+            return self.partition.append_marker(transaction)
+        data = build(records, now_ms, self._codec, transaction.producer_id, transaction.producer_epoch)
+        return self.partition.append_own(RecordBatch(memoryview(data)), transaction)
 
     def ended(self, sent: SentChanges, error: ErrorCode) -> None:
         """Settle the changes of a batch that is committed, or never will be."""

@@ -221,11 +221,14 @@ class ClassicGroup:
         if commit.generation < 0 and self.state is GroupState.EMPTY:
             return ErrorCode.NONE  # an admin tool, or a consumer that assigns its partitions itself
         if commit.generation < 0 and not commit.member_id and commit.instance_id is None:
-            return ErrorCode.UNKNOWN_MEMBER_ID
+            # TxnOffsetCommit names no member before v3 (KIP-447)
+            return ErrorCode.UNKNOWN_MEMBER_ID if commit.permit is None else ErrorCode.NONE
         if error := self._roster.check(commit.member_id, commit.instance_id):
             return error
         if commit.generation != self.generation:
             return ErrorCode.ILLEGAL_GENERATION
+        if commit.permit is not None:
+            return ErrorCode.NONE  # a producer's request: it passes in a rebalance, and renews no session
         if self.state is GroupState.COMPLETING:
             # It knows the generation but not its new assignment: what it commits is from the generation before.
             return ErrorCode.REBALANCE_IN_PROGRESS

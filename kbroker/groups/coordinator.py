@@ -39,6 +39,7 @@ from kbroker.groups.limits import GroupLimits
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
+from kbroker.replication.transaction_rules import EndMarker
 from kbroker.seams import Clock, Random, Threads, Timer
 from kbroker.turn import Turn
 
@@ -170,6 +171,10 @@ class GroupCoordinator:
             return reply(commit.to, CommitResult(error.code))
         shard.commit(group_id, commit)
 
+    def write_marker(self, index: int, marker: EndMarker, done: Callable[[ErrorCode], None]) -> None:
+        """Write a transaction's marker to a partition of `__consumer_offsets`. KafkaError unless its shard serves."""
+        self.shards.at(index).write_marker(marker, done)
+
     def fetch(self, group_id: str, partitions: list[tuple[str, int]] | None) -> FetchedOffsets:
         """Return committed offsets as `fetching` does, without pauses."""
         return run_now(self.fetching(group_id, partitions))
@@ -186,7 +191,7 @@ class GroupCoordinator:
             return FetchedOffsets(error.code, {})
         if hosted is None:
             return FetchedOffsets(ErrorCode.NONE, {})
-        offsets = hosted.offsets.committed
+        offsets, unstable = hosted.offsets.committed, hosted.offsets.unstable()
         wanted = offsets.partitions() if partitions is None else partitions
         if len(wanted) > FETCHED_PER_SLICE:
             offsets = offsets.copy()
@@ -203,7 +208,7 @@ class GroupCoordinator:
                 ids[topic] = self._id_of(topic)
             if not is_other(offset.topic_id, ids[topic]):
                 found[where] = offset
-        return FetchedOffsets(ErrorCode.NONE, found)
+        return FetchedOffsets(ErrorCode.NONE, found, unstable)
 
     def committed_offsets(self, group_id: str) -> Iterator[tuple[str, int, int]]:
         """Yield topic, partition and offset of all that `fetch` would return, without keeping an object for each.

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from kbroker.errors import ErrorCode
+from kbroker.replication.transaction_rules import Permit
 
 
 class Now(NamedTuple):
@@ -198,6 +199,7 @@ class Commit(NamedTuple):
     member_id: str
     instance_id: str | None
     offsets: tuple[tuple[str, int, Offset], ...]  # topic, partition, what to keep
+    permit: Permit | None = None  # of the transaction that the offsets are part of (TxnOffsetCommit)
 
 
 class CommitResult(NamedTuple):
@@ -225,6 +227,7 @@ class FetchedOffsets(NamedTuple):
 
     error: ErrorCode
     offsets: dict[tuple[str, int], Offset]
+    unstable: frozenset[tuple[str, int]] = frozenset()  # partitions with an offset in an open transaction
 
 
 # -- looking at groups

@@ -1,7 +1,8 @@
 """`GroupOffsets`: the offsets of one group, on their way to the log and once they are committed there.
 
 Offsets count, for OffsetFetch too, once their records are committed, in the order of the log. Memory is changed only
-then, so a write that fails leaves nothing to take back. Knows no members: the group decides by `check` what is allowed.
+then, so a write that fails leaves nothing to take back. The offsets of a transaction count once its marker is committed.
+Knows no members: the group decides by `check` what is allowed.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from kbroker.groups.committed_offsets import (
 )
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.groups.records import OffsetKeys, Record, offset_value
+from kbroker.groups.transactional_offsets import TransactionalOffsets
 
 # Offsets of one commit that are encoded, or stored, in one slice: a few milliseconds.
 OFFSETS_PER_SLICE = 2000
@@ -36,12 +38,13 @@ _COMMITTED = CommitResult(ErrorCode.NONE)
 class PendingCommit:
     """An OffsetCommit whose records are not committed yet: its offsets, and the callback for its answer."""
 
-    __slots__ = ("_owner", "_to", "offsets")
+    __slots__ = ("_owner", "_to", "offsets", "permit")
 
     def __init__(self, owner: GroupOffsets, commit: Commit) -> None:
         self._owner = owner
         self._to = commit.to
         self.offsets = commit.offsets
+        self.permit = commit.permit
 
     def committed(self) -> None:
         """Store the offsets: their records are committed."""
@@ -53,6 +56,8 @@ class PendingCommit:
             return reply(self._to, _COMMITTED)
         if error != ErrorCode.REQUEST_TIMED_OUT:  # after a timeout the records may still be committed
             self._owner.discard(self)
+        if error == ErrorCode.MESSAGE_TOO_LARGE and self.permit is not None:
+            error = ErrorCode.INVALID_COMMIT_OFFSET_SIZE
         reply(self._to, CommitResult(client_error_of(error)))
 
 
@@ -78,11 +83,18 @@ class _PendingDelete:
 class GroupOffsets:
     """The offsets of one group: the committed ones, and commits and deletions whose records are being written."""
 
-    __slots__ = ("_committed", "_group_id", "_log", "_pending", "_storing", "_work")
+    __slots__ = ("_committed", "_group_id", "_log", "_pending", "_storing", "_transactional", "_work")
 
     def __init__(
-        self, group_id: str, committed: CommittedOffsets, *, log: StateMachineLog, work: RoundRobin
+        self,
+        group_id: str,
+        committed: CommittedOffsets,
+        *,
+        log: StateMachineLog,
+        work: RoundRobin,
+        transactional: TransactionalOffsets | None = None,
     ) -> None:
+        self._transactional = transactional or None  # None: no offset waits for a marker
         self._group_id = group_id
         self._log = log
         self._work = work
@@ -107,6 +119,20 @@ class GroupOffsets:
         """Whether commits are on their way to the log."""
         return self._pending is not None
 
+    def is_writing_for(self, producer_id: int) -> bool:
+        """Tell whether offsets of a producer's transaction are on their way to the log."""
+        return any(
+            each.permit is not None and each.permit.producer_id == producer_id for each in self._pending or ()
+        )
+
+    def unstable(self) -> frozenset[PartitionKey]:
+        """Return the partitions with an offset of an open transaction, in the log or on its way there."""
+        found = [] if self._transactional is None else self._transactional.partitions()
+        for commit in self._pending or ():
+            if commit.permit is not None:
+                found += [(topic, at) for topic, at, _ in commit.offsets]
+        return frozenset(found)
+
     def partitions(self, is_wanted: Callable[[str], bool]) -> list[PartitionKey]:
         """Return partitions of wanted topics that the log holds an offset for, or is about to."""
         found = dict.fromkeys(each for each in self.committed.partitions() if is_wanted(each[0]))
@@ -117,7 +143,9 @@ class GroupOffsets:
 
     def may_include(self, names: frozenset[str]) -> bool:
         """Whether the log may hold an offset of one of these topics."""
-        return self._pending is not None or any(name in names for name, _ in self.committed.topics())
+        if self._pending is not None or self._transactional is not None:
+            return True
+        return any(name in names for name, _ in self.committed.topics())
 
     def of_deleted_topics(
         self, partitions: list[PartitionKey], recreated: Mapping[str, bytes]
@@ -136,12 +164,20 @@ class GroupOffsets:
         ]
 
     def expired(self, group: GroupInUse, now_ms: int, retention_ms: int) -> list[PartitionKey]:
-        """Return the partitions whose offsets expire now."""
-        return expired(self.committed, group, now_ms, retention_ms)
+        """Return the partitions whose offsets expire now. A tombstone would take an open transaction's offset too."""
+        old, transactional = expired(self.committed, group, now_ms, retention_ms), self._transactional
+        return old if transactional is None else [each for each in old if each not in transactional]
+
+    @property
+    def awaits_markers(self) -> bool:
+        """Whether the log holds offsets of open transactions."""
+        return self._transactional is not None
 
     def _pending_offsets(self) -> Iterator[tuple[str, int, Offset]]:
         for commit in self._pending or ():
             yield from commit.offsets
+        if self._transactional is not None:
+            yield from self._transactional.all()
 
     # -- commits
 
@@ -159,12 +195,15 @@ class GroupOffsets:
         if len(offsets) > OFFSETS_PER_SLICE:
             return self._work.add(self._commit_in_slices(pending, commit, check))
         key = OffsetKeys(self._group_id).key
-        self._log.append(
-            [(key(topic, partition), offset_value(offset)) for topic, partition, offset in offsets],
-            pending.ended,
-            pending.committed,
-            divisible=True,
+        self._write(
+            [(key(topic, partition), offset_value(offset)) for topic, partition, offset in offsets], pending
         )
+
+    def _write(self, records: list[Record], pending: PendingCommit) -> None:
+        if pending.permit is None:
+            self._log.append(records, pending.ended, pending.committed, divisible=True)
+        else:
+            self._log.append_in_transaction(records, pending.permit, pending.ended, pending.committed)
 
     def _commit_in_slices(
         self, pending: PendingCommit, commit: Commit, check: Callable[[Commit], ErrorCode]
@@ -183,11 +222,16 @@ class GroupOffsets:
                 self.discard(pending)
                 reply(commit.to, CommitResult(error))
         if not error:
-            self._log.append(records, pending.ended, pending.committed, divisible=True)
+            self._write(records, pending)
 
     def store(self, commit: PendingCommit) -> None:
         """Add the offsets of a commit to the committed ones."""
         offsets = commit.offsets
+        if commit.permit is not None:
+            return self._hold(commit, commit.permit.producer_id)
+        if self._transactional is not None:
+            for topic, partition, _ in offsets:
+                self._transactional.overwrite((topic, partition))
         committed = self.committed  # a large commit before this one is stored first
         if len(offsets) > OFFSETS_PER_SLICE:
             self._storing = self._store_in_slices(offsets)
@@ -196,6 +240,19 @@ class GroupOffsets:
             for topic, partition, offset in offsets:
                 committed.put(topic, partition, offset)
         self.discard(commit)
+
+    def _hold(self, commit: PendingCommit, producer_id: int) -> None:
+        if self._transactional is None:
+            self._transactional = TransactionalOffsets()
+        for topic, partition, offset in commit.offsets:
+            self._transactional.add(producer_id, (topic, partition), offset)
+        self.discard(commit)
+
+    def end_transaction(self, producer_id: int, commit: bool) -> None:
+        """Store or drop the offsets of a transaction whose marker is committed."""
+        if self._transactional is not None:
+            self._transactional.end(producer_id, self.committed if commit else None)
+            self._transactional = self._transactional or None
 
     def _store_in_slices(self, offsets: Sequence[tuple[str, int, Offset]]) -> Iterator[None]:
         put = self._committed.put
@@ -269,6 +326,9 @@ class GroupOffsets:
         committed = self.committed
         for topic, partition in partitions:
             committed.remove(topic, partition)
+            if self._transactional is not None:
+                self._transactional.remove((topic, partition))
+        self._transactional = self._transactional or None
 
     def tombstones(self, partitions: Iterable[PartitionKey]) -> list[Record]:
         """Return the records that delete the offsets of these partitions."""

@@ -21,7 +21,6 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups import group_logging
 from kbroker.groups.answers import refusal, reply, unknown_group
 from kbroker.groups.classic import ClassicGroup
-from kbroker.groups.committed_offsets import CommittedOffsets
 from kbroker.groups.events import (
     Commit,
     CommitResult,
@@ -42,10 +41,9 @@ from kbroker.groups.events import (
 )
 from kbroker.groups.group_offsets import TOMBSTONES_PER_SLICE, GroupOffsets
 from kbroker.groups.limits import GroupLimits
+from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
 from kbroker.groups.records import (
     Entry,
-    OffsetEntry,
-    Unreadable,
     group_key,
     group_value,
     read_record,
@@ -53,13 +51,11 @@ from kbroker.groups.records import (
 from kbroker.observe import logs
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.replication.partition import Partition
+from kbroker.replication.transaction_rules import EndMarker
 from kbroker.seams import Clock, Threads
 from kbroker.turn import Turn
 
 logger = logs.get_logger("groups")
-
-# Reasons for which records are left out that the broker's log tells apart: damage may be of as many kinds as records.
-REASONS_MAX = 20
 
 # Answers that a group gives in one slice: some milliseconds, with the cost of sending them.
 REPLIES_PER_SLICE = 200
@@ -93,12 +89,16 @@ class HostedGroup:
 
     __slots__ = ("_effects", "_performing", "armed_at", "gone", "group", "in_log", "offsets", "shard")
 
-    def __init__(
-        self, shard: GroupShard, group: ClassicGroup, committed: CommittedOffsets, *, in_log: bool
-    ) -> None:
+    def __init__(self, shard: GroupShard, group: ClassicGroup, found: LoadedGroup, *, in_log: bool) -> None:
         self.shard = shard
         self.group = group
-        self.offsets = GroupOffsets(group.group_id, committed, log=shard.state_log, work=shard.context.work)
+        self.offsets = GroupOffsets(
+            group.group_id,
+            found.offsets,
+            log=shard.state_log,
+            work=shard.context.work,
+            transactional=found.transactional,
+        )
         self.in_log = in_log  # the log may hold records of it
         self.gone = False  # deleted, or another broker's
         self.armed_at = inf  # the alarm's
@@ -183,6 +183,8 @@ class HostedGroup:
         if error or not commit.offsets:
             return reply(commit.to, CommitResult(error))
         self.in_log = True
+        if commit.permit is not None:
+            self.shard.await_marker(commit.permit.producer_id, self)
         self.offsets.commit(commit, self._check_commit)
 
     def _check_commit(self, commit: Commit) -> ErrorCode:
@@ -202,16 +204,6 @@ class HostedGroup:
         return ErrorCode.NON_EMPTY_GROUP if no_consumers else ErrorCode.NONE
 
 
-class _LoadedGroup:
-    """A group while the log is read: its newest record and its offsets so far."""
-
-    __slots__ = ("offsets", "record")
-
-    def __init__(self) -> None:
-        self.record: GroupRecord | None = None
-        self.offsets = CommittedOffsets()
-
-
 class GroupShard:
     """All groups that one partition of `__consumer_offsets` holds."""
 
@@ -220,8 +212,8 @@ class GroupShard:
         self.epoch = partition.leader_epoch
         self.context = context
         self._clock = context.clock
-        self._loaded_groups: dict[str, _LoadedGroup] = {}
-        self._unreadable: dict[str, int] = {}  # reason -> number of records
+        self._loaded = LoadedGroups()
+        self._awaiting_marker: dict[int, dict[HostedGroup, None]] = {}  # by producer id
         self._deleted_while_loading: set[str] = set()  # names of topics
         # groups with offsets of deleted topics, with the names of these topics
         self._outdated: list[tuple[HostedGroup, set[str]]] = []
@@ -257,34 +249,21 @@ class GroupShard:
     def reset(self) -> None:
         """Remove all groups from memory; their members must look for the coordinator again."""
         groups, self.groups = self.groups, {}
-        self._loaded_groups = {}
-        self._unreadable = {}
+        self._loaded = LoadedGroups()
+        self._awaiting_marker = {}
         self._outdated = []
         self._deleted_while_loading.update(*self._deleting)  # if the log is read again: begin again
         self._deleting = []
         for hosted in groups.values():
             hosted.close()
 
-    def apply(self, entry: Entry) -> None:
+    def apply(self, entry: Entry, producer_id: int) -> None:
         """Add the next record of the log to the groups that are being loaded."""
-        if isinstance(entry, Unreadable):
-            why = entry.why
-            if why not in self._unreadable and len(self._unreadable) >= REASONS_MAX:
-                why = "other reasons"
-            self._unreadable[why] = self._unreadable.get(why, 0) + 1
-            return
-        found = self._loaded_groups.get(entry.group_id)
-        if found is None:
-            found = self._loaded_groups[entry.group_id] = _LoadedGroup()
-        if isinstance(entry, OffsetEntry):
-            if entry.offset is None:
-                found.offsets.remove(entry.topic, entry.partition)
-            else:
-                found.offsets.put(entry.topic, entry.partition, entry.offset)
-        else:
-            found.record = entry.record
-        if found.record is None and not found.offsets:
-            del self._loaded_groups[entry.group_id]
+        self._loaded.apply(entry, producer_id)
+
+    def end_transaction(self, producer_id: int, commit: bool) -> None:
+        """Apply the next marker of the log to the groups that are being loaded."""
+        self._loaded.end_transaction(producer_id, commit)
 
     def finish(self) -> Iterator[None]:
         """Create the groups from the records of the log; sessions of their members begin again.
@@ -293,15 +272,17 @@ class GroupShard:
         Offsets of unknown topics stay until they expire: in the log of an Apache Kafka cluster they may be of
         topics that other brokers held, or that were empty.
         """
-        for why, count in self._unreadable.items():
+        loaded, self._loaded = self._loaded, LoadedGroups()
+        for why, count in loaded.unreadable.items():
             logger.warning("records left out", partition=str(self.state_log.tp), why=why, count=count)
-        self._unreadable = {}
         id_of, was_deleted = self.context.id_of, self.context.was_deleted
-        while self._loaded_groups:
-            group_id, found = self._loaded_groups.popitem()
-            hosted = HostedGroup(self, self._new_group(group_id, found.record), found.offsets, in_log=True)
+        while loaded.groups:
+            group_id, found = loaded.groups.popitem()
+            hosted = HostedGroup(self, self._new_group(group_id, found.record), found, in_log=True)
             self.groups[group_id] = hosted
             hosted.set_alarm()
+            for producer_id in found.transactional.producers() if found.transactional else ():
+                self.await_marker(producer_id, hosted)
             outdated = {
                 name
                 for name, topic_id in found.offsets.topics()
@@ -378,7 +359,7 @@ class GroupShard:
             self._drop_if_unused(hosted)
 
     def _create(self, group_id: str) -> HostedGroup:
-        hosted = HostedGroup(self, self._new_group(group_id, None), CommittedOffsets(), in_log=False)
+        hosted = HostedGroup(self, self._new_group(group_id, None), LoadedGroup(), in_log=False)
         self.groups[group_id] = hosted
         return hosted
 
@@ -387,6 +368,22 @@ class GroupShard:
         if not hosted.in_log and hosted.group.is_empty:
             hosted.retire()
             del self.groups[hosted.group.group_id]
+
+    # -- transactions
+
+    def await_marker(self, producer_id: int, hosted: HostedGroup) -> None:
+        """Pass the producer's next marker on to a group."""
+        self._awaiting_marker.setdefault(producer_id, {})[hosted] = None
+
+    def write_marker(self, marker: EndMarker, done: Callable[[ErrorCode], None]) -> None:
+        """End a transaction in this partition. Its offsets count, or are dropped, once the marker is committed."""
+        self.state_log.append_marker(marker, done, partial(self._marker_committed, marker))
+
+    def _marker_committed(self, marker: EndMarker) -> None:
+        for hosted in self._awaiting_marker.pop(marker.producer_id, ()):
+            hosted.offsets.end_transaction(marker.producer_id, marker.commit)
+            if hosted.offsets.is_writing_for(marker.producer_id):  # its next transaction
+                self.await_marker(marker.producer_id, hosted)
 
     # -- offsets of deleted topics
 
@@ -475,7 +472,7 @@ class GroupShard:
         if hosted.gone or self.state_log.state is not LogState.SERVING or offsets.has_pending_commits:
             return
         old = offsets.expired(hosted.group, self._clock.wall_ms(), retention_ms)
-        if len(old) == len(offsets.committed) and hosted.group.is_empty:
+        if len(old) == len(offsets.committed) and hosted.group.is_empty and not offsets.awaits_markers:
             return self._remove(hosted, self._removal_ended)
         if old:
             offsets.remove(old, self._removal_ended)

@@ -62,8 +62,10 @@ class Changes:
         if change.acls_added or change.acls_removed:
             self._follow_acls(change.acls_added, change.acls_removed)
         services.groups.shards.resign_moved(change)
+        services.transactions.shards.resign_moved(change)
         services.partitions.apply(change)
         services.groups.apply(change)
+        services.transactions.apply(change)
 
     def _follow_acls(self, added: list[Acl], removed: list[Acl]) -> None:
         services = self._services

@@ -1,6 +1,6 @@
 """`Membership`: a broker's place in a cluster of several: its links, its Raft log, its registration, its heartbeats.
 
-`Node` calls the steps in order: `open_log`, `recover`, `unfence`, `watch_isolation`, `leave`, `close`.
+`Node` calls the steps in order: `open_log`, `recover`, `unfence`, `end_transactions`, `watch_isolation`, `leave`, `close`.
 A single broker has a `Standalone` in its place, and never imports this.
 """
 
@@ -28,6 +28,7 @@ from kbroker.node import inspection, startup, waiting
 from kbroker.node.changes import Changes
 from kbroker.observe import logs
 from kbroker.observe.health import Health
+from kbroker.peers.calls import PeerCalls
 from kbroker.peers.links import Links
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.replicator import Replicator
@@ -109,6 +110,7 @@ class Membership:
             clock=clock,
             threads=threads,
         )
+        self.calls = PeerCalls(self.links, session=self._incarnation.bytes, clock=clock)
         self.links.on_rejected(lambda sentence: self._refuse(StartError(sentence)))
         self.links.on_disconnected(lambda peer: self._event.set())
 
@@ -298,6 +300,9 @@ class Membership:
             "broker registered", cluster=state.cluster_id, broker=links.node_id, controller=self.log.leader
         )
 
+    async def end_transactions(self, services: Services) -> None:
+        """Do nothing: other brokers may hold the states. `transactions.left_open` asks them while clients are served."""
+
     def watch_isolation(self, on_change: Callable[[bool], None]) -> None:
         """Call `on_change` when the broker is cut off from the cluster, and when that is over."""
         self._isolation = Isolation(
@@ -429,6 +434,9 @@ class Membership:
 
     def _changed(self, change: Change) -> None:
         self._event.set()
+        for broker in change.brokers_changed:
+            if broker not in self.log.state.unfenced:
+                self.calls.give_up(broker)
         if self._settings.node_id not in change.brokers_changed:
             return
         if self.registration is not None:
@@ -486,6 +494,7 @@ class Membership:
         if self._isolation is not None:
             self._isolation.stop()
         self._heartbeats.stop()
+        self.calls.close()
         self.log.close()
         self.links.close()
 

@@ -16,7 +16,8 @@ from kbroker.cluster import features
 from kbroker.cluster.commands import Command
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
-from kbroker.errors import DiskFailed, Expelled, StartError
+from kbroker.coordination.calls import Calls
+from kbroker.errors import DiskFailed, ErrorCode, Expelled, KafkaError, StartError
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
 from kbroker.net.buffers import OWN_LIMIT_MIN, Budget, Buffers
@@ -43,6 +44,7 @@ from kbroker.server.services import Services
 from kbroker.server.unsupported_clients import UnsupportedClients
 from kbroker.storage.directory import LogDirectory
 from kbroker.storage.scrubber import Scrubber
+from kbroker.transactions.coordinator import TransactionCoordinator
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
@@ -55,8 +57,8 @@ if TYPE_CHECKING:
 GOODBYE_SECONDS = 0.2
 # Time that appended records get to be flushed and answered at a stop; a disk that hangs must not prevent it.
 STOP_FLUSH_SECONDS = 10.0
-# Longest time that the start waits for groups to be loaded; the rest is loaded while clients are served.
-GROUPS_READ_SECONDS = 1.0
+# Longest time that the start waits for coordinators to load; the rest is loaded while clients are served.
+LOAD_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +106,7 @@ class Node:
         self._on_failure = on_failure
         # why it can take no more writes: it is to be stopped, and a new one started on the same data
         self.failure: DiskFailed | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[object]] = set()
         self._listeners = Listeners(settings, net=net, clock=clock)
         self.directory = LogDirectory(
             settings.log_dir,
@@ -223,9 +225,10 @@ class Node:
         self._serve(self._parts)
 
     async def _prepare(self, parts: _Parts) -> None:
-        """Recover the logs, take the leaderships and load the groups. Each step may fail."""
+        """Recover the logs, take the leaderships and load the coordinators. Each step may fail."""
         services = parts.services
         self._after_flush.callback(services.groups.stop)
+        self._after_flush.callback(services.transactions.stop)
         await self.membership.recover(services, parts.storage.opened, parts.changes)
         if (authenticator := services.authenticator) is not None:
             self._after_flush.callback(authenticator.stop)
@@ -233,7 +236,9 @@ class Node:
             self.connections.authenticate_with(authenticator)
         await self.membership.unfence(services)
         services.groups.start()
-        await self._wait_for_groups()
+        services.transactions.start()
+        await self._wait_for_coordinators()
+        await self.membership.end_transactions(services)
         if self.failure is not None:
             raise StartError(str(self.failure))
 
@@ -281,19 +286,32 @@ class Node:
             turn=self._turn,
             clock=clock,
         )
+        groups = GroupCoordinator(
+            settings=settings,
+            state=storage.cluster.state,
+            partitions=partitions,
+            turn=self._turn,
+            clock=clock,
+            threads=self._threads,
+            random=self._random,
+            leased=self.membership.leased,
+        )
         services = Services(
             node_id=settings.node_id,
             settings=settings,
             cluster=storage.cluster,
             partitions=partitions,
-            groups=GroupCoordinator(
+            groups=groups,
+            transactions=TransactionCoordinator(
                 settings=settings,
-                state=storage.cluster.state,
+                cluster=storage.cluster,
                 partitions=partitions,
+                calls=Calls(settings.node_id, self.membership.calls),
+                write_to_groups=groups.write_marker,
+                new_producer_id=self._new_producer_id,
                 turn=self._turn,
                 clock=clock,
                 threads=self._threads,
-                random=self._random,
                 leased=self.membership.leased,
             ),
             directory=self.directory,
@@ -358,9 +376,10 @@ class Node:
             random=self._random,
         )
 
-    async def _wait_for_groups(self) -> None:
-        """Wait until small groups are loaded: not every client asks a coordinator again that is still loading."""
-        await waiting.until(self._clock, lambda: not self.groups.shards.loading, GROUPS_READ_SECONDS)
+    async def _wait_for_coordinators(self) -> None:
+        """Wait until small shards are loaded: not every client asks a coordinator again that is still loading."""
+        groups, transactions = self.services.groups.shards, self.services.transactions.shards
+        await waiting.until(self._clock, lambda: not (groups.loading or transactions.loading), LOAD_SECONDS)
 
     # -- while it serves
 
@@ -387,7 +406,16 @@ class Node:
         self.cluster.propose(command, done)
         return await future
 
-    def _start_task(self, work: Coroutine[Any, Any, None], name: str) -> None:
+    def _new_producer_id(self) -> int:
+        """Return an id for a transactional producer. Without one at hand, ask for a block and let the client retry."""
+        ids = self.services.producer_ids
+        producer_id = ids.take()
+        if producer_id is None:
+            self._start_task(ids.refilled(self.propose), "producer ids")
+            raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        return producer_id
+
+    def _start_task(self, work: Coroutine[Any, Any, object], name: str) -> None:
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks.add(task)  # the loop holds tasks weakly
         task.add_done_callback(self._tasks.discard)
@@ -421,6 +449,7 @@ class Node:
         self.connections.pause_all()
         # A large Produce may be half appended.
         await waiting.until(self._clock, lambda: not self._tasks, GOODBYE_SECONDS)
+        self.services.transactions.save()
         # Before the last flush: a follower's logs grow until it has left.
         await self.membership.leave(self.services)
         await waiting.flushed(self.directory, STOP_FLUSH_SECONDS if self.failure is None else GOODBYE_SECONDS)

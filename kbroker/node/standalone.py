@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 from kbroker.cluster.local import LocalLog
 from kbroker.config import Settings
@@ -16,9 +15,14 @@ from kbroker.storage.directory import LogDirectory, Opened
 
 logger = logs.get_logger("node")
 
+# Longest wait of the start for each step of `end_transactions`. The rest is done while clients are served.
+END_TRANSACTIONS_SECONDS = 10.0
+
 
 class Standalone:
     """The only member of its cluster."""
+
+    calls = None  # there is no other broker to call
 
     def __init__(self, settings: Settings, directory: LogDirectory, listeners: Listeners) -> None:
         self._settings = settings
@@ -59,10 +63,19 @@ class Standalone:
         # Recovered records are on the disk before anybody reads them, so that no high watermark goes back.
         await waiting.flushed(self._directory)
         await startup.register(services, self._listeners.bound)
-        await startup.end_transactions(services, partial(waiting.flushed, self._directory))
 
     async def unfence(self, services: Services) -> None:
         """Do nothing: a single broker leads from its registration on."""
+
+    async def end_transactions(self, services: Services) -> None:
+        """End the open transactions that are decided, timed out or unknown, before a consumer waits for them."""
+        transactions = services.transactions
+        if any(
+            each.log.transactions is not None and each.log.transactions.open for each in services.partitions
+        ):
+            await waiting.until(services.clock, lambda: not transactions.is_busy, END_TRANSACTIONS_SECONDS)
+            transactions.left_open.look()
+            await waiting.until(services.clock, lambda: not transactions.is_busy, END_TRANSACTIONS_SECONDS)
 
     def watch_isolation(self, on_change: Callable[[bool], None]) -> None:
         """Do nothing: a single broker is never cut off."""

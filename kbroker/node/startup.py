@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from dataclasses import dataclass
 from uuid import UUID
@@ -152,7 +152,12 @@ async def adopt(services: Services, folders: dict[TopicPartition, UUID]) -> bool
     if not folders:
         return False
     log_dir = services.settings.log_dir
-    topics = adopted_topics(folders, services.directory.noted_epoch, path=log_dir)
+    topics = adopted_topics(
+        folders,
+        services.directory.noted_epoch,
+        path=log_dir,
+        transaction_partitions=services.settings.transaction_state_log_num_partitions,
+    )
     await services.propose(AdoptTopics(services.node_id, topics))
     logger.warning(
         "log directory of Apache Kafka adopted without its topics' configs: nothing is deleted by age or size",
@@ -232,21 +237,6 @@ async def register(services: Services, bound: Iterable[Endpoint]) -> None:
         min_insync_replicas=settings.static_min_insync_replicas,
     )
     directory.registered(await services.propose(registration))
-
-
-async def end_transactions(services: Services, flushed: Callable[[], Awaitable[None]]) -> None:
-    """End the transactions that an Apache Kafka left open: readers of committed records would wait for them for ever.
-
-    `flushed` waits until all that was appended is on the disk.
-    """
-    if any(each.log.transactions is not None for each in services.partitions):
-        from kbroker.transactions.left_open import LeftOpenTransactions
-
-        if left_open := LeftOpenTransactions(services.partitions, services.clock):
-            for steps in (left_open.end(), left_open.write_outcomes()):
-                for _ in steps:
-                    await breathe()
-                await flushed()
 
 
 class Progress:

@@ -226,6 +226,21 @@ GROUP_LAG = _groups.add(
     help="High watermark minus committed offset, at least 0. Only for partitions with a replica on the coordinator.",
 )
 
+_transactions = Section("Transactions")
+TRANSACTIONS = _transactions.add(
+    Counter, "kbroker_transactions_total", "outcome",
+    help="Transactions that this coordinator has completed: committed, aborted or timed_out.",
+)
+TRANSACTIONAL_IDS = _transactions.add(
+    Gauge, "kbroker_transactional_ids", "state",
+    help="Transactional ids that this broker coordinates, by the state of their newest transaction.",
+)
+OLDEST_TRANSACTION = _transactions.add(
+    Gauge, "kbroker_oldest_open_transaction_seconds",
+    help="Time for which the oldest transaction has been open in a partition that this broker leads, to within 5 s. "
+    "read_committed consumers get nothing behind it. A new leader counts from 0.",
+)
+
 _clients = Section("Connections, quotas and TLS")
 CONNECTIONS = _clients.add(
     Gauge, "kbroker_connections", "listener",
@@ -304,4 +319,4 @@ TRUNCATED = _process.add(
 )
 # fmt: on
 
-SECTIONS = (_requests, _topics, _cluster, _storage, _groups, _clients, _process)
+SECTIONS = (_requests, _topics, _cluster, _storage, _groups, _transactions, _clients, _process)

@@ -11,7 +11,7 @@ from kbroker.cluster.voters import Voters
 from kbroker.model import BrokerId, host_port
 from kbroker.peers.addresses import Address, AddressBook
 from kbroker.peers.admission import Kind
-from kbroker.peers.handshakes import Done, Handshakes, Take
+from kbroker.peers.handshakes import Done, Further, Handshakes
 from kbroker.peers.messages import Refusal
 from kbroker.seams import Clock, Net, Threads, Timer
 
@@ -90,8 +90,8 @@ class Dialer:
 
         self._clock.call_at(self._clock.monotonic() + HEAD_START_SECONDS, try_it)
 
-    def reach(self, peer: BrokerId, done: Done, take: Take | None = None) -> None:
-        """Try each address of a broker once, until one leads to it. `done` is called once, `take` maybe twice."""
+    def reach(self, peer: BrokerId, done: Done, further: Further | None = None) -> None:
+        """Try each address of a broker once, until one leads to it. `done` is called once, `further.take` maybe twice."""
         tried: set[Address] = set()
         race = _Race(done)
 
@@ -100,7 +100,7 @@ class Dialer:
             if address is not None and address not in tried and not self._closed:
                 tried.add(address)
                 race.enter()
-                self._handshakes.open(*address, peer, seen_ended, take)
+                self._handshakes.open(*address, peer, seen_ended, further)
 
         def seen_ended(refusal: Refusal | None, by: int | None) -> None:
             if by not in (None, peer):  # the address is another broker's by now
@@ -116,16 +116,18 @@ class Dialer:
             race.end(refusal, by, explains=True)
 
         timer = self._clock.call_at(self._clock.monotonic() + HEAD_START_SECONDS, try_seen)
-        self._reach_by_name(peer, named_ended, take, tried)
+        self._reach_by_name(peer, named_ended, further, tried)
 
-    def _reach_by_name(self, peer: BrokerId, done: Done, take: Take | None, opened: set[Address]) -> None:
+    def _reach_by_name(
+        self, peer: BrokerId, done: Done, further: Further | None, opened: set[Address]
+    ) -> None:
         addresses = self._book.of(peer)
         failures: list[tuple[Refusal, int | None]] = []
 
         def try_next(name: Address | None, ips: list[str]) -> None:
             if name is not None and ips:
                 opened.add((ips[0], name[1]))
-                self._handshakes.open(ips[0], name[1], peer, partial(tried, name, ips[1:]), take)
+                self._handshakes.open(ips[0], name[1], peer, partial(tried, name, ips[1:]), further)
             elif addresses:
                 name = addresses.pop(0)
                 self._resolve(name[0], partial(try_next, name), partial(tried, name, []))

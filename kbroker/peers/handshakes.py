@@ -37,10 +37,17 @@ HANDSHAKE_SECONDS = 5.0
 # A refused peer has so long to read why. Closing a socket with unread bytes would reset the connection at once.
 LINGER_SECONDS = 1.0
 
-# Takes over the wire of a further connection. The bytes must be the first that it sends.
-Take = Callable[[Wire, Hello, bytes], None]
 # Gets the outcome: the refusal, if there is one, and the broker at the other end, if it is known.
 Done = Callable[[Refusal | None, int | None], None]
+
+
+class Further(NamedTuple):
+    """A further connection that is being opened."""
+
+    purpose: int
+    take: Callable[
+        [Wire, Hello, bytes], None
+    ]  # takes over the wire. The bytes must be the first that it sends
 
 
 class Host(Protocol):
@@ -74,10 +81,10 @@ class Handshakes:
         self._opened: dict[_Handshake, None] = {}
         self._accepted = Accepted(clock)
 
-    def open(self, ip: str, port: int, to: int | None, done: Done, take: Take | None = None) -> None:
-        """Connect to a broker: for a link, or with `take` for a further connection."""
+    def open(self, ip: str, port: int, to: int | None, done: Done, further: Further | None = None) -> None:
+        """Connect to a broker: for a link, or with `further` for a further connection."""
         handshake = _Handshake(
-            self._tools, lambda ended: self._opened.pop(ended, None), done, to=to, take=take
+            self._tools, lambda ended: self._opened.pop(ended, None), done, to=to, further=further
         )
         self._opened[handshake] = None
         handshake.connect(ip, port)
@@ -105,13 +112,13 @@ class _Handshake:
         done: Done,
         *,
         to: int | None = None,
-        take: Take | None = None,
+        further: Further | None = None,
     ) -> None:
         self._tools = tools
         self._on_close = on_close
         self._done: Done | None = done  # None: the outcome has been told
         self._to = to
-        self._take = take
+        self._further = further
         self._peer: int | None = None
         self._attempt: Timer | None = None  # None: the connection was accepted
         self._timer: Timer | None = None
@@ -152,9 +159,8 @@ class _Handshake:
 
     def _own(self) -> Hello:
         ends = None if self._wire is None else self._wire.ends()
-        return replace(
-            self._tools.host.hello(), to=self._to, link=self._take is None, socket=ends[0] if ends else None
-        )
+        own = replace(self._tools.host.hello(), to=self._to, socket=ends[0] if ends else None)
+        return own if self._further is None else replace(own, link=False, purpose=self._further.purpose)
 
     def on_frame(self, channel: int, payload: bytes) -> None:
         wire = self._wire
@@ -180,8 +186,8 @@ class _Handshake:
             return None
         host, own = self._tools.host, self._own()
         answer = b"" if self._attempt else frame_of(own)
-        if self._take is not None or (self._attempt is None and not other.link):
-            (self._take or host.take_connection)(wire, other, answer)
+        if self._further is not None or (self._attempt is None and not other.link):
+            (host.take_connection if self._further is None else self._further.take)(wire, other, answer)
             self._wire = None
             self.close()
             return self._tell(None)

@@ -12,7 +12,16 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from kbroker.cluster.peers import PAYLOAD_BYTES_MAX, Channel, OnClose, OnFrame, OnOpen, PeerEvent, Receive
+from kbroker.cluster.peers import (
+    PAYLOAD_BYTES_MAX,
+    Channel,
+    OnClose,
+    OnFrame,
+    OnOpen,
+    PeerEvent,
+    Purpose,
+    Receive,
+)
 from kbroker.cluster.voters import Voters
 from kbroker.config import Settings
 from kbroker.errors import ProtocolError
@@ -24,7 +33,7 @@ from kbroker.peers.admission import Kind, check_certificate, check_cluster, chec
 from kbroker.peers.connections import FurtherConnections
 from kbroker.peers.dialer import PAUSE_SECONDS_MIN, Dialer
 from kbroker.peers.entrance import Entrance
-from kbroker.peers.handshakes import Handshakes
+from kbroker.peers.handshakes import Further, Handshakes
 from kbroker.peers.messages import HEADER, LINK_CHANNEL, Hello, News, Ping, Refusal, decode, frame_of
 from kbroker.peers.refusals import Refusals, sentence_of
 from kbroker.peers.tls import LinkTls
@@ -98,7 +107,7 @@ class Links:
         self._on_disconnected: list[PeerEvent] = []
         self._on_gone: list[PeerEvent] = []
         self._on_rejected: Callable[[str], None] | None = None
-        self._served: tuple[OnFrame, OnClose] | None = None
+        self._served: dict[int, tuple[OnFrame, OnClose]] = {}  # by purpose
         self._timer: Timer | None = None
         self._book = AddressBook(settings.inter_broker_listener, voters, registered)
         self._refusals = Refusals(self.voters, clock)
@@ -205,7 +214,14 @@ class Links:
 
     # -- PeerConnections
 
-    def open_connection(self, to: BrokerId, on_open: OnOpen, on_frame: OnFrame, on_close: OnClose) -> None:
+    def open_connection(
+        self,
+        to: BrokerId,
+        on_open: OnOpen,
+        on_frame: OnFrame,
+        on_close: OnClose,
+        purpose: Purpose = Purpose.REPLICATION,
+    ) -> None:
         """Try once to open a further connection to a broker."""
         opened: list[Connection] = []
 
@@ -221,11 +237,13 @@ class Links:
             self._refusals.log(refusal, to)
             return on_open(None, sentence_of(refusal))
 
-        self._dialer.reach(to, done, take)
+        self._dialer.reach(to, done, Further(purpose, take))
 
-    def serve_connections(self, on_frame: OnFrame, on_close: OnClose) -> None:
+    def serve_connections(
+        self, on_frame: OnFrame, on_close: OnClose, purpose: Purpose = Purpose.REPLICATION
+    ) -> None:
         """Accept the further connections that other brokers open."""
-        self._served = (on_frame, on_close)
+        self._served[purpose] = (on_frame, on_close)
 
     # -- handshakes.Host
 
@@ -244,7 +262,7 @@ class Links:
             self._links[peer].wire.send(_PING)  # a machine that has lost the link answers with a reset
         if refusal := check_hello(own, other, self.incarnation_of(peer)):
             return refusal
-        if not other.link and self._served is None:
+        if not other.link and other.purpose not in self._served:
             return Refusal(Kind.BUSY, f"broker {self.node_id} is starting")
         return None
 
@@ -273,8 +291,7 @@ class Links:
 
     def take_connection(self, wire: Wire, other: Hello, first: bytes) -> None:
         """Serve an admitted wire as a further connection."""
-        assert self._served is not None
-        self._further.add(wire, other.node_id, *self._served).responses.put(first)
+        self._further.add(wire, other.node_id, *self._served[other.purpose]).responses.put(first)
 
     # -- open links
 

@@ -60,6 +60,7 @@ class Hello(msgspec.Struct, frozen=True, tag=1):
     link: bool = True  # False: a further connection, for Kafka's frames
     socket: tuple[str, int] | None = None  # the sender's end of this connection, as the sender sees it
     listener_host: str = ""  # to which its inter-broker listener is bound
+    purpose: int = 0  # of a further connection: one of `cluster.peers.Purpose`, or a later version's
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=2):

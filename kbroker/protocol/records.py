@@ -363,16 +363,27 @@ def build_batch(
     return _seal(base_offset, epoch, covered + (compression.compress(codec, body) if records else b""))
 
 
-def seal_records(body: bytes, count: int, timestamp: int, codec: int = compression.NONE) -> bytearray:
-    """Build a batch of `count` encoded records with one timestamp and offset deltas from 0 on. `stamp` completes it."""
+def seal_records(
+    body: bytes,
+    count: int,
+    timestamp: int,
+    codec: int = compression.NONE,
+    producer_id: int = NO_PRODUCER_ID,
+    producer_epoch: int = NO_PRODUCER_EPOCH,
+) -> bytearray:
+    """Build a batch of `count` encoded records with one timestamp and offset deltas from 0 on. `stamp` completes it.
+
+    With a producer id the batch is part of that producer's transaction, at sequence 0 as a coordinator's is in Kafka.
+    """
+    plain = producer_id == NO_PRODUCER_ID
     covered = _CRC_PART.pack(
-        codec,
+        codec if plain else codec | TRANSACTIONAL,
         count - 1,
         timestamp,
         timestamp,
-        NO_PRODUCER_ID,
-        NO_PRODUCER_EPOCH,
-        NO_SEQUENCE,
+        producer_id,
+        producer_epoch,
+        NO_SEQUENCE if plain else 0,
         count,
     )
     return bytearray(

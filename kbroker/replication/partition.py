@@ -18,7 +18,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, NO_EPOCH, BrokerId, TopicPartition
 from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
-from kbroker.protocol.markers import Marker, build_marker
+from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker
 from kbroker.protocol.records import TRANSACTIONAL, RecordBatch
 from kbroker.protocol.validation import check_header, check_produced, check_slices, is_big
 from kbroker.replication.recompression import (
@@ -27,6 +27,7 @@ from kbroker.replication.recompression import (
     check_stored_size,
     recompressed,
 )
+from kbroker.replication.transaction_rules import EndMarker, Permit, check_batch, check_marker
 from kbroker.seams import Clock
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.region import Region
@@ -256,11 +257,11 @@ class Partition:
 
     # -- write
 
-    def append(self, records: memoryview, acks: int) -> Appended:
+    def append(self, records: memoryview, acks: int, permit: Permit | None = None) -> Appended:
         """Check a producer's batch, stamp it in place and append it. Raises KafkaError; nothing is kept then.
 
         A batch that is already in the log (idempotent producer) is not appended again: its first place is returned,
-        and the caller waits for that like for a new one (rule 19b).
+        and the caller waits for that like for a new one (rule 19b). A transactional batch needs a `permit`.
         """
         config = self.config
         if not self.is_leader or self.leading is not None:
@@ -275,7 +276,7 @@ class Partition:
             or config.message_timestamp_type != "CreateTime"
             or batch.size > config.segment_bytes
         ):
-            return self._append_checked(batch, config, now_ms)
+            return self._append_checked(batch, config, now_ms, permit)
         base = self.log.append(batch, self.leader_epoch)
         self.traffic.appended(batch.size, batch.count)
         # an Appended, at half the price of calling it
@@ -301,7 +302,7 @@ class Partition:
             log.context.write_threads.when_room(partial(waiter, ErrorCode.NONE))
 
     def append_in_slices(
-        self, records: memoryview, acks: int
+        self, records: memoryview, acks: int, permit: Permit | None = None
     ) -> Generator[Recompression | None, None, Appended]:
         """Append a batch as `append` does, but let the loop serve others at each `yield`.
 
@@ -315,23 +316,27 @@ class Partition:
             again = Recompression(batch, config, limits.decompressed_max)
             yield again
             batch = again.batch()
-        return self._append_checked(batch, self._check_may_append(acks), now_ms)
+        return self._append_checked(batch, self._check_may_append(acks), now_ms, permit)
 
-    def append_own(self, batch: RecordBatch) -> Appended:
+    def append_own(self, batch: RecordBatch, permit: Permit | None = None) -> Appended:
         """Append a batch that this broker built itself, in a writable buffer, as with acks=all.
 
-        Its content is not validated.
+        Its content and its sequence numbers are not validated.
         """
-        return self._append_checked(batch, self._check_may_append(COMMITTED), self._wall_ms(), own=True)
+        return self._append_checked(
+            batch, self._check_may_append(COMMITTED), self._wall_ms(), permit, own=True
+        )
 
-    def append_marker(self, marker: Marker, *, producer_id: int, producer_epoch: int) -> Appended:
-        """Append the marker that ends a producer's transaction, as with acks=all.
-
-        The coordinator knows whether it may end.
-        """
+    def append_marker(self, marker: EndMarker) -> Appended:
+        """Append the marker that ends a producer's transaction, as with acks=all. KafkaError if it is outdated."""
         self._check_may_append(COMMITTED)
-        now_ms = self._wall_ms()
-        batch = build_marker(marker, producer_id=producer_id, producer_epoch=producer_epoch, now_ms=now_ms)
+        check_marker(self.log, marker)
+        batch = build_marker(
+            Marker(COMMIT if marker.commit else ABORT, marker.coordinator_epoch),
+            producer_id=marker.producer_id,
+            producer_epoch=marker.producer_epoch,
+            now_ms=self._wall_ms(),
+        )
         base = self.log.append(RecordBatch(memoryview(bytearray(batch))), self.leader_epoch)
         return Appended(self._history, base, base + 1, -1)
 
@@ -343,12 +348,23 @@ class Partition:
         return self.config
 
     def _append_checked(
-        self, batch: RecordBatch, config: TopicConfig, now_ms: int, *, own: bool = False
+        self,
+        batch: RecordBatch,
+        config: TopicConfig,
+        now_ms: int,
+        permit: Permit | None,
+        *,
+        own: bool = False,
     ) -> Appended:
         log = self.log
         if batch.attributes & TRANSACTIONAL:
-            raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-        if batch.producer_id >= 0:
+            if permit is None:
+                raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+            check_batch(log, self.leader_epoch, batch, permit)
+        elif log.derived.transactions is not None and batch.producer_id in log.derived.transactions.open:
+            why = f"producer {batch.producer_id} sends a plain batch while its transaction is open"
+            raise KafkaError(ErrorCode.INVALID_TXN_STATE, why)
+        if batch.producer_id >= 0 and not own:
             try:
                 original = log.check_sequence(batch)
             except OSError as error:  # the states of producers had to be read first

@@ -60,6 +60,7 @@ def _api(handler: str, first: int, last: int, needs: Needs) -> Api:
 
 
 TOPIC, GROUP, CLUSTER = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER
+TRANSACTIONAL_ID = Resource.TRANSACTIONAL_ID
 
 
 # Kafka 4.3's ranges, known without importing the messages (a test holds them against the declarations).
@@ -82,7 +83,7 @@ APIS: dict[int, Api] = {
         "handlers.coordinators.handle_find_coordinator",
         0,
         6,
-        on_each(Op.DESCRIBE, GROUP, Resource.TRANSACTIONAL_ID),
+        on_each(Op.DESCRIBE, GROUP, TRANSACTIONAL_ID),
     ),
     11: _api("handlers.groups.handle_join_group", 0, 9, on_group(Op.READ)),
     12: _api("handlers.groups.handle_heartbeat", 0, 4, on_group(Op.READ)),
@@ -108,6 +109,7 @@ APIS: dict[int, Api] = {
     ),
     21: _api("handlers.delete_records.handle_delete_records", 0, 2, on_each(Op.DELETE, TOPIC, audited=True)),
     # v6 is two-phase commit, unstable in Kafka too. The request names no topic: any one will do (KIP-679).
+    # A transactional id needs WRITE on that id instead, as it does in Produce.
     22: _api(
         "handlers.producers.handle_init_producer_id",
         0,
@@ -119,6 +121,32 @@ APIS: dict[int, Api] = {
         2,
         4,
         on_each(Op.DESCRIBE, TOPIC, or_cluster=Op.CLUSTER_ACTION),
+    ),
+    # v0-3 need the id and the topics, v4-5 the cluster
+    24: _api(
+        "handlers.transactions.handle_add_partitions_to_txn",
+        0,
+        5,
+        Needs({TRANSACTIONAL_ID: Op.WRITE, TOPIC: Op.WRITE, CLUSTER: Op.CLUSTER_ACTION}),
+    ),
+    25: _api(
+        "handlers.transactions.handle_add_offsets_to_txn",
+        0,
+        4,
+        Needs({TRANSACTIONAL_ID: Op.WRITE, GROUP: Op.READ}),
+    ),
+    26: _api("handlers.transactions.handle_end_txn", 0, 5, on_each(Op.WRITE, TRANSACTIONAL_ID)),
+    27: _api(
+        "handlers.txn_markers.handle_write_txn_markers",
+        1,
+        2,
+        Needs({CLUSTER: Op.CLUSTER_ACTION}, whole=CLUSTER, or_cluster=Op.ALTER, audited=True),
+    ),
+    28: _api(
+        "handlers.txn_offsets.handle_txn_offset_commit",
+        0,
+        5,
+        Needs({TRANSACTIONAL_ID: Op.WRITE, GROUP: Op.READ, TOPIC: Op.READ}),
     ),
     29: _api("handlers.acls.handle_describe_acls", 1, 3, on_cluster(Op.DESCRIBE)),
     30: _api("handlers.acls.handle_create_acls", 1, 3, on_cluster(Op.ALTER, audited=True)),
@@ -163,7 +191,17 @@ APIS: dict[int, Api] = {
     55: _api("handlers.quorum.handle_describe_quorum", 0, 2, on_cluster(Op.DESCRIBE)),
     57: _api("handlers.features.handle_update_features", 0, 2, on_cluster(Op.ALTER, audited=True)),
     60: _api("handlers.metadata.handle_describe_cluster", 0, 2, NOTHING),
+    61: _api("handlers.transaction_views.handle_describe_producers", 0, 0, on_each(Op.READ, TOPIC)),
     64: _api("handlers.quorum.handle_unregister_broker", 0, 0, on_cluster(Op.ALTER, audited=True)),
+    65: _api(
+        "handlers.transaction_views.handle_describe_transactions",
+        0,
+        0,
+        on_each(Op.DESCRIBE, TRANSACTIONAL_ID, TOPIC),
+    ),
+    66: _api(
+        "handlers.transaction_views.handle_list_transactions", 0, 2, on_each(Op.DESCRIBE, TRANSACTIONAL_ID)
+    ),
     # These two refuse every request. Kafka with group.version=0 does so before it looks at ACLs.
     68: _api("handlers.consumer_groups.handle_consumer_group_heartbeat", 0, 1, NOTHING),
     69: _api("handlers.consumer_groups.handle_consumer_group_describe", 0, 1, NOTHING),

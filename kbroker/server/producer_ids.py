@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any
 
 from kbroker.cluster.commands import AllocateProducerIds
+from kbroker.errors import KafkaError
 from kbroker.model import BrokerId
 
 # Ids in a block, as Kafka's: one command to the cluster for a thousand producers.
@@ -40,11 +42,18 @@ class ProducerIds:
     async def take_from_new_block(self, propose: Propose) -> int:
         """Return the next id, from a new block. Concurrent callers share one request for a block."""
         while (taken := self.take()) is None:
-            if self._filled is None:
-                await self._fill(propose)
-            else:
-                await self._filled.wait()
+            await self._refill(propose)
         return taken
+
+    async def refilled(self, propose: Propose) -> bool:
+        """Get a new block if this one is used up. Return whether an id is at hand."""
+        with suppress(KafkaError):  # whoever needs the id asks again
+            if self._next == self._end:
+                await self._refill(propose)
+        return self._next < self._end
+
+    async def _refill(self, propose: Propose) -> None:
+        await (self._fill(propose) if self._filled is None else self._filled.wait())
 
     async def _fill(self, propose: Propose) -> None:
         self._filled = filled = asyncio.Event()

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kbroker.server.quotas.limits import Quotas
     from kbroker.server.unsupported_clients import UnsupportedClients
     from kbroker.storage.directory import LogDirectory
+    from kbroker.transactions.coordinator import TransactionCoordinator
     from kbroker.turn import Turn
 
 
@@ -34,6 +35,7 @@ class Services:
     cluster: ReplicatedLog
     partitions: Replicas
     groups: GroupCoordinator
+    transactions: TransactionCoordinator
     directory: LogDirectory
     clock: Clock
     random: Random

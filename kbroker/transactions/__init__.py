@@ -1,4 +1,4 @@
-"""Transactions: the records of `__transaction_state`, and the end of transactions that Apache Kafka left open.
+"""Transactions: a pure state machine for each transactional id, its coordinator, and the ways to the partitions.
 
-`storage.derived.transactions` has the transactions of one partition's log. May not import `server`, `groups` or `net`.
+`replication.transaction_rules` has the checks of one partition. May not import `server`, `groups` or `net`.
 """

@@ -1,170 +1,192 @@
-"""Commit or abort the transactions that Apache Kafka left open in a log directory, as its coordinator would.
+"""`LeftOpen`: ends the transactions that are open in a partition and that no coordinator will end.
 
-Their producers cannot go on here, so nothing else would end them. Until they have ended, read_committed consumers get no
-record that was written later.
+Apache Kafka leaves such transactions in a log directory; an unclean election or `kbroker recover` can too. Until they
+have ended, read_committed consumers get no record that was written later. A leader ends one only after every shard has
+answered, so a live transaction stays.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator
-from typing import NamedTuple
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, NamedTuple
 
-from kbroker.errors import KafkaError, ProtocolError
-from kbroker.model import TopicPartition
+from kbroker.cluster import features
+from kbroker.cluster.commands import EnableTransactions
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.cluster.names import TRANSACTIONS_TOPIC
+from kbroker.coordination.calls import Calls
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import NO_BROKER
 from kbroker.observe import logs
-from kbroker.protocol.markers import ABORT, COMMIT, Marker
-from kbroker.protocol.messages.transaction_records import TransactionLogValue
-from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record, split_batches
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
-from kbroker.seams import Clock
-from kbroker.storage.derived.producers import Producer
-from kbroker.transactions.records import Status, read_state, write_state
+from kbroker.replication.transaction_rules import EPOCH_MAX, EndMarker, Guard
+from kbroker.seams import Clock, Timer
+from kbroker.transactions.marker_writer import MarkerWriter
+from kbroker.transactions.methods import ASK_FATES, AskFates, Fate, Fates
 
 logger = logs.get_logger("transactions")
 
-STATE_TOPIC = "__transaction_state"
-READ_BYTES = 256 * 1024  # of its log in one go: some thousand records
-EPOCH_MAX = 2**15 - 1
-PARTITIONS_NAMED_MAX = 10  # in the log line
+# The time between two looks at the partitions. The shards are asked about a transaction that two looks have found open.
+LOOK_SECONDS = 5.0
+# A shard that is being loaded is asked again after this time.
+LOADING_SECONDS = 0.02
 
-FINAL_STATUS: dict[int, Status] = {
-    Status.ONGOING: Status.COMPLETE_ABORT,
-    Status.PREPARE_ABORT: Status.COMPLETE_ABORT,
-    Status.PREPARE_COMMIT: Status.COMPLETE_COMMIT,
-}
+_Key = tuple[
+    Partition, int, int, int
+]  # with the leader epoch, the producer id and the transaction's first offset
 
 
-class CoordinatorState(NamedTuple):
-    """The newest state of a transactional id that Kafka's coordinator wrote."""
-
-    transactional_id: str
-    state: TransactionLogValue
-    version: int  # of the record
-    where: Partition  # of `__transaction_state`
-
-    def has_committed(self, tp: TopicPartition) -> bool:
-        """Tell whether the producer was told, or was about to be, that its records in this partition are committed."""
-        if self.state.transaction_status == Status.COMPLETE_COMMIT:
-            # Kafka 4.3 writes this state even where a partition did not accept the marker, and the state then names no
-            # partitions. The producer has sent nothing since.
-            return True
-        return self.state.transaction_status == Status.PREPARE_COMMIT and any(
-            tp.topic == each.topic and tp.partition in each.partition_ids
-            for each in self.state.transaction_partitions or ()
-        )
+class _Suspect(NamedTuple):
+    key: _Key
+    guard: Guard
+    epoch: int  # the producer's
+    coordinator_epoch: int
 
 
-class LeftOpenTransactions:
-    """The open transactions of all partitions that are hosted here."""
+class LeftOpen:
+    """Watches the open transactions of the partitions that this broker leads."""
 
-    def __init__(self, partitions: Replicas, clock: Clock) -> None:
+    def __init__(
+        self,
+        partitions: Replicas,
+        cluster: ReplicatedLog,
+        *,
+        calls: Calls,
+        writer: MarkerWriter,
+        clock: Clock,
+    ) -> None:
         self._partitions = partitions
+        self._cluster = cluster
+        self._calls = calls
+        self._writer = writer
         self._clock = clock
-        self._coordinator_states: dict[int, CoordinatorState] = {}  # by producer id
+        self._open_since: dict[_Key, float] = {}
+        self._listed: set[_Key] = set()  # a coordinator will end these
+        self._timer: Timer | None = None
+        self._asking = False
+        self._writing = 0  # markers that are not committed yet
 
-    def __bool__(self) -> bool:
-        """Tell whether there are open transactions."""
-        return any(_open_producers(partition) for partition in self._partitions)
+    @property
+    def is_busy(self) -> bool:
+        """Whether shards are being asked, or markers written."""
+        return self._asking or self._writing > 0
 
-    def end(self) -> Iterator[None]:
-        """Append an end marker for each transaction, in small steps. Call `note` once they are on the disk."""
-        yield from self._read_states()
-        counted: Counter[int] = Counter()
-        ended = []
+    def oldest_seconds(self) -> float:
+        """Return for how long the oldest open transaction has been seen here; 0 without one."""
+        now = self._clock.monotonic()
+        return now - min((self._open_since.get(key, now) for key in self._open()), default=now)
+
+    def start(self) -> None:
+        """Look at the partitions now, and from time to time."""
+        self._timer = self._clock.call_at(self._clock.monotonic() + LOOK_SECONDS, self.start)
+        self.look()
+
+    def stop(self) -> None:
+        """Look no more, and end no transaction."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = None
+
+    def look(self) -> None:
+        """Ask about the transactions that were open at the last look too."""
+        before, now = self._open_since, self._clock.monotonic()
+        self._open_since = {key: before.get(key, now) for key in self._open()}
+        self._listed &= self._open_since.keys()
+        if self._asking or self._cluster.state.feature_level < features.TRANSACTIONS:
+            return
+        keys = (key for key in self._open_since if key in before and key not in self._listed)
+        if suspects := [suspect for key in keys if (suspect := _suspect(key)) is not None]:
+            self._asking = True
+            # The state must name every coordinator that has let one of these transactions begin, or a later one.
+            self._cluster.barrier(partial(self._caught_up, suspects))
+
+    def _open(self) -> Iterator[_Key]:
         for partition in self._partitions:
-            begun = _open_producers(partition)
-            for producer_id in begun:
-                try:
-                    counted[self._end_one(partition, producer_id)] += 1
-                except (KafkaError, OSError) as error:
-                    logger.error("transaction left open", partition=str(partition.tp), error=str(error))
-                yield
-            if begun:
-                ended.append(str(partition.tp))
-        logger.warning(
-            "transactions that Apache Kafka left open were ended, as their producers cannot go on here",
-            committed=counted[COMMIT],
-            aborted=counted[ABORT],
-            partitions=",".join(sorted(ended)[:PARTITIONS_NAMED_MAX]),
-            number=len(ended),
+            transactions = partition.log.transactions
+            if transactions is not None and partition.is_leader:
+                for producer_id, first in transactions.open.items():
+                    yield partition, partition.leader_epoch, producer_id, first
+
+    def _caught_up(self, suspects: list[_Suspect], refusal: Any, error: BaseException | None) -> None:
+        state = self._cluster.state
+        if error is not None or isinstance(refusal, KafkaError):
+            self._asking = False
+        elif TRANSACTIONS_TOPIC in state.topics and TRANSACTIONS_TOPIC not in state.shard_counts:
+            self._cluster.propose(EnableTransactions(), partial(self._caught_up, suspects))
+        else:
+            self._ask(suspects, [Fate.UNKNOWN] * len(suspects), state.shard_counts.get(TRANSACTIONS_TOPIC, 0))
+
+    def _ask(self, suspects: list[_Suspect], fates: list[Fate], shards_left: int) -> None:
+        """Ask one shard after the other, from the last to the first."""
+        if self._timer is None:
+            self._asking = False
+            return
+        if not shards_left or min(fates) is Fate.LISTED:
+            return self._decide(suspects, fates)
+        topic = self._cluster.state.topics.get(TRANSACTIONS_TOPIC)
+        view = (
+            None
+            if topic is None or len(topic.partitions) < shards_left
+            else topic.partitions[shards_left - 1]
+        )
+        answered = partial(self._answered, suspects, fates, shards_left)
+        if view is None or view.leader == NO_BROKER:
+            return answered(None)
+        named = [(each.key[2], each.epoch, each.key[0].tp) for each in suspects]
+        self._calls.call(
+            view.leader, ASK_FATES, AskFates(shards_left - 1, view.leader_epoch, named), answered
         )
 
-    def write_outcomes(self) -> Iterator[None]:
-        """Write the outcomes to `__transaction_state`, so that no later coordinator decides otherwise."""
-        now_ms = self._clock.wall_ms()
-        for transactional_id, state, version, where in self._coordinator_states.values():
-            status = FINAL_STATUS.get(state.transaction_status)
-            if status is None or state.next_producer_id >= 0:
-                continue
-            if state.transaction_status == Status.ONGOING:
-                state.producer_epoch = _next_epoch(state.producer_epoch)
-            state.transaction_status, state.transaction_partitions = status, []
-            state.transaction_last_update_timestamp_ms = now_ms
-            key, value = write_state(transactional_id, state, version)
-            batch = build_batch([record(value, key=key, timestamp=now_ms)])
-            try:
-                where.append_own(RecordBatch(memoryview(bytearray(batch))))
-            except KafkaError as error:
-                logger.error("transaction's end not noted", partition=str(where.tp), error=str(error))
-            yield
+    def _answered(
+        self, suspects: list[_Suspect], fates: list[Fate], shards_left: int, answer: Fates | None
+    ) -> None:
+        if answer is not None and answer.error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+            self._call_in(LOADING_SECONDS, partial(self._ask, suspects, fates, shards_left))
+        elif answer is None or answer.error:
+            self._asking = False  # the next look begins again
+        else:
+            fates = [max(pair) for pair in zip(fates, answer.fates, strict=True)]
+            self._call_in(0.0, partial(self._ask, suspects, fates, shards_left - 1))
 
-    def _end_one(self, partition: Partition, producer_id: int) -> int:
-        """Append one transaction's marker to one partition, and return its kind: COMMIT or ABORT."""
-        producer = partition.log.producers.producers[producer_id]
-        known = self._coordinator_states.get(producer_id)
-        kind = COMMIT if known is not None and known.has_committed(partition.tp) else ABORT
-        marker = Marker(kind, _coordinator_epoch(producer, known))
-        # Kafka raises the epoch when it aborts on its own, so that a producer with the old one is refused.
-        epoch = _next_epoch(producer.epoch)
-        if kind == COMMIT and known is not None:
-            epoch = max(producer.epoch, known.state.producer_epoch)
-        partition.append_marker(marker, producer_id=producer_id, producer_epoch=epoch)
-        return kind
+    def _call_in(self, seconds: float, call: Callable[[], None]) -> None:
+        self._clock.call_at(self._clock.monotonic() + seconds, call)
 
-    def _read_states(self) -> Iterator[None]:
-        for partition in self._partitions:
-            if partition.tp.topic == STATE_TOPIC:
-                found: dict[str, CoordinatorState] = {}
-                try:
-                    yield from _read_partition(partition, found)
-                except (KafkaError, ProtocolError, OSError) as error:
-                    logger.error(
-                        "transactions' states not read", partition=str(partition.tp), error=str(error)
-                    )
-                self._coordinator_states |= {known.state.producer_id: known for known in found.values()}
+    def _decide(self, suspects: list[_Suspect], fates: list[Fate]) -> None:
+        self._asking = False
+        for suspect, fate in zip(suspects, fates, strict=True):
+            partition, leader_epoch, producer_id, _ = suspect.key
+            if fate is Fate.LISTED:
+                self._listed.add(suspect.key)
+            elif partition.is_leader and suspect.guard.holds(partition.log, partition.leader_epoch):
+                commit = fate is Fate.COMMITTED
+                # An abort raises the epoch, as Kafka's does: whoever still sends with the old one is refused.
+                epoch = suspect.epoch if commit else min(suspect.epoch + 1, EPOCH_MAX)
+                marker = EndMarker(producer_id, epoch, commit, suspect.coordinator_epoch, raises_epoch=False)
+                self._writing += 1
+                self._writer.write_all(
+                    marker, [(partition.tp, leader_epoch)], partial(self._ended, suspect, commit)
+                )
+
+    def _ended(self, suspect: _Suspect, commit: bool, errors: list[ErrorCode]) -> None:
+        self._writing -= 1
+        partition, _, producer_id, first = suspect.key
+        if not errors[0]:
+            logger.warning(
+                "transaction without a coordinator ended",
+                partition=str(partition.tp),
+                producer_id=producer_id,
+                first_offset=first,
+                outcome="committed" if commit else "aborted",
+            )
 
 
-def _open_producers(partition: Partition) -> list[int]:
-    """Return the producers with an open transaction in a partition."""
-    transactions = partition.log.transactions
-    return [] if transactions is None else list(transactions.open)
-
-
-def _read_partition(partition: Partition, found: dict[str, CoordinatorState]) -> Iterator[None]:
-    """Return the newest state of each transactional id in a partition."""
-    plog = partition.log
-    offset = plog.start
-    while (region := plog.read(offset, up_to=plog.end, max_bytes=READ_BYTES)) is not None:
-        view = memoryview(bytearray(len(region)))
-        region.file.read_into(view, region.at)
-        for batch in split_batches(view):
-            for each in () if batch.is_control else decode_records(batch):
-                said = None if each.key is None else read_state(each.key, each.value)
-                if said is not None and said[1] is not None:
-                    assert each.value is not None
-                    found[said[0]] = CoordinatorState(said[0], said[1], each.value[1], partition)
-                elif said is not None:
-                    found.pop(said[0], None)
-            offset = batch.next_offset
-        yield
-
-
-def _coordinator_epoch(producer: Producer, known: CoordinatorState | None) -> int:
-    """Return an epoch not below any that the partition has seen, and not above that of a later coordinator."""
-    return max(producer.coordinator_epoch, 0 if known is None else known.where.leader_epoch)
-
-
-def _next_epoch(epoch: int) -> int:
-    return min(epoch + 1, EPOCH_MAX)
+def _suspect(key: _Key) -> _Suspect | None:
+    partition, leader_epoch, producer_id, _ = key
+    try:
+        guard = Guard(partition.log, leader_epoch, producer_id)
+    except KafkaError:  # its next append reports the error
+        return None
+    known = guard.known
+    return None if known is None else _Suspect(key, guard, known.epoch, max(known.coordinator_epoch, 0))

@@ -1,34 +1,30 @@
-"""Encode and decode the records of `__transaction_state`. Knows no log."""
+"""Encode and decode the records of `__transaction_state`, in Kafka's format. Knows no log."""
 
 from __future__ import annotations
 
-from enum import IntEnum
 from struct import Struct, error
 
 from kbroker.errors import ProtocolError
+from kbroker.model import TopicPartition
 from kbroker.protocol.codec import decode, encode_body
-from kbroker.protocol.messages.transaction_records import TransactionLogKey, TransactionLogValue
+from kbroker.protocol.messages.transaction_records import (
+    TransactionLogKey,
+    TransactionLogValue,
+    TransactionPartitions,
+)
+from kbroker.protocol.wire import Message
+from kbroker.transactions.machine import LAST_PRODUCER_EPOCH, NO_PARTITIONS, OPEN, Status, Transaction
 
 _INT16 = Struct(">h")
 _TRANSACTIONAL_ID = 0  # the only type of key
 VERSIONS = range(2)
+_RAISES_EPOCH_FROM = 2  # the client's transaction.version
 
 
-class Status(IntEnum):
-    """The states of a transactional id's newest transaction."""
-
-    EMPTY = 0
-    ONGOING = 1
-    PREPARE_COMMIT = 2
-    PREPARE_ABORT = 3
-    COMPLETE_COMMIT = 4
-    COMPLETE_ABORT = 5
-
-
-def read_state(key: bytes, value: bytes | None) -> tuple[str, TransactionLogValue | None] | None:
+def read_state(key: bytes, value: bytes | None) -> tuple[str, Transaction | None] | None:
     """Return the transactional id of a record and its state (None: deleted); None for a record of another kind.
 
-    ProtocolError if the bytes are damaged.
+    ProtocolError if the bytes are damaged, or of a later version.
     """
     try:
         if _INT16.unpack_from(key)[0] != _TRANSACTIONAL_ID:
@@ -39,14 +35,68 @@ def read_state(key: bytes, value: bytes | None) -> tuple[str, TransactionLogValu
         version = _INT16.unpack_from(value)[0]
         if version not in VERSIONS:
             raise ProtocolError(f"the state of {transactional_id!r} has version {version}")
-        return transactional_id, decode(TransactionLogValue, version, value, _INT16.size)
-    except error as torn:
+        return transactional_id, _state_of(decode(TransactionLogValue, version, value, _INT16.size))
+    except (error, ValueError) as torn:
         raise ProtocolError(f"a record of {len(key)} bytes of key: {torn}") from torn
 
 
-def write_state(transactional_id: str, state: TransactionLogValue, version: int) -> tuple[bytes, bytes]:
-    """Return key and value of the record for a state."""
-    key = _INT16.pack(_TRANSACTIONAL_ID) + encode_body(
-        TransactionLogKey(transactional_id=transactional_id), 0
+def _state_of(value: TransactionLogValue) -> Transaction:
+    status = Status(value.transaction_status)
+    named = (value.transaction_partitions or ()) if status in OPEN else ()
+    raises_epoch = value.client_transaction_version >= _RAISES_EPOCH_FROM
+    # The last epoch is not stored. It is known where the end of a transaction has raised the epoch.
+    was_raised = raises_epoch and status not in (Status.EMPTY, Status.ONGOING)
+    last_epoch = value.producer_epoch - 1 if value.producer_epoch else LAST_PRODUCER_EPOCH
+    return Transaction(
+        value.producer_id,
+        value.producer_epoch,
+        value.transaction_timeout_ms,
+        status,
+        frozenset(TopicPartition(each.topic, at) for each in named for at in each.partition_ids)
+        or NO_PARTITIONS,
+        value.transaction_last_update_timestamp_ms,
+        value.transaction_start_timestamp_ms,
+        raises_epoch,
+        value.previous_producer_id,
+        value.next_producer_id,
+        last_epoch if was_raised else -1,
     )
-    return key, _INT16.pack(version) + encode_body(state, version)
+
+
+def state_key(transactional_id: str) -> bytes:
+    """Return the key of a transactional id's records."""
+    return _INT16.pack(_TRANSACTIONAL_ID) + _body(TransactionLogKey(transactional_id=transactional_id), 0)
+
+
+def state_value(state: Transaction) -> bytes:
+    """Return the value of a state's record."""
+    named = [
+        TransactionPartitions(topic=topic, partition_ids=ids)
+        for topic, ids in by_topic(state.partitions).items()
+    ]
+    value = TransactionLogValue(
+        producer_id=state.producer_id,
+        previous_producer_id=state.previous_producer_id,
+        next_producer_id=state.next_producer_id,
+        producer_epoch=state.epoch,
+        transaction_timeout_ms=state.timeout_ms,
+        transaction_status=state.status,
+        transaction_partitions=None if state.status is Status.EMPTY else named,
+        transaction_last_update_timestamp_ms=state.updated_ms,
+        transaction_start_timestamp_ms=state.started_ms,
+        client_transaction_version=_RAISES_EPOCH_FROM if state.raises_epoch else 0,
+    )
+    return _INT16.pack(VERSIONS[-1]) + _body(value, VERSIONS[-1])
+
+
+def by_topic(partitions: frozenset[TopicPartition]) -> dict[str, list[int]]:
+    """Return the numbers of partitions by their topic, all sorted."""
+    topics: dict[str, list[int]] = {}
+    for topic, index in sorted(partitions):
+        topics.setdefault(topic, []).append(index)
+    return topics
+
+
+def _body(message: Message, version: int) -> bytes:
+    body: bytes = encode_body(message, version)
+    return body

@@ -14,6 +14,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Producer
 
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol
@@ -326,6 +327,29 @@ def test_a_group_whose_leader_sends_no_assignment_keeps_rebalancing(watched):
     raw_groups.patiently(lambda: client.ask(join, 3), lambda response: response.error_code)
 
     assert 'Group "billing"' in prometheus.fired("KbrokerGroupRebalancing")
+
+
+def test_an_old_open_transaction_raises_an_alert_until_it_ends(watched):
+    broker, _, prometheus = watched()
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": "billing"})
+    producer.init_transactions(LIMIT_S)
+    producer.begin_transaction()
+    producer.produce("orders", b"open", partition=0)
+    assert 0 == producer.flush(LIMIT_S)
+    prometheus.wait_for('kbroker_transactional_ids{state="Ongoing"} == 1')
+    assert prometheus.is_quiet("KbrokerTransactionStuck")
+
+    def age(node):
+        left_open = node.services.transactions.left_open
+        left_open.look()
+        left_open._open_since = {key: since - 1000 for key, since in left_open._open_since.items()}
+
+    broker.call(age)
+
+    assert "behind an open transaction" in prometheus.fired("KbrokerTransactionStuck")
+    producer.commit_transaction(LIMIT_S)
+    prometheus.wait_for('kbroker_transactions_total{outcome="committed"} == 1')
+    prometheus.wait_for("kbroker_oldest_open_transaction_seconds == 0")
 
 
 def test_more_partitions_than_the_limit_of_series_raise_an_alert(watched):

@@ -34,8 +34,14 @@ class Table:
         self.rows = {}
         self.story.append("reset")
 
-    def apply(self, said):
+    def end_transaction(self, producer_id, commit):
+        self.story.append((producer_id, commit))
+
+    def apply(self, said, producer_id=-1):
         key, value = said
+        if producer_id >= 0:
+            self.story.append((producer_id, key))
+            return
         self.rows[key] = value
         if value is None:
             del self.rows[key]
@@ -493,7 +499,7 @@ def marker(base, producer_id, how):
     )
 
 
-def test_records_of_a_transaction_apply_at_its_end_but_never_over_later_ones():
+def test_records_of_transactions_and_markers_are_handed_over_in_their_order():
     stand = Stand()
     stand.log.producers  # noqa: B018 - loaded, as a leader has them
     append(stand, transactional(0, 1, at(0, b"a", b"1"), at(1, b"b", b"1")))
@@ -505,7 +511,9 @@ def test_records_of_a_transaction_apply_at_its_end_but_never_over_later_ones():
     append(stand, build_batch([at(7, b"e", b"plain")], base_offset=7, epoch=0))
     stand.settle()
 
-    assert {b"a": b"1", b"b": b"plain", b"e": b"plain"} == Bench(stand).table.rows
+    table = Bench(stand).table
+    assert {b"b": b"plain", b"e": b"plain"} == table.rows
+    assert [(1, b"a"), (1, b"b"), (2, b"c"), (3, b"d"), (1, True), (2, False)] == table.story[1:-2]
 
 
 def test_records_without_a_meaning_are_skipped():

@@ -8,6 +8,7 @@ import pytest
 
 from kbroker.cluster.commands import CreatePartitions, MorePartitions
 from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.coordination import shards
 from kbroker.coordination.shards import spread
 from kbroker.errors import ErrorCode
 from kbroker.groups import coordinator
@@ -23,7 +24,8 @@ from kbroker.groups.events import (
     Sync,
     SyncResult,
 )
-from kbroker.groups.group_shard import MEMBER_BATCHES_MAX, REASONS_MAX, GroupShard
+from kbroker.groups.group_shard import MEMBER_BATCHES_MAX, GroupShard
+from kbroker.groups.loaded_groups import REASONS_MAX
 from kbroker.groups.records import Unreadable
 from tests.support.groups import GroupHouse
 
@@ -59,9 +61,9 @@ def test_the_hash_of_a_group_id_is_the_absolute_value_of_javas(group, expected):
 
 def test_hashes_of_long_ids_are_not_cached():
     """65,536 of them are 2 GB."""
-    before = coordinator._remembered.cache_info().currsize
+    before = shards._remembered.cache_info().currsize
     assert spread("x" * 32_767) == spread("x" * 32_767) == java_hash("x" * 32_767)
-    assert before == coordinator._remembered.cache_info().currsize
+    assert before == shards._remembered.cache_info().currsize
 
 
 def java_hash(ascii_only: str) -> int:
@@ -189,8 +191,8 @@ def test_members_of_a_group_commit_offsets(house):
 
 
 def test_unknown_groups_have_committed_nothing(house):
-    assert (ErrorCode.NONE, {}) == house.groups.fetch("nobody", [T])
-    assert (ErrorCode.NONE, {}) == house.groups.fetch("nobody", None)
+    assert (ErrorCode.NONE, {}, set()) == house.groups.fetch("nobody", [T])
+    assert (ErrorCode.NONE, {}, set()) == house.groups.fetch("nobody", None)
 
 
 def test_the_empty_group_id_may_commit_and_nothing_else(house):
@@ -545,7 +547,7 @@ def test_many_kinds_of_damaged_records_make_few_log_lines(house, caplog):
     house.commit("g", {T: 5})
     [shard] = house.groups.shards
     for number in range(100):
-        shard.apply(Unreadable(f"damage of kind {number}"))
+        shard.apply(Unreadable(f"damage of kind {number}"), -1)
     for _ in shard.finish():
         pass
 

@@ -48,12 +48,17 @@ def keep(data: Path, to: Path) -> None:
 
 def keep_cluster(to, write):
     """Archive the three brokers that `write(folder)` leaves in `data`, with what it returns as expected."""
+    keep_folder(to, write, [f"data/broker-{id}" for id in range(3)])
+
+
+def keep_folder(to, write, paths):
+    """Archive the paths that `write(folder)` leaves, with what it returns as expected."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "expected.json").write_text(json.dumps(write(folder)), "utf-8")
         to.parent.mkdir(parents=True, exist_ok=True)
         with tarfile.open(to, "w:xz", preset=9) as archive:
-            for path in "expected.json", *(f"data/broker-{id}" for id in range(3)):
+            for path in "expected.json", *paths:
                 archive.add(folder / path, path, filter=_of_nobody)
 
 

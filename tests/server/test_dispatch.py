@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.net.responses import Slot
 from kbroker.protocol.frames import decode_response, encode_request
@@ -43,7 +44,9 @@ class House:
         }
         self.clock = ManualClock()
         self.quotas = Quotas(self.clock, windows=Windows(11, 1), mutation_windows=Windows(11, 1))
-        services = SimpleNamespace(authorizer=None, quotas=self.quotas)
+        services = SimpleNamespace(
+            authorizer=None, quotas=self.quotas, cluster=SimpleNamespace(state=ClusterState())
+        )
         self.dispatcher = Dispatcher(
             services, apis, start_task=lambda work, name: self.tasks.append(asyncio.ensure_future(work))
         )

@@ -305,17 +305,10 @@ async def test_batches_of_many_partitions_are_appended(tmp_path, acks, fsync):
     assert SLICES <= served.pauses
 
 
-@pytest.mark.parametrize(
-    ("acks", "transaction", "error"),
-    [
-        (2, None, ErrorCode.INVALID_REQUIRED_ACKS),
-        (1, "x", ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
-    ],
-)
-async def test_a_refused_large_produce_appends_nothing(served, acks, transaction, error):
-    [topic] = (await served.ask(produce(acks, transactional_id=transaction), 8)).responses
+async def test_a_refused_large_produce_appends_nothing(served):
+    [topic] = (await served.ask(produce(2), 8)).responses
 
-    assert [error] * MANY == [each.error_code for each in topic.partition_responses]
+    assert [ErrorCode.INVALID_REQUIRED_ACKS] * MANY == [each.error_code for each in topic.partition_responses]
     assert [] == stored(served.house, 0)
 
 

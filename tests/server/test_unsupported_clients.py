@@ -29,7 +29,7 @@ def house(tmp_path):
 @pytest.mark.parametrize(
     ("asked", "words"),
     [
-        (TRANSACTIONAL, ["client_id=app", "transactional_id=payments", "leave transactional.id out"]),
+        (TRANSACTIONAL, ["client_id=app", "transactional_id=payments", "upgrade or unregister broker 1"]),
         (NEW_GROUPS, ["client_id=app", "group=readers", "group.protocol=classic"]),
     ],
 )

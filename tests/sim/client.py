@@ -70,7 +70,7 @@ class SimClient:
         self._last_asked: SimBroker | None = None
         self._net = net
         self._scheduler = net.network.scheduler
-        self._brokers = brokers
+        self.brokers = brokers
         self._connections: dict[SimBroker, ClientConnection] = {}
         self._routes: dict[object, SimBroker] = {}  # leaders by (topic, partition), coordinators by group
         self._epochs: dict[tuple[object, int], int] = {}  # the newest seen, by topic id and partition
@@ -137,10 +137,10 @@ class SimClient:
 
     def any_broker(self) -> SimBroker:
         """Return a broker whose process responds. Spares a run the time-outs by which a stock client finds one."""
-        awake = [each for each in self._brokers if each.running and not each.paused]
+        awake = [each for each in self.brokers if each.running and not each.paused]
         if self.takes_turns and self._last_asked in awake and len(awake) > 1:
             awake.remove(self._last_asked)
-        self._last_asked = self._scheduler.random.choice(awake or self._brokers)
+        self._last_asked = self._scheduler.random.choice(awake or self.brokers)
         return self._last_asked
 
     def forget_routes(self) -> None:
@@ -160,7 +160,7 @@ class SimClient:
                 key = (found.topic_id, each.partition_index)
                 if each.leader_id >= 0 and each.leader_epoch >= self._epochs.get(key, -1):  # KIP-320
                     self._epochs[key] = each.leader_epoch
-                    self._routes[topic, each.partition_index] = self._brokers[each.leader_id]
+                    self._routes[topic, each.partition_index] = self.brokers[each.leader_id]
         if (topic, partition) not in self._routes:
             raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE)
         return self._routes[topic, partition]
@@ -168,7 +168,7 @@ class SimClient:
     async def coordinator(self, group: str) -> SimBroker:
         if group not in self._routes:
             found = await self.call(groups.FindCoordinatorRequest(key=group), at=self.any_broker())
-            self._routes[group] = self._brokers[found.node_id]
+            self._routes[group] = self.brokers[found.node_id]
         return self._routes[group]
 
     # -- topics, configs, quotas

@@ -280,6 +280,20 @@ groups:
           runbook: >-
             The log has a line for each rebalance. Look for a member that restarts or exceeds `max.poll.interval.ms`.
 
+      # transaction.max.timeout.ms is 15 minutes by default: its coordinator should have ended an older one.
+      - alert: KbrokerTransactionStuck
+        expr: kbroker_oldest_open_transaction_seconds > 16 * 60
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A transaction has been open for more than 16 minutes
+          description: >-
+            A partition of {{ $labels.instance }} shows read_committed consumers nothing behind an open transaction.
+          runbook: >-
+            Run `kbroker transaction list` and `kbroker transaction find-hanging`. Bring back the brokers that
+            `__transaction_state` lacks, or abort the transaction.
+
       - alert: KbrokerMetricsTruncated
         expr: kbroker_metrics_truncated > 0
         for: 15m

@@ -13,7 +13,7 @@ from uuid import UUID
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode
 from kbroker.model import uuid_text
-from kbroker.protocol.messages import cluster, groups, offsets, quotas, security, topics
+from kbroker.protocol.messages import cluster, groups, offsets, quotas, security, topics, transactions
 from kbroker.security.acl_messages import acl_of, filter_of
 
 # the type of the resource, its name, the error code, details
@@ -160,11 +160,25 @@ def _unregister_broker(
     yield "BROKER", str(request.broker_id), response.error_code, None
 
 
+def _write_markers(
+    request: transactions.WriteTxnMarkersRequest, response: transactions.WriteTxnMarkersResponse
+) -> Changes:
+    for asked, marker in zip(request.markers, response.markers, strict=True):
+        written = {
+            "producer_id": asked.producer_id,
+            "marker": "commit" if asked.transaction_result else "abort",
+        }
+        for topic in marker.topics:
+            for each in topic.partitions:
+                yield "TOPIC", topic.name, each.error_code, {"partition": each.partition_index, **written}
+
+
 # By api key, for each API that is declared as `audited`.
 CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     19: _create_topics,
     20: _delete_topics,
     21: _delete_records,
+    27: _write_markers,
     30: _create_acls,
     31: _delete_acls,
     33: _alter_configs,

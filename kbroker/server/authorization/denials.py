@@ -7,7 +7,7 @@ from typing import Any
 
 from kbroker.cooperative import Pace, Work
 from kbroker.errors import KafkaError
-from kbroker.protocol.messages import RESPONSES, cluster, offsets, quotas, security
+from kbroker.protocol.messages import RESPONSES, cluster, offsets, quotas, security, transactions
 from kbroker.protocol.wire import Message
 
 
@@ -128,6 +128,24 @@ def _users(
         yield 1
 
 
+def _markers(
+    request: transactions.WriteTxnMarkersRequest, response: transactions.WriteTxnMarkersResponse, code: int
+) -> Work[None]:
+    for marker in request.markers:
+        response.markers.append(
+            result := transactions.WritableTxnMarkerResult(producer_id=marker.producer_id)
+        )
+        for asked in marker.topics:
+            result.topics.append(topic := transactions.WritableTxnMarkerTopicResult(name=asked.name))
+            for index in asked.partition_indexes:
+                topic.partitions.append(
+                    transactions.WritableTxnMarkerPartitionResult(partition_index=index, error_code=code)
+                )
+                yield 1
+            yield 1
+        yield 1
+
+
 # Requests whose clients expect a result for each item. The functions yield how many they have added.
 _ITEMIZED: dict[type, Callable[[Any, Any, int], Work[None]]] = {
     offsets.OffsetCommitRequest: _offset_commit,
@@ -138,4 +156,5 @@ _ITEMIZED: dict[type, Callable[[Any, Any, int], Work[None]]] = {
     security.DeleteAclsRequest: _acl_filters,
     quotas.AlterClientQuotasRequest: _quotas,
     security.AlterUserScramCredentialsRequest: _users,
+    transactions.WriteTxnMarkersRequest: _markers,
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from kbroker.cluster import features
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import OWN_SOFTWARE
 from kbroker.protocol.messages.api_versions import (
@@ -20,10 +21,13 @@ from kbroker.server.services import Services
 
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")  # KIP-511
 
-# The only feature spoken of, with Kafka 4.3's levels (7: 3.3, the first of KRaft; 30: 4.3). Others change what
-# clients do on sight: transaction.version and group.version come with transactions and the new groups.
+# The features spoken of, with Kafka 4.3's levels. Clients change what they do on sight of one: group.version comes with
+# the new groups.
 METADATA_VERSION = "metadata.version"
-METADATA_VERSION_MIN, METADATA_VERSION_MAX = 7, 30
+METADATA_VERSION_MIN, METADATA_VERSION_MAX = 7, 30  # 3.3, the first of KRaft, and 4.3
+TRANSACTION_VERSION = "transaction.version"
+TRANSACTION_VERSION_MAX = 2
+LEVEL_ZERO_FROM = 4  # earlier versions of the response cannot name a supported feature that begins at 0
 
 
 Ranges = Mapping[int, tuple[int, int]]  # first and last version by API key
@@ -36,30 +40,40 @@ def handle_api_versions(
 
     Answers `ranges`, those of the table of APIs unless told otherwise. A client whose software name or version is not
     of KIP-511's form gets INVALID_REQUEST. An unknown version of this API never gets here: see `unsupported_version`.
-    v3 flexible, client's software, features (KIP-511, KIP-584) · v4 features that begin at level 0 (none here)
+    v3 flexible, client's software, features (KIP-511, KIP-584) · v4 features that begin at level 0
     """
     if call.version >= 3 and not (
         _SOFTWARE.fullmatch(request.client_software_name)
         and _SOFTWARE.fullmatch(request.client_software_version)
     ):
         return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
+    supported = [
+        SupportedFeatureKey(
+            name=METADATA_VERSION, min_version=METADATA_VERSION_MIN, max_version=METADATA_VERSION_MAX
+        )
+    ]
+    if call.version >= LEVEL_ZERO_FROM:
+        supported.append(SupportedFeatureKey(name=TRANSACTION_VERSION, max_version=TRANSACTION_VERSION_MAX))
+    levels = finalized_levels(services)
     of_table = _WITH_OWN if request.client_software_name == OWN_SOFTWARE else _OF_TABLE
     return ApiVersionsResponse(
         api_keys=of_table if ranges is None else _sent(ranges),
-        supported_features=[
-            SupportedFeatureKey(
-                name=METADATA_VERSION, min_version=METADATA_VERSION_MIN, max_version=METADATA_VERSION_MAX
-            )
-        ],
-        finalized_features_epoch=0,  # the levels never change while one release runs
+        supported_features=supported,
+        finalized_features_epoch=len(levels)
+        - 1,  # Java keeps the features of the highest epoch that it has seen
         finalized_features=[
-            FinalizedFeatureKey(
-                name=METADATA_VERSION,
-                max_version_level=METADATA_VERSION_MAX,
-                min_version_level=METADATA_VERSION_MAX,
-            )
+            FinalizedFeatureKey(name=name, max_version_level=level, min_version_level=level)
+            for name, level in levels.items()
         ],
     )
+
+
+def finalized_levels(services: Services) -> dict[str, int]:
+    """Return the level of each feature that all registered brokers have."""
+    levels = {METADATA_VERSION: METADATA_VERSION_MAX}
+    if services.cluster.state.feature_level >= features.TRANSACTIONS:
+        levels[TRANSACTION_VERSION] = TRANSACTION_VERSION_MAX
+    return levels
 
 
 def unsupported_version(ranges: Ranges) -> ApiVersionsResponse:

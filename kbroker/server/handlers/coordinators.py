@@ -1,16 +1,18 @@
-"""FindCoordinator: the broker that coordinates a group. Creates `__consumer_offsets` if it is missing."""
+"""FindCoordinator: the broker that coordinates a group or a transactional id. Creates their topic if it is missing."""
 
 from __future__ import annotations
 
 from collections.abc import Coroutine
 from typing import Any
 
-from kbroker.cluster.commands import CreateTopics, NewTopic
+from kbroker.cluster import features
+from kbroker.cluster.commands import CreateTopics, EnableTransactions, NewTopic
 from kbroker.cluster.internal_topics import internal_topics
-from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.placement import place_in, replicas_max
 from kbroker.config.checks import check_topic
 from kbroker.cooperative import Pace, Work, breathe
+from kbroker.coordination.shards import coordinator_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, new_uuid
 from kbroker.protocol.messages.groups import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
@@ -27,6 +29,7 @@ Found = FindCoordinatorResponse | Large[FindCoordinatorResponse]
 GROUP, TRANSACTION, SHARE = range(3)  # key types
 MANY_KEYS_FROM = 4
 _RESOURCES = {GROUP: Resource.GROUP, TRANSACTION: Resource.TRANSACTIONAL_ID}
+_TOPICS = {GROUP: GROUPS_TOPIC, TRANSACTION: TRANSACTIONS_TOPIC}
 
 
 def handle_find_coordinator(
@@ -34,15 +37,16 @@ def handle_find_coordinator(
 ) -> Found | Coroutine[Any, Any, Found]:
     """FindCoordinator: v0-6.
 
-    A group's coordinator is the broker that leads its partition of `__consumer_offsets`. The first to ask for one waits
-    for that topic to be made, one fsync, and is answered like all others; Kafka answers COORDINATOR_NOT_AVAILABLE then.
-    Not done: transactions (this broker is named, and refuses the producer at InitProducerId: an error here is retried
-    by sarama fifty times, and KafkaJS does not tell which it was), share groups (INVALID_REQUEST, as for any other type
-    of key).
+    A key's coordinator is the broker that leads its partition of `__consumer_offsets` or `__transaction_state`. The first
+    to ask for one waits for that topic to be made, and is answered like all others; Kafka answers
+    COORDINATOR_NOT_AVAILABLE then. While an older broker keeps transactions off, this broker names itself and refuses the
+    producer at InitProducerId: an error here is retried by sarama fifty times, and KafkaJS does not tell which it was.
+    Not done: share groups (INVALID_REQUEST, as for any other type of key).
     v1 key types (KIP-98) · v3 flexible · v4 many keys at once (KIP-699) · v5 TRANSACTION_ABORTABLE (KIP-890) · v6 share
     groups (KIP-932)
     """
-    if request.key_type == GROUP and GROUPS_TOPIC not in services.cluster.state.topics:
+    topic = _TOPICS.get(request.key_type)
+    if topic is not None and topic not in services.cluster.state.shard_counts and _is_served(services, topic):
         return _create_topic_and_answer(services, call, request)
     return _answer(services, call, request)
 
@@ -50,13 +54,25 @@ def handle_find_coordinator(
 async def _create_topic_and_answer(services: Services, call: Call, request: FindCoordinatorRequest) -> Found:
     pace = Pace()
     for key in request.coordinator_keys or [request.key]:
-        if call.shows(Resource.GROUP, key):
-            await create_internal_topic(services, call, GROUPS_TOPIC)
+        if call.shows(_RESOURCES[request.key_type], key):
+            await _begin_use(services, call, _TOPICS[request.key_type])
             break
         if pace.over():
             await breathe()
     answer = _answer(services, call, request)
     return answer if isinstance(answer, FindCoordinatorResponse) else await answer
+
+
+def _is_served(services: Services, topic: str) -> bool:
+    return topic == GROUPS_TOPIC or services.cluster.state.feature_level >= features.TRANSACTIONS
+
+
+async def _begin_use(services: Services, call: Call, topic: str) -> None:
+    state = services.cluster.state
+    if topic not in state.topics:
+        await create_internal_topic(services, call, topic)
+    if topic == TRANSACTIONS_TOPIC and topic in state.topics and _is_served(services, topic):
+        await proposed_briefly(services, EnableTransactions(), 1)  # if it fails, the client asks again
 
 
 async def create_internal_topic(services: Services, call: Call, name: str) -> None:
@@ -123,16 +139,16 @@ def _coordinator(services: Services, call: Call, key_type: int, key: str) -> Coo
     if resource is not None and not call.allows(resource, key):
         error = denial(resource)
         return _no_coordinator(key, error.code, reason(error))
-    if key_type == TRANSACTION:
-        return _coordinator_at(services, call, key, services.node_id)
-    if key_type != GROUP:
-        return _no_coordinator(key, ErrorCode.INVALID_REQUEST, f"This broker has no keys of type {key_type}.")
-    topic = services.cluster.state.topics.get(GROUPS_TOPIC)
+    topic = _TOPICS.get(key_type)
     if topic is None:
+        return _no_coordinator(key, ErrorCode.INVALID_REQUEST, f"This broker has no keys of type {key_type}.")
+    if not _is_served(services, topic):
+        return _coordinator_at(services, call, key, services.node_id)
+    if topic not in services.cluster.state.shard_counts:
         return _no_coordinator(
-            key, ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The topic {GROUPS_TOPIC} cannot be created yet."
+            key, ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The topic {topic} cannot be created yet."
         )
-    return _coordinator_at(services, call, key, topic.partitions[services.groups.partition_of(key)].leader)
+    return _coordinator_at(services, call, key, coordinator_of(services.cluster.state, topic, key))
 
 
 def _coordinator_at(services: Services, call: Call, key: str, node_id: BrokerId) -> Coordinator:

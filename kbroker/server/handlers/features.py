@@ -1,7 +1,7 @@
 """UpdateFeatures: change the levels of the cluster's features.
 
-The only feature is metadata.version, and it always has the newest level. A request for another level is refused with
-Kafka's message.
+metadata.version and transaction.version always have the newest level that all brokers know. A request for another level
+is refused.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from kbroker.server.handlers.api_versions import (
     METADATA_VERSION,
     METADATA_VERSION_MAX,
     METADATA_VERSION_MIN,
+    TRANSACTION_VERSION,
+    finalized_levels,
 )
 from kbroker.server.services import Services
 
@@ -57,6 +59,10 @@ def _refusal(services: Services, update: FeatureUpdateKey) -> str | None:
         return f"{invalid} The controller does not support the given upgrade type."
     if level < 0:
         return f"{invalid} A feature version cannot be less than 0."
+    if update.feature == TRANSACTION_VERSION:
+        current = finalized_levels(services).get(TRANSACTION_VERSION, 0)
+        why = f"{invalid} It is {current}, and follows the brokers' versions; clients of every level are served."
+        return None if level == current else why
     if update.feature != METADATA_VERSION:
         return f"{invalid} Local controller {services.node_id} does not support this feature."
     if not METADATA_VERSION_MIN <= level <= METADATA_VERSION_MAX:

@@ -40,8 +40,8 @@ def handle_offset_fetch(
 
     For each partition asked for, that it exists or not: the offset committed, else -1 and no error. Where all of a
     group's are asked for: those that there are. A group or partitions that are named too often are refused. Member ids
-    and epochs are not looked at: only groups of the kinds that are not here have epochs. `require_stable` changes
-    nothing: without transactions no commit is ever pending.
+    and epochs are not looked at: only groups of the kinds that are not here have epochs. With `require_stable`, a
+    partition with an offset in an open transaction gets UNSTABLE_OFFSET_COMMIT.
     v2 null for all, error of the whole · v5 leader epochs (KIP-320) · v6 flexible · v7 require stable (KIP-447) · v8
     many groups (KIP-709) · v9 member epochs (KIP-848) · v10 topic ids
     """
@@ -62,7 +62,7 @@ def _many_groups(services: Services, call: Call, request: OffsetFetchRequest) ->
                 group_id=asked.group_id, error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED
             )
         else:
-            group = yield from _group(services, call, asked, pace)
+            group = yield from _group(services, call, asked, pace, stable=request.require_stable)
         response.groups.append(group)
         if pace.over():
             yield None
@@ -93,6 +93,7 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
     for name, indexes in by_topic:
         code = of_each or _topic_error(call, name)
         found = {} if code else fetched.offsets
+        unstable = fetched.unstable if request.require_stable and not code else ()
         if pace.over():
             yield None
         topics.append(topic := OffsetFetchResponseTopic(name=name))
@@ -103,10 +104,11 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
                     committed_offset=offset.offset,
                     committed_leader_epoch=offset.leader_epoch,
                     metadata=offset.metadata,
-                    error_code=code,
+                    error_code=ErrorCode.UNSTABLE_OFFSET_COMMIT if where in unstable else code,
                 )
                 for index in some
-                for offset in (found.get((name, index), NOTHING),)
+                for where in ((name, index),)
+                for offset in (NOTHING if where in unstable else found.get(where, NOTHING),)
             ]
             if pace.over(len(some)):
                 yield None
@@ -144,7 +146,7 @@ def _by_topic(
 
 
 def _group(
-    services: Services, call: Call, asked: OffsetFetchRequestGroup, pace: Pace
+    services: Services, call: Call, asked: OffsetFetchRequestGroup, pace: Pace, *, stable: bool
 ) -> Generator[None, None, OffsetFetchResponseGroup]:
     by_id = call.version >= TOPIC_IDS_FROM
     # id and name as the answer says them, the name where it is known, partitions
@@ -171,6 +173,8 @@ def _group(
         fetched = yield from _fetch(services, asked.group_id, partitions, pace)
     if fetched.error is not ErrorCode.NONE:
         return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=fetched.error)
+    if not stable:
+        fetched = FetchedOffsets(fetched.error, fetched.offsets)
     group = OffsetFetchResponseGroup(group_id=asked.group_id)
     for topic_id, name, known_as, indexes in wanted:
         answer = OffsetFetchResponseTopics(name=name, topic_id=topic_id)
@@ -196,7 +200,7 @@ def _partitions(
     pace: Pace,
 ) -> Generator[None, None, None]:
     error = _topic_error(call, known_as)
-    found = {} if error else fetched.offsets
+    found, unstable = ({}, frozenset()) if error else (fetched.offsets, fetched.unstable)
     if pace.over():
         yield None
     for some in slices(indexes):
@@ -206,10 +210,11 @@ def _partitions(
                 committed_offset=offset.offset,
                 committed_leader_epoch=offset.leader_epoch,
                 metadata=offset.metadata,
-                error_code=error,
+                error_code=ErrorCode.UNSTABLE_OFFSET_COMMIT if where in unstable else error,
             )
             for index in some
-            for offset in (NOTHING if known_as is None else found.get((known_as, index), NOTHING),)
+            for where in ((known_as or "", index),)
+            for offset in (NOTHING if where in unstable else found.get(where, NOTHING),)
         ]
         if pace.over(len(some)):
             yield None

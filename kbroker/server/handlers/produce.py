@@ -30,6 +30,7 @@ from kbroker.replication.recompression import Recompression
 from kbroker.security.acls import Resource
 from kbroker.server.call import NO_RESPONSE, Call, NoResponse, Pause
 from kbroker.server.handlers.leader_hints import LeaderHints
+from kbroker.server.handlers.produce_permits import ProducePermits
 from kbroker.server.large_requests import DECODED_TIMES, Awaited, Large
 from kbroker.server.services import Services
 
@@ -53,9 +54,9 @@ def handle_produce(
     Batches are appended in request order. acks=1 answers once they are in the leader's file, acks=-1 once every
     in-sync replica has flushed them, acks=0 not at all; an error then closes the connection, which is all it can say.
     A batch waits before its append while its log's writes are behind, until REQUEST_TIMED_OUT.
-    Not done: transactional batches (TRANSACTIONAL_ID_AUTHORIZATION_FAILED).
-    v3 record batch v2 · v8 per-record errors (KIP-467) · v9 flexible · v10 the leader in errors (KIP-951) · v13 topic
-    ids (KIP-516)
+    The first batch of a transaction in a partition waits for the consent of its coordinator.
+    v3 record batch v2 · v8 per-record errors (KIP-467) · v9 flexible · v10 the leader in errors (KIP-951) · v11
+    TRANSACTION_ABORTABLE · v12 adds its partitions to the transaction (KIP-890) · v13 topic ids (KIP-516)
     """
     acks = request.acks
     topics = request.topic_data
@@ -67,12 +68,18 @@ def handle_produce(
     if acks not in (ACKS_ALL, ACKS_NONE, ACKS_LEADER):
         produce.refused = KafkaError(ErrorCode.INVALID_REQUIRED_ACKS)
     elif request.transactional_id is not None:
-        produce.refused = KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+        produce.permits = ProducePermits(call, request.transactional_id)
     items = 0
     for topic in topics:
         items += 1 + len(topic.partition_data)
     if is_large(items):
         return _produce_slowly(call, request, produce, many=True)
+    if produce.permits is not None:
+        for topic in topics:
+            for data in topic.partition_data:
+                produce.want_permit(topic, data)
+        if not produce.ask_for_permits():
+            return _produce_slowly(call, request, produce, many=False)
     size_before = 0
     for topic in topics:
         for data in topic.partition_data:
@@ -113,6 +120,8 @@ async def _append_all(
 ) -> Response | Large[ProduceResponse]:
     """Append with pauses. Of many batches the response is waited for and encoded with pauses, too."""
     try:
+        if produce.permits is not None:
+            await _until_permitted(request, produce, produce.permits, many=many)
         pace = Pace()
         step_bytes = 0
         for topic in request.topic_data:
@@ -140,6 +149,23 @@ async def _append_all(
     return produce.answer()
 
 
+async def _until_permitted(
+    request: ProduceRequest, produce: _Produce, permits: ProducePermits, *, many: bool
+) -> None:
+    """Wait for the coordinator. It is asked here about many partitions; about few it has been asked."""
+    if many:
+        pace = Pace()
+        for topic in request.topic_data:
+            for data in topic.partition_data:
+                produce.want_permit(topic, data)
+                if pace.over():
+                    await breathe()
+        produce.ask_for_permits()
+    answered: Awaited[None] = Awaited()
+    permits.when_answered(answered)
+    await answered
+
+
 Waiting = tuple[Partition, Appended, PartitionProduceResponse]
 
 
@@ -162,6 +188,7 @@ class _Produce:
         "_waiting",
         "_with_ids",
         "background",
+        "permits",
         "refused",
     )
 
@@ -182,6 +209,20 @@ class _Produce:
         self._waiting: list[Waiting] = []
         self._failed: PartitionProduceResponse | None = None  # the first that was refused
         self.refused: KafkaError | None = None  # why nothing more of the request is appended
+        self.permits: ProducePermits | None = None  # None: the request names no transactional id
+
+    def want_permit(self, topic: TopicProduceData, data: PartitionProduceData) -> None:
+        """Take note of a batch that the transaction's coordinator may have to be asked about."""
+        assert self.permits is not None
+        try:
+            self.permits.want(self._hosted(topic, data, False), _view(data))
+        except KafkaError:  # `append` will say so
+            return
+
+    def ask_for_permits(self) -> bool:
+        """Ask the transaction's coordinator. Return whether the answer is there."""
+        assert self.permits is not None
+        return self.permits.ask(self._services)
 
     def answers_of(self, topic: TopicProduceData) -> list[PartitionProduceResponse]:
         """The list that this topic's answers go to."""
@@ -203,7 +244,8 @@ class _Produce:
             partition = self._partition(topic, data, True)
             if self._trace is not None:
                 self._trace.append_begins()
-            self._note_appended(partition, partition.append(_view(data), self._acks), answer)
+            permit = None if self.permits is None else self.permits.of(partition, _view(data))
+            self._note_appended(partition, partition.append(_view(data), self._acks, permit), answer)
         except KafkaError as error:
             self._refuse(topic, data, answer, error)
 
@@ -219,7 +261,8 @@ class _Produce:
             partition = self._partition(topic, data, True)
             if self._trace is not None:
                 self._trace.append_begins()
-            appended = yield from partition.append_in_slices(_view(data), self._acks)
+            permit = None if self.permits is None else self.permits.of(partition, _view(data))
+            appended = yield from partition.append_in_slices(_view(data), self._acks, permit)
             self._note_appended(partition, appended, answer)
         except KafkaError as error:
             self._refuse(topic, data, answer, error)
@@ -257,6 +300,12 @@ class _Produce:
         self, topic: TopicProduceData, data: PartitionProduceData, report: bool = False
     ) -> Partition:
         """Return the partition to append to; KafkaError where nothing may be appended. `report`: audit a denial."""
+        found = self._hosted(topic, data, report)
+        if self._partitions.first_batches.refused:
+            self._partitions.first_batches.check(topic.name or topic.topic_id, found, _view(data))
+        return found
+
+    def _hosted(self, topic: TopicProduceData, data: PartitionProduceData, report: bool) -> Partition:
         if self.refused is not None:
             raise self.refused
         index = data.index
@@ -274,8 +323,6 @@ class _Produce:
             raise KafkaError(self._partitions.why_not_hosted(key, index))
         if found.internal and not self._internal:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
-        if self._partitions.first_batches.refused:
-            self._partitions.first_batches.check(topic.name or topic.topic_id, found, _view(data))
         return found
 
     def _note_appended(

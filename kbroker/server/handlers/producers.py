@@ -1,18 +1,23 @@
-"""InitProducerId: producer ids for idempotent producers."""
+"""InitProducerId: producer ids for idempotent and transactional producers."""
 
 from __future__ import annotations
 
 from collections.abc import Coroutine
 from typing import Any
 
+from kbroker.cluster import features
+from kbroker.cluster.commands import EnableTransactions
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.producers import InitProducerIdRequest, InitProducerIdResponse
-from kbroker.security.acls import Resource
+from kbroker.security.acls import Operation, Resource
 from kbroker.server.call import Call
+from kbroker.server.large_requests import Awaited
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.services import Services
+from kbroker.transactions.machine import Answer, Init
 
 NO_PRODUCER_ID = NO_PRODUCER_EPOCH = -1
+FENCED_FROM = 4  # PRODUCER_FENCED; before, INVALID_PRODUCER_EPOCH
 
 
 def handle_init_producer_id(
@@ -20,29 +25,56 @@ def handle_init_producer_id(
 ) -> InitProducerIdResponse | Coroutine[Any, Any, InitProducerIdResponse]:
     """InitProducerId: v0-5.
 
-    Always a new id with epoch 0, from this broker's block: an id and epoch that the client brings (v3+, KIP-360) are
-    for transactional producers. Either both of them or none, else INVALID_REQUEST.
-    Not done: transactions; a transactional id answers TRANSACTIONAL_ID_AUTHORIZATION_FAILED, fatal in every client.
+    Without a transactional id always a new id with epoch 0, from this broker's block. With one, the id's next epoch:
+    that fences earlier producers, and is answered once their open transaction is aborted. A producer names both its id
+    and its epoch or neither, else INVALID_REQUEST.
     v2 flexible · v3 producer id and epoch (KIP-360) · v4 PRODUCER_FENCED (KIP-588) · v5 TRANSACTION_ABORTABLE (KIP-890)
     """
-    if request.transactional_id is not None:
-        # Kafka: an empty transactional id is a client's mistake, whatever the broker can do
-        if not request.transactional_id:
-            return _refusal(ErrorCode.INVALID_REQUEST)
-        services.unsupported_clients.tell(
-            call,
-            "transactional producer refused",
-            transactional_id=request.transactional_id,
-            cure="transactions are not here yet: leave transactional.id out of the producer's configuration",
-        )
-        return _refusal(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-    if not call.allows_some(Resource.TOPIC):
+    name = request.transactional_id
+    if name is None and not call.allows_some(Resource.TOPIC):
         return _refusal(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
-    if (request.producer_id == NO_PRODUCER_ID) != (request.producer_epoch == NO_PRODUCER_EPOCH):
+    if name is not None and not call.holds(Operation.WRITE, Resource.TRANSACTIONAL_ID, name, report=True):
+        return _refusal(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    if name == "" or (request.producer_id == NO_PRODUCER_ID) != (request.producer_epoch == NO_PRODUCER_EPOCH):
         return _refusal(ErrorCode.INVALID_REQUEST)
+    if name is not None:
+        return _init_transactions(services, call, name, request)
     ids = services.producer_ids
     producer_id = ids.take()
     return _from_new_block(services, ids) if producer_id is None else _id_response(producer_id)
+
+
+async def _init_transactions(
+    services: Services, call: Call, name: str, request: InitProducerIdRequest
+) -> InitProducerIdResponse:
+    try:
+        features.check(EnableTransactions(), services.cluster.state.brokers.values())
+    except KafkaError as behind:
+        cure = str(behind.message)
+        services.unsupported_clients.tell(
+            call, "transactional producer refused", transactional_id=name, cure=cure
+        )
+        return _refusal(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)  # fatal in every client
+    if not 0 < request.transaction_timeout_ms <= services.settings.transaction_max_timeout_ms:
+        return _refusal(ErrorCode.INVALID_TRANSACTION_TIMEOUT)
+    init = Init(request.transaction_timeout_ms, request.producer_id, request.producer_epoch)
+    answer = await _ask_coordinator(services, name, init)
+    if answer.error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and await services.producer_ids.refilled(
+        services.propose
+    ):
+        answer = await _ask_coordinator(services, name, init)
+    if answer.error is ErrorCode.PRODUCER_FENCED and call.version < FENCED_FROM:
+        return _refusal(ErrorCode.INVALID_PRODUCER_EPOCH)
+    return InitProducerIdResponse(
+        error_code=answer.error, producer_id=answer.producer_id, producer_epoch=answer.epoch
+    )
+
+
+async def _ask_coordinator(services: Services, name: str, init: Init) -> Answer:
+    answered: Awaited[Answer] = Awaited()
+    services.transactions.handle(name, init, answered)
+    await answered
+    return answered.value
 
 
 async def _from_new_block(services: Services, ids: ProducerIds) -> InitProducerIdResponse:

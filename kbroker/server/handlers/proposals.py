@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from kbroker.cluster.commands import CreateTopics
+from kbroker.cluster.commands import Command
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
@@ -67,7 +67,7 @@ async def proposed(services: Services, command: object, count: int) -> Sequence[
     return [results] * count if isinstance(results, KafkaError) else results
 
 
-async def proposed_briefly(services: Services, command: CreateTopics, count: int) -> Sequence[Any]:
+async def proposed_briefly(services: Services, command: Command, count: int) -> Sequence[Any]:
     """Propose as `proposed` does, but do not wait for an election or for a majority that is missing."""
     if services.settings.cluster is None:
         return await proposed(services, command, count)

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kbroker.server.handlers.api_versions import handle_api_versions, unsupported_version
@@ -17,7 +18,9 @@ RANGES = {18: (0, 4), 3: (0, 13), 0: (0, 13)}
 def ask(name: str = "librdkafka", release: str = "2.15.0", *, version: int = 4) -> ApiVersionsResponse:
     call: Any = SimpleNamespace(version=version)
     request = ApiVersionsRequest(client_software_name=name, client_software_version=release)
-    return handle_api_versions(None, call, request, RANGES)  # type: ignore[arg-type]  # uses no service
+    return handle_api_versions(
+        SimpleNamespace(cluster=SimpleNamespace(state=ClusterState())), call, request, RANGES
+    )
 
 
 def ranges_of(answer: ApiVersionsResponse) -> list[tuple[int, int, int]]:
@@ -40,16 +43,17 @@ def test_an_unknown_version_is_told_the_range_of_this_api() -> None:
     assert [(18, 0, 4)] == ranges_of(answer)
 
 
-def test_only_the_metadata_version_is_a_feature() -> None:
+def test_the_features_are_the_versions_of_metadata_and_transactions() -> None:
     answer = ask()
 
-    assert [("metadata.version", 7, 30)] == [
+    assert [("metadata.version", 7, 30), ("transaction.version", 0, 2)] == [
         (each.name, each.min_version, each.max_version) for each in answer.supported_features
     ]
-    assert [("metadata.version", 30, 30)] == [
+    assert [("metadata.version", 30, 30), ("transaction.version", 2, 2)] == [
         (each.name, each.min_version_level, each.max_version_level) for each in answer.finalized_features
     ]
     assert answer.finalized_features_epoch >= 0
+    assert ["metadata.version"] == [each.name for each in ask(version=3).supported_features]  # KAFKA-17011
 
 
 @pytest.mark.parametrize("name", ["a", "a.b-c", "A1", "apache-kafka-java", "a" * 500])

@@ -100,7 +100,7 @@ async def test_the_coordinator_is_who_leads_the_groups_partition(house):
     assert (ErrorCode.COORDINATOR_NOT_AVAILABLE, -1) == (answer.error_code, answer.node_id)
 
 
-async def test_a_transactional_producer_is_sent_here_to_be_refused_by_name(house):
+async def test_beside_an_older_broker_a_transactional_producer_is_sent_here_to_be_refused_by_name(house):
     asked = request(4, "a", key_type=TRANSACTION)
     [found] = (await house.ask(handle_find_coordinator, asked, version=4)).coordinators
 

@@ -46,7 +46,8 @@ async def test_an_update_to_the_current_feature_level_succeeds(house, kind, vali
         (METADATA, -1, UPGRADE, "cannot be less than 0"),
         (METADATA, 30, 0, "does not support the given upgrade type"),
         (METADATA, 30, 4, "does not support the given upgrade type"),
-        ("transaction.version", 2, UPGRADE, "does not support this feature"),
+        ("transaction.version", 1, UPGRADE, "follows the brokers' versions"),
+        ("group.version", 1, UPGRADE, "does not support this feature"),
         ("", 1, UPGRADE, "does not support this feature"),
     ],
 )

@@ -50,7 +50,9 @@ async def test_an_id_without_its_epoch_is_refused(house: House, half: dict[str, 
     assert (ErrorCode.INVALID_REQUEST, -1, -1) == await init(house, **half)
 
 
-async def test_a_transactional_id_is_refused_with_the_code_that_ends_every_client(house: House) -> None:
+async def test_beside_an_older_broker_a_transactional_id_gets_the_code_that_ends_every_client(
+    house: House,
+) -> None:
     expected = (ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, -1, -1)
 
     assert expected == await init(house, transactional_id="payments", transaction_timeout_ms=60_000)

@@ -1,0 +1,83 @@
+"""`Calls`: requests to any broker of the cluster, this one included. Knows neither sockets nor what a request means."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Generic, Protocol, TypeVar
+
+import msgspec
+
+from kbroker.errors import ProtocolError
+from kbroker.model import BrokerId
+
+Q = TypeVar("Q")
+A = TypeVar("A")
+
+_encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
+
+
+class Method(Generic[Q, A]):
+    """One kind of call. Its number is on the wire; a new one needs a feature level."""
+
+    def __init__(self, number: int, request: type[Q], answer: type[A]) -> None:
+        self.number = number
+        self.request = request
+        self.answer = answer
+
+
+class Transport(Protocol):
+    """The connections that carry calls to other brokers: `peers.calls.PeerCalls`."""
+
+    def call(
+        self, to: BrokerId, method: int, request: bytes, done: Callable[[bytes | None], None]
+    ) -> None: ...
+
+    def serve(self, handle: Callable[[int, bytes, Callable[[bytes], None]], None]) -> None: ...
+
+
+class Calls:
+    """Sends and serves calls. Answers may overtake each other.
+
+    A broker never carries out a call after a later one of the same caller, even if the first was given up.
+    """
+
+    def __init__(self, node_id: BrokerId, transport: Transport | None) -> None:
+        self._node_id = node_id
+        self._transport = transport  # None: the broker runs alone
+        self._served: dict[int, tuple[Method[Any, Any], Callable[[Any, Callable[[Any], None]], None]]] = {}
+        if transport is not None:
+            transport.serve(self._handle)
+
+    def serve(self, method: Method[Q, A], handle: Callable[[Q, Callable[[A], None]], None]) -> None:
+        """Serve a method by `handle(request, answer)`, which calls `answer` once, within some seconds."""
+        self._served[method.number] = method, handle
+
+    def call(self, to: BrokerId, method: Method[Q, A], request: Q, done: Callable[[A | None], None]) -> None:
+        """Call `done` once, perhaps at once: with the answer, or with None if the outcome is unknown."""
+        if to == self._node_id:
+            return self._served[method.number][1](request, done)
+        if self._transport is None:
+            return done(None)
+
+        def answered(data: bytes | None) -> None:
+            try:
+                answer = None if data is None else _decode(data, method.answer)
+            except ProtocolError:
+                done(None)
+                raise
+            done(answer)
+
+        self._transport.call(to, method.number, _encoder.encode(request), answered)
+
+    def _handle(self, number: int, data: bytes, answer: Callable[[bytes], None]) -> None:
+        if number not in self._served:
+            raise ProtocolError(f"a call of the unknown method {number}")
+        method, handle = self._served[number]
+        handle(_decode(data, method.request), lambda value: answer(_encoder.encode(value)))
+
+
+def _decode(data: bytes, kind: type[Q]) -> Q:
+    try:
+        return msgspec.msgpack.decode(data, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise ProtocolError(f"not a message of a call: {error}") from None

@@ -1,0 +1,173 @@
+"""`PeerCalls`: carries calls between any two brokers, on a connection that the caller opens. Knows them as bytes.
+
+Calls do not use the links: those reach only voters, and Raft must not wait behind them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from struct import Struct
+
+from kbroker.cluster.peers import PeerConnections, Purpose
+from kbroker.errors import ProtocolError
+from kbroker.model import BrokerId
+from kbroker.net.connection import Connection
+from kbroker.observe import logs
+from kbroker.seams import Clock, Timer
+
+logger = logs.get_logger("cluster")
+
+# A frame's size, the caller's session, the number of the call in that session, and the method. The payload follows.
+_CALL = Struct(">i16sqh")
+# A frame's size, and the number of the call. The payload follows.
+_ANSWER = Struct(">iq")
+_SIZE_BYTES = 4
+
+# Every method is answered sooner. A connection with an older call is given up, with all of its calls.
+ANSWER_SECONDS = 10.0
+# After a failure to connect, the calls to that broker fail at once for so long.
+PAUSE_SECONDS = 0.1
+# Processes of other brokers whose newest call is remembered. Beyond it the one that called first is forgotten.
+SESSIONS_MAX = 10_000
+
+Done = Callable[[bytes | None], None]
+Handle = Callable[[int, bytes, Callable[[bytes], None]], None]
+
+
+class PeerCalls:
+    """The calls of one broker's process to others, and theirs to it."""
+
+    def __init__(self, connections: PeerConnections, *, session: bytes, clock: Clock) -> None:
+        self._connections = connections
+        self._session = session  # 16 bytes that no other process has
+        self._clock = clock
+        self._lines: dict[BrokerId, _Line] = {}
+        self._number = 0
+        self._newest: dict[bytes, int] = {}  # by session: the last call that was carried out
+        self._closed = False
+
+    def call(self, to: BrokerId, method: int, request: bytes, done: Done) -> None:
+        """Send a call. `done` gets its answer, or None once the connection has failed."""
+        line = self._lines.get(to)
+        if line is None or (line.replace_at is not None and self._clock.monotonic() >= line.replace_at):
+            line = self._lines[to] = _Line(to, self._clock)
+            if not self._closed:
+                self._connections.open_connection(
+                    to, line.on_open, line.on_frame, line.on_close, Purpose.CALLS
+                )
+        if self._closed or line.replace_at is not None:
+            return done(None)
+        self._number += 1
+        head = _CALL.pack(_CALL.size - _SIZE_BYTES + len(request), self._session, self._number, method)
+        line.send(self._number, head + request, done)
+
+    def give_up(self, broker: BrokerId) -> None:
+        """End the calls to a broker that the cluster has fenced."""
+        line = self._lines.pop(broker, None)
+        if line is not None:
+            line.fail()
+
+    def close(self) -> None:
+        """End all calls, and make no more."""
+        self._closed = True
+        for broker in list(self._lines):
+            self.give_up(broker)
+
+    def serve(self, handle: Handle) -> None:
+        """Pass the calls of other brokers to `handle(method, request, answer)`."""
+        self._connections.serve_connections(partial(self._on_call, handle), _log_failure, Purpose.CALLS)
+
+    def _on_call(
+        self, handle: Handle, connection: Connection, buffer: memoryview, start: int, end: int
+    ) -> None:
+        payload = start + _CALL.size - _SIZE_BYTES
+        if payload > end:
+            raise ProtocolError("a call without its header")
+        _, session, number, method = _CALL.unpack(bytes(_SIZE_BYTES) + buffer[start:payload])
+        # Bytes of a connection that the caller gave up can arrive late. A late marker would end the next transaction.
+        if number <= self._newest.get(session, 0):
+            raise ProtocolError(f"call {number} comes after call {self._newest.get(session, 0)}")
+        self._newest[session] = number
+        if len(self._newest) > SESSIONS_MAX:
+            del self._newest[next(iter(self._newest))]
+        handle(method, bytes(buffer[payload:end]), partial(_answer, connection, number))
+
+
+def _answer(connection: Connection, number: int, payload: bytes) -> None:
+    if connection.open:
+        connection.responses.put(_ANSWER.pack(_ANSWER.size - _SIZE_BYTES + len(payload), number) + payload)
+
+
+def _log_failure(connection: Connection, error: BaseException | None) -> None:
+    if error is not None and not isinstance(error, OSError | ProtocolError):
+        logger.exception("call between brokers failed", error, broker=connection.context)
+
+
+class _Line:
+    """One connection to a broker, with the calls that wait for an answer on it."""
+
+    def __init__(self, broker: BrokerId, clock: Clock) -> None:
+        self._broker = broker
+        self._clock = clock
+        self._connection: Connection | None = None
+        self._unsent: list[bytes] = []  # until the connection is open
+        self._waiting: dict[int, tuple[float, Done]] = {}  # deadline and callback, the oldest first
+        self._timer: Timer | None = None
+        self.replace_at: float | None = None  # set once it has failed: when the next may be opened
+
+    def send(self, number: int, frame: bytes, done: Done) -> None:
+        deadline = self._clock.monotonic() + ANSWER_SECONDS
+        self._waiting[number] = deadline, done
+        if self._timer is None:
+            self._timer = self._clock.call_at(deadline, self._check_deadline)
+        if self._connection is None:
+            self._unsent.append(frame)
+        else:
+            self._connection.responses.put(frame)
+
+    def on_open(self, connection: Connection | None, why: str) -> None:
+        if connection is None:
+            return self.fail(PAUSE_SECONDS)
+        if self.replace_at is not None:
+            return connection.close()
+        self._connection = connection
+        connection.responses.put(b"".join(self._unsent))
+        self._unsent = []
+
+    def on_frame(self, connection: Connection, buffer: memoryview, start: int, end: int) -> None:
+        payload = start + _ANSWER.size - _SIZE_BYTES
+        call = (
+            self._waiting.pop(int.from_bytes(buffer[start:payload], "big"), None) if payload <= end else None
+        )
+        if call is None:
+            raise ProtocolError("an answer to no call")
+        call[1](bytes(buffer[payload:end]))
+
+    def on_close(self, connection: Connection, error: BaseException | None) -> None:
+        _log_failure(connection, error)
+        self.fail()
+
+    def _check_deadline(self) -> None:
+        self._timer = None
+        for deadline, _ in self._waiting.values():
+            if deadline <= self._clock.monotonic():
+                logger.warning("a broker does not answer calls", broker=self._broker, seconds=ANSWER_SECONDS)
+                return self.fail()
+            self._timer = self._clock.call_at(deadline, self._check_deadline)
+            return
+
+    def fail(self, pause_seconds: float = 0.0) -> None:
+        if self.replace_at is not None:
+            return
+        self.replace_at = self._clock.monotonic() + pause_seconds
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._connection is not None:
+            self._connection.close()
+        waiting, self._waiting, self._unsent = self._waiting, {}, []
+        for _, done in waiting.values():
+            try:
+                done(None)
+            except Exception as error:  # a door: the other callers are told
+                logger.exception("the caller of a broker failed", error, broker=self._broker)

@@ -1,0 +1,101 @@
+"""The transactional part of Produce: the ACL of the transactional id, and the coordinator's consent for first batches."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.records import HEADER_BYTES, RecordBatch
+from kbroker.replication.partition import Partition
+from kbroker.replication.transaction_rules import Permit
+from kbroker.security.acls import Operation, Resource
+from kbroker.server.call import Call
+from kbroker.server.services import Services
+from kbroker.transactions.permits import Applicant, Granted
+
+ABORTABLE_FROM = 11
+ADDS_FROM = 12
+
+_COORDINATOR_IS_AWAY = (
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_COORDINATOR,
+)
+
+
+class ProducePermits:
+    """The permits of one request's partitions: `want` each, `ask` once, then take them by `of`."""
+
+    def __init__(self, call: Call, transactional_id: str) -> None:
+        self._call = call
+        self._transactional_id = transactional_id
+        self._applicant: Applicant | None = None
+        self._wanted: dict[Partition, None] = {}
+        self._granted: Granted | None = None
+        self._when_answered: Callable[[None], None] | None = None
+
+    def want(self, partition: Partition, records: memoryview) -> None:
+        """Take note of a batch. Only a transactional one needs a permit."""
+        if not partition.internal and _is_transactional(records):
+            self._wanted[partition] = None
+            if self._applicant is None:
+                batch, adds = RecordBatch(records), self._call.version >= ADDS_FROM
+                self._applicant = Applicant(
+                    self._transactional_id, batch.producer_id, batch.producer_epoch, adds
+                )
+
+    def ask(self, services: Services) -> bool:
+        """Ask for all permits. Return whether the answer is there."""
+        if self._applicant is None:
+            self._granted = {}
+        elif self._call.holds(
+            Operation.WRITE, Resource.TRANSACTIONAL_ID, self._transactional_id, report=True
+        ):
+            services.transactions.permits.ask(self._applicant, list(self._wanted), self._answered)
+        else:
+            self._granted = dict.fromkeys(self._wanted, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+        return self._granted is not None
+
+    def when_answered(self, call: Callable[[None], None]) -> None:
+        """Call `call` once the answer is there."""
+        if self._granted is None:
+            self._when_answered = call
+        else:
+            call(None)
+
+    def _answered(self, granted: Granted) -> None:
+        self._granted = granted
+        if self._when_answered is not None:
+            self._when_answered(None)
+
+    def of(self, partition: Partition, records: memoryview) -> Permit | None:
+        """Return the permit of a batch; None if it needs none. KafkaError if it has none."""
+        if not _is_transactional(records):
+            return None
+        if partition.internal:
+            raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
+        # a partition that was not asked for has come to this broker meanwhile
+        permit = (self._granted or {}).get(partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if isinstance(permit, ErrorCode):
+            raise _refusal(permit, self._call.version)
+        return permit
+
+
+def _is_transactional(records: memoryview) -> bool:
+    return len(records) >= HEADER_BYTES and RecordBatch(records).is_transactional
+
+
+def _refusal(error: ErrorCode, version: int) -> KafkaError:
+    """Return a coordinator's error as producers of this version know it in Produce."""
+    if error is ErrorCode.PRODUCER_FENCED:
+        return KafkaError(
+            ErrorCode.INVALID_PRODUCER_EPOCH, "a newer producer or a time-out has ended the transaction"
+        )
+    if error is ErrorCode.TRANSACTION_ABORTABLE:
+        code = error if version >= ABORTABLE_FROM else ErrorCode.INVALID_TXN_STATE
+        return KafkaError(code, "the partition was not added to the transaction")
+    if error in _COORDINATOR_IS_AWAY or (error is ErrorCode.CONCURRENT_TRANSACTIONS and version < ADDS_FROM):
+        return KafkaError(
+            ErrorCode.NOT_ENOUGH_REPLICAS, f"the transaction's coordinator answers {error.name}"
+        )
+    return KafkaError(error)

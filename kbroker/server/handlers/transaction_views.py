@@ -1,0 +1,179 @@
+"""DescribeProducers, DescribeTransactions, ListTransactions: what tools ask about transactions."""
+
+from __future__ import annotations
+
+from kbroker.cooperative import Pace, Work
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.transactions import (
+    DescribeProducersRequest,
+    DescribeProducersResponse,
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
+    ListedTransaction,
+    ListTransactionsRequest,
+    ListTransactionsResponse,
+    PartitionResponse,
+    ProducerState,
+    TopicData,
+    TopicResponse,
+    TransactionState,
+)
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
+from kbroker.server.handlers.id_patterns import IdPattern
+from kbroker.server.large_requests import Answer, in_slices
+from kbroker.server.services import Services
+from kbroker.transactions.machine import Status
+from kbroker.transactions.records import by_topic
+
+# Kafka knows two more states, which it never stores.
+_STATE_NAMES = frozenset({*(each.text for each in Status), "Dead", "PrepareEpochFence"})
+
+
+def handle_describe_producers(
+    services: Services, call: Call, request: DescribeProducersRequest
+) -> Answer[DescribeProducersResponse]:
+    """DescribeProducers: v0.
+
+    Any replica answers. A partition that is named twice is answered once.
+    v0 KIP-664
+    """
+    return in_slices(call, _describe_producers(services, call, request))
+
+
+def _describe_producers(
+    services: Services, call: Call, request: DescribeProducersRequest
+) -> Work[DescribeProducersResponse]:
+    response, pace = DescribeProducersResponse(), Pace()
+    seen: set[tuple[str, int]] = set()
+    for asked in request.topics:
+        allowed = call.allows(Resource.TOPIC, asked.name)
+        response.topics.append(topic := TopicResponse(name=asked.name))
+        for index in asked.partition_indexes:
+            if (asked.name, index) not in seen:
+                seen.add((asked.name, index))
+                topic.partitions.append(answer := PartitionResponse(partition_index=index))
+                if allowed:
+                    yield from _add_producers(services, asked.name, answer, pace)
+                else:
+                    answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            if pace.over():
+                yield None
+        if pace.over():
+            yield None
+    return response
+
+
+def _add_producers(services: Services, topic: str, answer: PartitionResponse, pace: Pace) -> Work[None]:
+    try:
+        producers = services.partitions.hosted(topic, answer.partition_index).log.producers.producers
+    except (KafkaError, OSError) as error:
+        answer.error_code = error.code if isinstance(error, KafkaError) else ErrorCode.KAFKA_STORAGE_ERROR
+        return
+    for producer_id, known in list(producers.items()):
+        answer.active_producers.append(
+            ProducerState(
+                producer_id=producer_id,
+                producer_epoch=known.epoch,
+                last_sequence=known.sent[-1].last_sequence if known.sent else -1,
+                last_timestamp=known.timestamp,
+                coordinator_epoch=known.coordinator_epoch,
+                current_txn_start_offset=known.transaction_start,
+            )
+        )
+        if pace.over():
+            yield None
+
+
+def handle_describe_transactions(
+    services: Services, call: Call, request: DescribeTransactionsRequest
+) -> Answer[DescribeTransactionsResponse]:
+    """DescribeTransactions: v0.
+
+    A decided transaction names only the partitions that lack its marker. An id that is named twice is answered once.
+    v0 KIP-664
+    """
+    return in_slices(call, _describe_transactions(services, call, request))
+
+
+def _describe_transactions(
+    services: Services, call: Call, request: DescribeTransactionsRequest
+) -> Work[DescribeTransactionsResponse]:
+    response, pace = DescribeTransactionsResponse(), Pace()
+    for transactional_id in dict.fromkeys(request.transactional_ids):
+        try:
+            described = _described(services, call, transactional_id)
+        except KafkaError as error:
+            described = TransactionState(error_code=error.code, transactional_id=transactional_id)
+        response.transaction_states.append(described)
+        if pace.over(1 + sum(len(topic.partitions) for topic in described.topics)):
+            yield None
+    return response
+
+
+def _described(services: Services, call: Call, transactional_id: str) -> TransactionState:
+    if not call.allows(Resource.TRANSACTIONAL_ID, transactional_id):
+        raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    hosted = services.transactions.serving(transactional_id).ids.get(transactional_id)
+    if hosted is None or (state := hosted.state) is None:
+        raise KafkaError(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)
+    return TransactionState(
+        transactional_id=transactional_id,
+        transaction_state=state.status.text,
+        transaction_timeout_ms=state.timeout_ms,
+        transaction_start_time_ms=state.started_ms,
+        producer_id=state.producer_id,
+        producer_epoch=state.epoch,
+        topics=[
+            TopicData(topic=topic, partitions=indexes)
+            for topic, indexes in by_topic(hosted.partitions()).items()
+            if call.shows(Resource.TOPIC, topic)
+        ],
+    )
+
+
+def handle_list_transactions(
+    services: Services, call: Call, request: ListTransactionsRequest
+) -> Answer[ListTransactionsResponse]:
+    """ListTransactions: v0-2.
+
+    Lists the ids of this coordinator that the client may describe.
+    Not done: patterns that could take very long to match (INVALID_REGULAR_EXPRESSION): see `id_patterns`.
+    v0 KIP-664 · v1 filter by duration (KIP-994) · v2 filter by pattern (KIP-1152)
+    """
+    if services.transactions.shards.loading:
+        return ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+    return in_slices(call, _list(services, call, request))
+
+
+def _list(services: Services, call: Call, request: ListTransactionsRequest) -> Work[ListTransactionsResponse]:
+    states, producer_ids = set(request.state_filters), set(request.producer_id_filters)
+    response, pace = ListTransactionsResponse(unknown_state_filters=sorted(states - _STATE_NAMES)), Pace()
+    now_ms = services.clock.wall_ms()
+    try:
+        pattern = IdPattern(request.transactional_id_pattern) if request.transactional_id_pattern else None
+        for hosted in services.transactions.ids():
+            name, state = hosted.transactional_id, hosted.state
+            if (
+                state is not None
+                and (not states or state.status.text in states)
+                and (not producer_ids or state.producer_id in producer_ids)
+                and (request.duration_filter < 0 or now_ms - state.started_ms > request.duration_filter)
+                and call.shows(Resource.TRANSACTIONAL_ID, name)
+                and (pattern is None or pattern.matches(name))
+            ):
+                response.transaction_states.append(
+                    ListedTransaction(
+                        transactional_id=name,
+                        producer_id=state.producer_id,
+                        transaction_state=state.status.text,
+                    )
+                )
+            if pace.over(1 if pattern is None else pattern.items(name)):
+                yield None
+    except KafkaError as error:
+        services.unsupported_clients.tell(
+            call, "pattern of transactional ids refused", cure=str(error.message)
+        )
+        return ListTransactionsResponse(error_code=error.code)
+    return response

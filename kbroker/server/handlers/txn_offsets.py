@@ -1,0 +1,145 @@
+"""TxnOffsetCommit: offsets of a group that count once their transaction is committed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from kbroker.cooperative import Pace, Work
+from kbroker.coordination.failures import client_error_of
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.events import Commit, CommitResult, Offset
+from kbroker.net.responses import Slot
+from kbroker.protocol.messages.transactions import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse,
+    TxnOffsetCommitResponsePartition,
+    TxnOffsetCommitResponseTopic,
+)
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
+from kbroker.server.handlers.offsets import KEPT_AS_USUAL, characters
+from kbroker.server.handlers.pending import PendingResponse
+from kbroker.server.large_requests import Answer, Awaited, are_many, in_slices
+from kbroker.server.services import Services
+from kbroker.transactions.permits import Applicant, Granted
+
+LOADING_FROM = 2  # clients retry COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296)
+ABORTABLE_FROM = 4
+ADDS_FROM = 5
+
+
+def handle_txn_offset_commit(
+    services: Services, call: Call, request: TxnOffsetCommitRequest
+) -> Answer[TxnOffsetCommitResponse] | Slot:
+    """TxnOffsetCommit: v0-5.
+
+    Answered when the offsets are on disk. Until the transaction ends, OffsetFetch with `require_stable` refuses their
+    partitions. Partitions that do not exist and metadata that is too long are refused one by one.
+    v2 leader epochs (KIP-320) · v3 flexible, member and generation (KIP-447) · v4 TRANSACTION_ABORTABLE · v5 adds its
+    partition to the transaction (KIP-890)
+    """
+    plan = _Plan(services, call, request)
+    if are_many(request.topics):
+        return in_slices(call, _commit_many(plan, call.version))
+    for _ in plan.check():
+        pass
+    to = PendingResponse(plan.respond, call.version)
+    plan.submit(to)
+    return to.outcome()
+
+
+def _commit_many(plan: _Plan, version: int) -> Work[TxnOffsetCommitResponse]:
+    yield from plan.check()
+    ended: Awaited[CommitResult] = Awaited()
+    plan.submit(ended)
+    yield ended
+    return plan.respond(ended.value, version)
+
+
+class _Plan:
+    """The valid offsets of a request, and its response."""
+
+    def __init__(self, services: Services, call: Call, request: TxnOffsetCommitRequest) -> None:
+        self._services = services
+        self._call = call
+        self._request = request
+        self._response = TxnOffsetCommitResponse()
+        self._valid: list[TxnOffsetCommitResponsePartition] = []
+        self._offsets: list[tuple[str, int, Offset]] = []
+
+    def check(self) -> Work[None]:
+        """Look at each partition of the request, with pauses."""
+        services, pace, denial = self._services, Pace(), self._denial()
+        metadata_max, now_ms = services.settings.offset_metadata_max_bytes, services.clock.wall_ms()
+        for asked in self._request.topics:
+            topic = services.cluster.state.topics.get(asked.name)
+            allowed = not denial and self._call.allows(Resource.TOPIC, asked.name)
+            self._response.topics.append(answers := TxnOffsetCommitResponseTopic(name=asked.name))
+            for each in asked.partitions:
+                index, metadata = each.partition_index, each.committed_metadata or ""
+                answers.partitions.append(answer := TxnOffsetCommitResponsePartition(partition_index=index))
+                if not allowed:
+                    answer.error_code = denial or ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                elif topic is None or not 0 <= index < len(topic.partitions):
+                    answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                elif characters(metadata) > metadata_max:
+                    answer.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
+                else:
+                    position = each.committed_offset, each.committed_leader_epoch
+                    offset = Offset(*position, metadata, now_ms, KEPT_AS_USUAL, topic.id.bytes)
+                    self._offsets.append((topic.name, index, offset))
+                    self._valid.append(answer)
+                if pace.over():
+                    yield None
+            if pace.over():
+                yield None
+
+    def _denial(self) -> ErrorCode:
+        if not self._call.allows(Resource.TRANSACTIONAL_ID, self._request.transactional_id):
+            return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+        if not self._call.allows(Resource.GROUP, self._request.group_id):
+            return ErrorCode.GROUP_AUTHORIZATION_FAILED
+        return ErrorCode.NONE
+
+    def submit(self, to: Callable[[CommitResult], None]) -> None:
+        """Ask the transaction's coordinator, and then the group."""
+        services, request = self._services, self._request
+        if not self._offsets:
+            return to(CommitResult(ErrorCode.NONE))
+        try:
+            partition = services.groups.shards.serving(request.group_id).state_log.partition
+        except KafkaError as error:
+            return to(CommitResult(error.code))
+        adds = self._call.version >= ADDS_FROM
+        applicant = Applicant(request.transactional_id, request.producer_id, request.producer_epoch, adds)
+        services.transactions.permits.ask(applicant, [partition], partial(self._commit, to))
+
+    def _commit(self, to: Callable[[CommitResult], None], granted: Granted) -> None:
+        [permit], request = granted.values(), self._request
+        if isinstance(permit, ErrorCode):
+            return to(CommitResult(client_error_of(permit)))
+        member = request.generation_id, request.member_id, request.group_instance_id
+        self._services.groups.commit(request.group_id, Commit(to, *member, tuple(self._offsets), permit))
+
+    def respond(self, result: CommitResult, version: int) -> TxnOffsetCommitResponse:
+        """Return the response with the outcome of the valid offsets."""
+        if result.error:
+            error = _known_error(result.error, version)
+            for answer in self._valid:
+                answer.error_code = error
+        return self._response
+
+
+def _known_error(error: ErrorCode, version: int) -> ErrorCode:
+    if error is ErrorCode.GROUP_ID_NOT_FOUND:
+        return ErrorCode.ILLEGAL_GENERATION
+    if error is ErrorCode.PRODUCER_FENCED:
+        return ErrorCode.INVALID_PRODUCER_EPOCH
+    if error is ErrorCode.TRANSACTION_ABORTABLE and version < ABORTABLE_FROM:
+        return ErrorCode.INVALID_TXN_STATE
+    if error is ErrorCode.CONCURRENT_TRANSACTIONS and version < ADDS_FROM:
+        return ErrorCode.COORDINATOR_NOT_AVAILABLE  # older clients take 51 for fatal here
+    if error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and version < LOADING_FROM:
+        return ErrorCode.COORDINATOR_NOT_AVAILABLE
+    return error

@@ -1,0 +1,205 @@
+"""`TransactionCoordinator`: a broker's parts for transactions. Passes requests to the shard of their transactional id.
+
+The number of ids is bounded by memory alone, as in Kafka. Knows no wire versions and no ACLs.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, cast
+
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.cluster.names import TRANSACTIONS_TOPIC
+from kbroker.cluster.state import Change
+from kbroker.config import Settings
+from kbroker.cooperative import Pace, RoundRobin
+from kbroker.coordination.alarms import AlarmOwner, Alarms
+from kbroker.coordination.calls import Calls
+from kbroker.coordination.shards import Shards
+from kbroker.coordination.state_machine_log import LogState
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.observe import logs
+from kbroker.replication.partition import Partition
+from kbroker.replication.replicas import Replicas
+from kbroker.seams import Clock, Threads, Timer
+from kbroker.transactions import methods
+from kbroker.transactions.left_open import LeftOpen
+from kbroker.transactions.machine import Add, Answer, NewId, Request
+from kbroker.transactions.marker_sender import MarkerSender
+from kbroker.transactions.marker_writer import MarkerWriter, WriteToGroups
+from kbroker.transactions.methods import AskConsent, AskFates, Consent, Fates, WriteMarkers
+from kbroker.transactions.permits import Permits
+from kbroker.turn import Turn
+
+if TYPE_CHECKING:
+    from kbroker.transactions.hosted import HostedId
+    from kbroker.transactions.shard import TransactionShard
+
+logger = logs.get_logger("transactions")
+
+OUTCOMES = ("committed", "aborted", "timed_out")
+
+
+class TransactionCoordinator:
+    """The transactional ids whose partition is led here, and the ways between coordinators and partitions."""
+
+    def __init__(
+        self,
+        *,
+        settings: Settings,
+        cluster: ReplicatedLog,
+        partitions: Replicas,
+        calls: Calls,
+        write_to_groups: WriteToGroups,
+        new_producer_id: NewId,
+        turn: Turn,
+        clock: Clock,
+        threads: Threads,
+        leased: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self._settings = settings
+        self._state = state = cluster.state
+        self._new_producer_id = new_producer_id
+        self._turn = turn
+        self._clock = clock
+        self._threads = threads
+        self._alarms = Alarms(clock, _advance)
+        self._work = RoundRobin(clock, partial(logger.exception, "work on transactions broke"))
+        self._markers = MarkerSender(calls, state, clock)
+        self._timer: Timer | None = None
+        self.outcomes = Counter(dict.fromkeys(OUTCOMES, 0))
+        self.shards: Shards[TransactionShard] = Shards(
+            TRANSACTIONS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased
+        )
+        self.permits = Permits(calls, state)
+        self.marker_writer = MarkerWriter(partitions, write_to_groups)
+        self.left_open = LeftOpen(partitions, cluster, calls=calls, writer=self.marker_writer, clock=clock)
+        self._calls = calls
+
+    def _new_shard(self, partition: Partition) -> TransactionShard:
+        from kbroker.transactions.shard import ShardContext, TransactionShard
+
+        context = ShardContext(
+            self._turn,
+            self._threads,
+            self._clock,
+            self._alarms,
+            self._work,
+            self._markers,
+            self._new_producer_id,
+            self.outcomes,
+        )
+        return TransactionShard(partition, context)
+
+    def start(self) -> None:
+        """Serve other brokers, and load the ids that are stored here, in the background."""
+        self._calls.serve(methods.ASK_CONSENT, self._give_consent)
+        self._calls.serve(methods.WRITE_MARKERS, self._write_markers)
+        self._calls.serve(methods.ASK_FATES, self._tell_fates)
+        self.shards.start()
+        self.left_open.start()
+        self._schedule_expiry()
+
+    def save(self) -> None:
+        """Write the completed states that the log lacks, so that the next coordinator sends no marker again."""
+        for hosted in self.ids():
+            hosted.save()
+
+    def stop(self) -> None:
+        """Stop serving, and answer requests that wait."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self.left_open.stop()
+        self.shards.stop()
+        self._alarms.stop()
+
+    def apply(self, change: Change) -> None:
+        """Load shards and send markers after a change of the cluster state. `Replicas` must have applied it before."""
+        self.shards.load_led(change)
+        if change.partitions_changed or change.topics_deleted:
+            self._markers.leaders_changed()
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether shards are being loaded, or transactions ended."""
+        return self.shards.loading or self.left_open.is_busy or any(each.is_busy for each in self.ids())
+
+    def ids(self) -> Iterator[HostedId]:
+        """Yield the transactional ids of all shards that serve. The caller may pause between them."""
+        for shard in self.shards:
+            if shard.state_log.state is LogState.SERVING:
+                yield from list(shard.ids.values())
+
+    def handle(self, transactional_id: str, request: Request, to: Callable[[Answer], None]) -> None:
+        """Hand a request to its transactional id. `to` is called once, now or when the decision is committed."""
+        try:
+            shard = self.serving(transactional_id)
+        except KafkaError as error:
+            return to(Answer(error.code))
+        shard.handle(transactional_id, request, to)
+
+    def serving(self, transactional_id: str) -> TransactionShard:
+        """Return the shard of an id. KafkaError for the client if there is none here, or not yet."""
+        if not transactional_id:
+            raise KafkaError(ErrorCode.INVALID_REQUEST)
+        return self.shards.serving(transactional_id)
+
+    # -- calls of brokers
+
+    def _give_consent(self, asked: AskConsent, answer: Callable[[Consent], None]) -> None:
+        try:
+            shard = self.serving(asked.transactional_id)
+        except KafkaError as error:
+            return answer(Consent(error.code))
+        # A coordinator that has not heard of a new topic yet would take it for deleted, and send it no marker.
+        for tp, topic_id in asked.partitions:
+            topic = self._state.topics.get(tp.topic)
+            if topic is None or topic.id.bytes != topic_id or tp.partition >= len(topic.partitions):
+                return answer(Consent(ErrorCode.COORDINATOR_NOT_AVAILABLE))
+        partitions = frozenset([tp for tp, _ in asked.partitions])
+        shard.handle(
+            asked.transactional_id,
+            Add(asked.producer_id, asked.producer_epoch, partitions, asked.add, verify_only=not asked.add),
+            lambda decided: answer(Consent(decided.error, shard.epoch, sorted(decided.missing))),
+        )
+
+    def _write_markers(self, asked: WriteMarkers, answer: Callable[[list[ErrorCode]], None]) -> None:
+        self.marker_writer.write_all(asked.marker, asked.partitions, answer)
+
+    def _tell_fates(self, asked: AskFates, answer: Callable[[Fates], None]) -> None:
+        try:
+            shard = self.shards.at(asked.shard)
+        except KafkaError as error:
+            return answer(Fates(error.code))
+        if shard.epoch < asked.leader_epoch:
+            return answer(Fates(ErrorCode.NOT_COORDINATOR))
+        answer(Fates(ErrorCode.NONE, shard.fates(asked.transactions)))
+
+    # -- expiry of ids
+
+    def _schedule_expiry(self) -> None:
+        seconds = self._settings.transaction_remove_expired_transaction_cleanup_interval_ms * 0.001
+        self._timer = self._clock.call_at(self._clock.monotonic() + seconds, self._begin_expiry)
+
+    def _begin_expiry(self) -> None:
+        self._schedule_expiry()
+        self._work.add_last(
+            self._expire(self._clock.wall_ms() - self._settings.transactional_id_expiration_ms)
+        )
+
+    def _expire(self, before_ms: int) -> Iterator[None]:
+        pace = Pace()
+        for hosted in self.ids():
+            hosted.expire(before_ms)
+            if pace.over(5):
+                yield
+
+
+def _advance(owner: AlarmOwner) -> None:
+    hosted = cast("HostedId", owner)
+    try:
+        hosted.advance()
+    except Exception as error:  # a door: others have alarms too
+        logger.exception("a transaction was not woken", error, transactional_id=hosted.transactional_id)

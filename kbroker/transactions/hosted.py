@@ -1,0 +1,295 @@
+"""`HostedId`: one transactional id of a shard. Gives requests to the pure machine, and carries out its decisions.
+
+A state counts once its record is committed: only then is it answered, and only then are markers sent. A request that
+meets a write, or the end of a transaction, waits for it. Clients would back off for 20 to 100 ms, or fail.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from math import inf
+from typing import NamedTuple
+
+from kbroker.coordination.alarms import Alarms
+from kbroker.coordination.failures import client_error_of
+from kbroker.coordination.state_machine_log import LogState, StateMachineLog
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import TopicPartition
+from kbroker.observe import logs
+from kbroker.replication.transaction_rules import EndMarker
+from kbroker.seams import Clock
+from kbroker.transactions import machine
+from kbroker.transactions.machine import (
+    PREPARED,
+    WAIT,
+    Add,
+    Answer,
+    Decision,
+    NewId,
+    Request,
+    Status,
+    Transaction,
+)
+from kbroker.transactions.marker_sender import Delivery, MarkerSender
+from kbroker.transactions.records import state_key, state_value
+
+logger = logs.get_logger("transactions")
+
+# A request waits so long for the one before it, and is answered CONCURRENT_TRANSACTIONS then.
+WAIT_SECONDS = 3.0
+# The pause before the abort of a timed-out transaction is tried again.
+RETRY_SECONDS = 1.0
+# A completed state is written after this time, unless the next transaction has replaced it. Without its record the next
+# coordinator sends the markers again, which is harmless.
+COMPLETE_SECONDS = 0.05
+
+
+class Host(NamedTuple):
+    """The parts of its shard and its broker that a transactional id uses."""
+
+    log: StateMachineLog
+    coordinator_epoch: int
+    clock: Clock
+    alarms: Alarms
+    markers: MarkerSender
+    new_id: NewId
+    outcomes: Counter[str]  # of the transactions that were decided here
+    forget: Callable[[str], None]
+
+
+class _Waiting(NamedTuple):
+    request: Request
+    to: Callable[[Answer], None]
+    deadline: float
+
+
+class HostedId:
+    """The state of one transactional id, its requests that wait, and its markers."""
+
+    __slots__ = (
+        "_advancing",
+        "_delivery",
+        "_host",
+        "_proposed",
+        "_retry_at",
+        "_save_at",
+        "_waiting",
+        "_writes",
+        "armed_at",
+        "state",
+        "transactional_id",
+    )
+
+    def __init__(self, transactional_id: str, state: Transaction | None, host: Host) -> None:
+        self.transactional_id = transactional_id
+        self.state = (
+            state  # committed, or completed from a committed one. None: the id has none yet, or any more
+        )
+        self.armed_at = inf  # the alarm's
+        self._host = host
+        self._writes = 0  # records that are not committed yet
+        self._proposed: Transaction | None = None  # the newest of these
+        self._waiting: deque[_Waiting] | None = None
+        self._delivery: Delivery | None = None
+        self._save_at = inf  # of a completed state that the log lacks
+        self._retry_at = 0.0
+        self._advancing = False
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a record or a marker is on its way."""
+        return bool(self._writes) or self._delivery is not None
+
+    def partitions(self) -> frozenset[TopicPartition]:
+        """Return the transaction's partitions; once it is decided, those that lack the marker."""
+        if self._delivery is not None:
+            return frozenset(self._delivery.remaining)
+        return machine.NO_PARTITIONS if self.state is None else self.state.partitions
+
+    def handle(self, request: Request, to: Callable[[Answer], None]) -> None:
+        """Decide a request after those before it. `to` is called once, perhaps at once."""
+        if self._waiting is None:
+            self._waiting = deque()
+        self._waiting.append(_Waiting(request, to, self._host.clock.monotonic() + WAIT_SECONDS))
+        self.advance()
+
+    def expire(self, before_ms: int) -> None:
+        """Delete the id if it has no open transaction, and was last used before this time."""
+        state = self.state
+        if (
+            state is not None
+            and state.status not in machine.OPEN
+            and state.updated_ms <= before_ms
+            and not self._writes
+        ):
+            self._write(None, None, None)
+
+    def close(self) -> None:
+        """Stop: another coordinator goes on from the log."""
+        self.state, self._save_at = None, inf
+        self._host.alarms.cancel(self)
+        if self._delivery is not None:
+            self._host.markers.cancel(self._delivery)
+        waiting, self._waiting = self._waiting, None
+        for each in waiting or ():
+            _reply(each.to, Answer(ErrorCode.NOT_COORDINATOR))
+
+    def advance(self) -> None:
+        """Do all that is possible now, and set an alarm for the rest."""
+        if self._advancing:  # an answer has led to the next request
+            return
+        self._advancing = True
+        try:
+            while self._host.log.state is LogState.SERVING and self._step():
+                pass
+        finally:
+            self._advancing = False
+
+    def _step(self) -> bool:
+        """Do one thing. Return False if nothing is left to do now."""
+        state, now = self.state, self._host.clock.monotonic()
+        if state is not None and not self._writes:
+            if state.status in PREPARED and self._delivery is None:
+                self._send_markers(state)
+                return True
+            if self._times_out_at(now) <= now:
+                self._time_out(state)
+                return True
+        if self._waiting and self._serve(self._waiting, now):
+            return True
+        if self._save_at <= now:
+            self.save()
+        self._rest(now)
+        return False
+
+    def _rest(self, now: float) -> None:
+        if not self._waiting:
+            self._waiting = None
+            if self.state is None and not self._writes:
+                self._host.alarms.cancel(self)
+                return self._host.forget(self.transactional_id)
+        due = min(self._waiting[0].deadline if self._waiting else inf, self._save_at, self._times_out_at(now))
+        if due < self.armed_at:
+            self._host.alarms.set(self, due)
+
+    # -- requests
+
+    def _serve(self, waiting: deque[_Waiting], now: float) -> bool:
+        """Decide the oldest request. Return False if it must go on waiting."""
+        first = waiting[0]
+        try:
+            state, answer = self._decide(first.request)
+        except KafkaError as error:
+            state, answer = None, Answer(error.code)
+        if state is None and answer is None and now < first.deadline:
+            return False
+        waiting.popleft()
+        if state is None:
+            _reply(first.to, answer or Answer(ErrorCode.CONCURRENT_TRANSACTIONS))
+        else:
+            self._write(state, first, answer)
+        return True
+
+    def _decide(self, request: Request) -> Decision:
+        now_ms, new_id = self._host.clock.wall_ms(), self._host.new_id
+        if not self._writes:
+            return machine.decide(self.state, request, now_ms, new_id)
+        # The partitions of several leaders join side by side: each record names all that came before it.
+        proposed = self._proposed
+        if not isinstance(request, Add) or proposed is None or proposed.status is not Status.ONGOING:
+            return WAIT
+        decision = machine.decide(proposed, request, now_ms, new_id)
+        has_joined = (
+            self.state is not None
+            and self.state.status is Status.ONGOING
+            and request.partitions <= self.state.partitions
+        )
+        return decision if decision.state is not None or has_joined else WAIT
+
+    # -- the log
+
+    def _write(self, state: Transaction | None, waiting: _Waiting | None, answer: Answer | None) -> None:
+        """Write a state, and give the answer once it is committed. Without one the request waits again."""
+        self._writes += 1
+        self._proposed, self._save_at = state, inf
+
+        def committed() -> None:
+            nonlocal waiting
+            self._writes -= 1
+            self.state = state
+            if not self._writes:
+                self._proposed = None
+            if waiting is not None and answer is None:
+                self._waiting = deque([waiting, *(self._waiting or ())])
+                waiting = None
+            self.advance()
+
+        def done(error: ErrorCode) -> None:
+            if waiting is not None:
+                _reply(
+                    waiting.to, answer if answer is not None and not error else Answer(client_error_of(error))
+                )
+            if error and error != ErrorCode.REQUEST_TIMED_OUT:  # after a time-out it may still be committed
+                self._writes -= 1
+                self._retry_at = self._host.clock.monotonic() + RETRY_SECONDS
+                self.advance()
+
+        self._append(state, done, committed)
+
+    def save(self) -> None:
+        """Write a completed state that the log lacks. No request waits for that."""
+        if self._save_at != inf:
+            self._save_at = inf
+            self._append(self.state, lambda _: None, lambda: None)
+
+    def _append(
+        self, state: Transaction | None, done: Callable[[ErrorCode], None], committed: Callable[[], None]
+    ) -> None:
+        record = (state_key(self.transactional_id), None if state is None else state_value(state))
+        self._host.log.append([record], done, committed)
+
+    # -- the end of a transaction
+
+    def _times_out_at(self, now: float) -> float:
+        state = self.state
+        if state is None or state.status is not Status.ONGOING or self._writes:
+            return inf
+        return max(now + (state.deadline_ms - self._host.clock.wall_ms()) * 0.001, self._retry_at)
+
+    def _time_out(self, state: Transaction) -> None:
+        host, is_first_try = self._host, not self._retry_at
+        try:
+            self._write(machine.fenced(state, host.clock.wall_ms(), host.new_id), None, None)
+        except KafkaError:  # no producer id is at hand
+            self._retry_at = host.clock.monotonic() + RETRY_SECONDS
+        if is_first_try:
+            logger.warning(
+                "transaction timed out, and is aborted",
+                transactional_id=self.transactional_id,
+                timeout_ms=state.timeout_ms,
+                cure="if its producer still runs, commit sooner or raise its transaction.timeout.ms",
+            )
+
+    def _send_markers(self, state: Transaction) -> None:
+        host, commit = self._host, state.status is Status.PREPARE_COMMIT
+        marker = EndMarker(state.producer_id, state.epoch, commit, host.coordinator_epoch, state.raises_epoch)
+        self._delivery = Delivery(marker, state.partitions, self._complete)
+        host.markers.start(self._delivery)
+
+    def _complete(self) -> None:
+        state = self.state
+        assert state is not None
+        timed_out = state.updated_ms >= state.deadline_ms
+        committed = state.status is Status.PREPARE_COMMIT
+        self._host.outcomes["committed" if committed else "timed_out" if timed_out else "aborted"] += 1
+        self.state, self._delivery, self._retry_at = machine.completed(state), None, 0.0
+        self._save_at = self._host.clock.monotonic() + COMPLETE_SECONDS
+        self.advance()
+
+
+def _reply(to: Callable[[Answer], None], answer: Answer) -> None:
+    try:
+        to(answer)
+    except Exception as error:  # a door: the transaction goes on, and so do the other requests
+        logger.exception("an answer of the transaction coordinator was not taken", error)

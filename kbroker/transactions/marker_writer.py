@@ -1,0 +1,59 @@
+"""`MarkerWriter`: appends markers to the partitions that this broker leads, and tells when they are committed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import TopicPartition
+from kbroker.replication.partition import COMMITTED
+from kbroker.replication.replicas import Replicas
+from kbroker.replication.transaction_rules import EndMarker
+
+# A marker that is not committed by then is answered REQUEST_TIMED_OUT, and sent again.
+COMMIT_MS = 5000
+
+Done = Callable[[ErrorCode], None]
+# Writes a marker to a partition of `__consumer_offsets`, by the shard that must see it. Raises KafkaError.
+WriteToGroups = Callable[[int, EndMarker, Done], None]
+
+
+class MarkerWriter:
+    """The partitions' end of the way of a marker."""
+
+    def __init__(self, partitions: Replicas, write_to_groups: WriteToGroups) -> None:
+        self._partitions = partitions
+        self._write_to_groups = write_to_groups
+
+    def write_all(
+        self,
+        marker: EndMarker,
+        partitions: Sequence[tuple[TopicPartition, int]],
+        done: Callable[[list[ErrorCode]], None],
+    ) -> None:
+        """Write a marker to partitions in the given leader epochs (-1: any). `done` gets the outcome of each."""
+        errors: dict[int, ErrorCode] = {}
+
+        def ended(number: int, error: ErrorCode) -> None:
+            errors[number] = error
+            if len(errors) == len(partitions):
+                done([errors[each] for each in range(len(partitions))])
+
+        if not partitions:
+            return done([])
+        for number, (tp, leader_epoch) in enumerate(partitions):
+            try:
+                self._write(marker, tp, leader_epoch, partial(ended, number))
+            except KafkaError as error:
+                ended(number, error.code)
+
+    def _write(self, marker: EndMarker, tp: TopicPartition, leader_epoch: int, done: Done) -> None:
+        partition = self._partitions.hosted(tp.topic, tp.partition)
+        partition.check_epoch(leader_epoch)
+        if tp.topic == GROUPS_TOPIC:
+            return self._write_to_groups(tp.partition, marker, done)
+        if partition.internal:
+            raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
+        partition.when(partition.append_marker(marker), COMMITTED, COMMIT_MS, done)

@@ -1,0 +1,101 @@
+"""`Permits`: asks the coordinator before a partition that is led here takes the first batch of a transaction."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from kbroker.cluster.names import TRANSACTIONS_TOPIC
+from kbroker.cluster.state import ClusterState
+from kbroker.coordination.calls import Calls
+from kbroker.coordination.shards import coordinator_of
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import NO_BROKER
+from kbroker.replication.partition import Partition
+from kbroker.replication.transaction_rules import Guard, Permit, is_open, producer_in
+from kbroker.transactions.methods import ASK_CONSENT, AskConsent, Consent
+
+# The marker of the transaction before often arrives while the coordinator is asked, which voids the answer. After so many
+# answers the producer must send its batch again.
+ASKS_MAX = 3
+
+Granted = dict[Partition, Permit | ErrorCode]
+
+
+class Applicant(NamedTuple):
+    """A producer that wants to write in its transaction."""
+
+    transactional_id: str
+    producer_id: int
+    epoch: int
+    adds: bool  # transaction.version 2: the write adds its partition. Otherwise the producer has added it
+
+
+class Permits:
+    """Gives permits to the handlers, which have checked the ACLs."""
+
+    def __init__(self, calls: Calls, state: ClusterState) -> None:
+        self._calls = calls
+        self._state = state
+
+    def ask(
+        self, applicant: Applicant, partitions: Sequence[Partition], done: Callable[[Granted], None]
+    ) -> None:
+        """Call `done`, perhaps at once, with a permit or an error for each partition.
+
+        The errors are the coordinator's; TRANSACTION_ABORTABLE means that the partition is not in the transaction.
+        """
+        self._ask(applicant, partitions, {}, ASKS_MAX, done)
+
+    def _ask(
+        self,
+        applicant: Applicant,
+        partitions: Sequence[Partition],
+        granted: Granted,
+        asks_left: int,
+        done: Callable[[Granted], None],
+    ) -> None:
+        guards: dict[Partition, Guard] = {}
+        for partition in partitions:
+            try:
+                partition.check_epoch(-1)
+                if is_open(producer_in(partition.log, applicant.producer_id), applicant.epoch):
+                    granted[partition] = Permit(applicant.producer_id, applicant.epoch, None)
+                else:
+                    guards[partition] = Guard(partition.log, partition.leader_epoch, applicant.producer_id)
+            except KafkaError as error:
+                granted[partition] = error.code
+        if not guards:
+            return done(granted)
+        answered = partial(self._answered, applicant, guards, granted, asks_left - 1, done)
+        coordinator = coordinator_of(self._state, TRANSACTIONS_TOPIC, applicant.transactional_id)
+        if coordinator == NO_BROKER or not asks_left:
+            return answered(None)
+        named = [(each.tp, each.topic_id.bytes) for each in guards]
+        request = AskConsent(*applicant[:3], named, applicant.adds)
+        self._calls.call(coordinator, ASK_CONSENT, request, answered)
+
+    def _answered(
+        self,
+        applicant: Applicant,
+        guards: dict[Partition, Guard],
+        granted: Granted,
+        asks_left: int,
+        done: Callable[[Granted], None],
+        consent: Consent | None,
+    ) -> None:
+        if consent is None or consent.error:
+            error = ErrorCode.COORDINATOR_NOT_AVAILABLE if consent is None else consent.error
+            return done(granted | dict.fromkeys(guards, error))
+        missing, void = set(consent.missing), []
+        for partition, guard in guards.items():
+            if partition.tp in missing:
+                granted[partition] = ErrorCode.TRANSACTION_ABORTABLE
+            elif not partition.is_leader or not guard.holds(partition.log, partition.leader_epoch):
+                void.append(partition)
+            elif guard.known is not None and guard.known.coordinator_epoch > consent.coordinator_epoch:
+                granted[partition] = ErrorCode.NOT_COORDINATOR  # a later one has ended a transaction here
+            else:
+                granted[partition] = Permit(applicant.producer_id, applicant.epoch, guard, applicant.adds)
+        self._ask(applicant, void, granted, asks_left, done)

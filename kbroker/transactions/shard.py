@@ -1,0 +1,166 @@
+"""`TransactionShard`: the transactional ids of one partition of `__transaction_state`. Knows no other partition."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from kbroker.cooperative import RoundRobin
+from kbroker.coordination.alarms import Alarms
+from kbroker.coordination.state_machine_log import StateMachineLog
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.model import TopicPartition
+from kbroker.observe import logs
+from kbroker.replication.partition import Partition
+from kbroker.seams import Clock, Threads
+from kbroker.transactions.hosted import Host, HostedId
+from kbroker.transactions.machine import OPEN, Answer, Init, NewId, Request, Status, Transaction
+from kbroker.transactions.marker_sender import MarkerSender
+from kbroker.transactions.methods import Fate
+from kbroker.transactions.records import read_state
+from kbroker.turn import Turn
+
+logger = logs.get_logger("transactions")
+
+# A request whose record is not committed by then is answered COORDINATOR_NOT_AVAILABLE.
+COMMIT_MS = 5000
+
+
+class ShardContext(NamedTuple):
+    """The services that all shards of a broker share."""
+
+    turn: Turn
+    threads: Threads
+    clock: Clock
+    alarms: Alarms
+    loaders: RoundRobin
+    markers: MarkerSender
+    new_id: NewId
+    outcomes: Counter[str]
+
+
+class TransactionShard:
+    """The state machine behind a `StateMachineLog`."""
+
+    def __init__(self, partition: Partition, context: ShardContext) -> None:
+        self.epoch = partition.leader_epoch
+        self.ids: dict[str, HostedId] = {}
+        self.state_log = StateMachineLog(
+            partition,
+            self,
+            turn=context.turn,
+            threads=context.threads,
+            clock=context.clock,
+            timeout_ms=lambda: COMMIT_MS,
+            loaders=context.loaders,
+        )
+        self._host = Host(
+            self.state_log,
+            self.epoch,
+            context.clock,
+            context.alarms,
+            context.markers,
+            context.new_id,
+            context.outcomes,
+            self._forget,
+        )
+        self._loaded: dict[str, Transaction] = {}
+        self._loaded_open: list[HostedId] = []
+        # By producer id and epoch: the partitions of the commits that were loaded as prepared. Their completed
+        # state names none, and must not speak for records in others.
+        self._loaded_commits: dict[tuple[int, int], frozenset[TopicPartition]] = {}
+        self._unreadable: list[ProtocolError] = []  # the first one only
+        self._unreadable_count = 0
+
+    def end(self) -> None:
+        """Stop serving, and tell requests that wait to look for the coordinator again."""
+        self.state_log.end()
+        self.reset()
+
+    def handle(self, transactional_id: str, request: Request, to: Callable[[Answer], None]) -> None:
+        """Hand a request to its transactional id. InitProducerId creates the id."""
+        hosted = self.ids.get(transactional_id)
+        if hosted is None:
+            if not isinstance(request, Init):
+                return to(Answer(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
+            hosted = self.ids[transactional_id] = HostedId(transactional_id, None, self._host)
+        hosted.handle(request, to)
+
+    def _forget(self, transactional_id: str) -> None:
+        self.ids.pop(transactional_id, None)
+
+    def fates(self, transactions: list[tuple[int, int, TopicPartition]]) -> list[Fate]:
+        """Return what is known here of transactions that are open in partitions: producer id, epoch, partition."""
+        wanted = {producer_id for producer_id, _, _ in transactions}
+        states = (hosted.state for hosted in self.ids.values())
+        known = {
+            state.producer_id: state for state in states if state is not None and state.producer_id in wanted
+        }
+        return [self._fate(known.get(producer_id), epoch, tp) for producer_id, epoch, tp in transactions]
+
+    def _fate(self, state: Transaction | None, epoch: int, tp: TopicPartition) -> Fate:
+        if state is None:
+            return Fate.UNKNOWN
+        if tp in state.partitions:
+            return Fate.LISTED
+        # Kafka 4.3 writes this state even where a partition did not accept the marker.
+        is_committed = state.status is Status.COMPLETE_COMMIT and epoch == state.epoch - state.raises_epoch
+        named = self._loaded_commits.get((state.producer_id, state.epoch))
+        return Fate.COMMITTED if is_committed and (named is None or tp in named) else Fate.UNKNOWN
+
+    # -- loading: the side of the `StateMachineLog`
+
+    def decode(self, key: bytes | None, value: bytes | None) -> tuple[str, Transaction | None] | None:
+        """Decode a record. One that cannot be read is counted and left out."""
+        try:
+            return read_state(key or b"", value)
+        except ProtocolError as error:
+            self._unreadable = self._unreadable or [error]
+            self._unreadable_count += 1
+            return None
+
+    def reset(self) -> None:
+        """Remove all ids from memory."""
+        ids, self.ids = self.ids, {}
+        self._loaded, self._loaded_open, self._unreadable, self._unreadable_count = {}, [], [], 0
+        for hosted in ids.values():
+            hosted.close()
+
+    def apply(self, entry: tuple[str, Transaction | None], producer_id: int) -> None:
+        """Take the next record of the log."""
+        transactional_id, state = entry
+        if state is None:
+            self._loaded.pop(transactional_id, None)
+        else:
+            self._loaded[transactional_id] = state
+
+    def end_transaction(self, producer_id: int, commit: bool) -> None:
+        """Ignore a marker: no transaction writes to this log."""
+
+    def finish(self) -> Iterator[None]:
+        """Create the ids from their newest records."""
+        if self._unreadable:
+            why, count = str(self._unreadable[0]), self._unreadable_count
+            logger.warning("records left out", partition=str(self.state_log.tp), why=why, count=count)
+        now_ms = self._host.clock.wall_ms()
+        while self._loaded:
+            transactional_id, state = self._loaded.popitem()
+            if state.started_ms > now_ms:  # the former coordinator's clock must not put off the time-out
+                state = state._replace(started_ms=now_ms)
+            hosted = self.ids[transactional_id] = HostedId(transactional_id, state, self._host)
+            if state.status in OPEN:
+                self._loaded_open.append(hosted)
+            if state.status is Status.PREPARE_COMMIT:
+                self._loaded_commits[state.producer_id, state.epoch] = state.partitions
+            yield
+
+    def loaded(self) -> None:
+        """Go on with the open transactions: time-outs run from their stored start, and all markers are sent again."""
+        loaded, self._loaded_open = self._loaded_open, []
+        for hosted in loaded:
+            hosted.advance()
+
+    def failed(self, error: KafkaError) -> None:
+        """Drop what was read. The `StateMachineLog` has logged the error."""
+        self.reset()

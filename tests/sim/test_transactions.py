@@ -1,0 +1,315 @@
+"""Transactions in a cluster: calls between brokers, failovers, upgrades, and transactions that no coordinator knows."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+
+from kbroker.cluster import features
+from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.coordination.state_machine_loading import Loading
+from kbroker.errors import ErrorCode as E
+from kbroker.errors import StartError
+from kbroker.protocol.messages.api_versions import ApiVersionsRequest
+from kbroker.transactions.marker_sender import MarkerSender
+from tests.sim.cluster import SimCluster
+from tests.sim.transactional import Scene, SimProducer
+
+ONE_SHARD = {"transaction.state.log.num.partitions": "1", "offsets.topic.num.partitions": "1"}
+BOTH = pytest.mark.parametrize("version", [1, 2])
+ENDED = "transaction without a coordinator ended"
+
+
+def place(sim, topic, replicas):
+    """Move partition 0 of a topic to these brokers, and let the first one lead."""
+    view = lambda: sim.newest.state.topics[topic].partitions[0]  # noqa: E731
+    sim.wait(sim.client.reassign(topic, 0, replicas))
+    sim.until(lambda: view().reassignment is None and set(view().isr) == set(replicas))
+    if view().leader != replicas[0]:
+        sim.wait(sim.client.elect_preferred(topic, 0))
+    sim.run(0.5)
+    sim.client.forget_routes()
+
+
+def prepared(sim, coordinator, leader, **config):
+    sim.start()
+    scene = Scene(sim)
+    config = {name.replace("_", "."): str(value) for name, value in config.items()}
+    sim.wait(sim.client.create_topic("t", replicas=[leader], config=config))
+    scene.producer("first")
+    scene.offset()
+    place(sim, TRANSACTIONS_TOPIC, coordinator)
+    place(sim, GROUPS_TOPIC, leader)
+    return scene
+
+
+@pytest.fixture
+def scene():
+    """Broker 0 coordinates transactions. Broker 1 leads the compacted topic "t" and coordinates groups."""
+    with SimCluster(3, options=ONE_SHARD | {"log.cleaner.backoff.ms": "300"}) as sim:
+        compacted = {"segment_ms": 100, "min_cleanable_dirty_ratio": 0, "delete_retention_ms": 100}
+        yield prepared(sim, [0, 2, 1], [1, 2, 0], cleanup_policy="compact", **compacted)
+        print(sim.log)
+
+
+def begin(scene, value=b"x", **options):
+    producer = scene.producer(**options)
+    scene.wait(producer.send("t", 0, value, key=value))
+    scene.wait(producer.send_offset("g", "t", 7))
+    return producer
+
+
+@BOTH
+def test_two_brokers_without_a_vote_complete_a_transaction(version):
+    with SimCluster(5, voters=3, options=ONE_SHARD) as sim:
+        scene = prepared(sim, [3, 0, 1], [4, 0, 1])
+
+        scene.wait(begin(scene, version=version).end(commit=True))
+
+        assert ([b"x"], 7) == (scene.committed(), scene.offset())
+
+
+@BOTH
+@pytest.mark.parametrize("victim", [0, 1], ids=["coordinator", "leader"])
+@pytest.mark.parametrize("moment", ["ongoing", "decided", "complete"])
+def test_a_power_cut_in_every_state_loses_and_doubles_nothing(scene, version, victim, moment):
+    producer = begin(scene, version=version)
+    if moment != "ongoing":
+        scene.wait(producer.end(commit=True))
+    if moment == "complete":
+        scene.sim.run(1)
+
+    scene.sim[victim].power_cut()
+    if moment == "ongoing":
+        scene.wait(producer.end(commit=True))
+    scene.wait(producer.send("t", 0, b"next", key=b"next"))
+    scene.wait(producer.end(commit=True))
+
+    assert ([b"x", b"next"], 7) == (scene.committed(), scene.offset())
+
+
+def test_no_marker_and_no_answer_comes_before_the_decision_is_on_a_majority_of_disks(scene):
+    sim, producer = scene.sim, begin(scene)
+    for follower in (sim[1], sim[2]):
+        follower.threads.pools["sync"].work.hold()
+
+    ending = sim.spawn(producer.end(commit=True))
+    sim.run(1)
+
+    assert (False, 1) == (ending.done(), scene.end_of())
+
+
+def test_a_marker_of_a_connection_that_was_given_up_does_not_end_the_next_transaction(scene):
+    scene.wait(begin(scene).end(commit=False))
+    sim, producer = scene.sim, begin(scene, b"first", version=1)
+    calls = sim[0].node.membership.calls
+    stalled = calls._lines[1]._connection._sock
+    release = sim.network.hold(lambda sender: sender is stalled)
+    scene.wait(producer.end(commit=True))
+    scene.wait(producer.send("t", 0, b"aborted", key=b"aborted"))
+
+    release()
+    sim.run(1)
+    scene.wait(producer.end(commit=False))
+
+    assert sim[0].lines("a broker does not answer calls")
+    assert [b"first"] == scene.committed()
+
+
+def test_a_request_is_answered_51_while_a_marker_cannot_be_written(scene):
+    sim, producer = scene.sim, begin(scene, version=1)
+    scene.wait(sim.client.create_topic("single", replicas=[[2]]))
+    scene.wait(producer.send("single", 0, b"x"))
+    sim.stop(sim[2])
+    scene.wait(producer.end(commit=True))
+    producer.retries = False
+
+    assert E.CONCURRENT_TRANSACTIONS == scene.error_of(producer.add("t"))
+    described = scene.wait(producer.describe())
+    assert ("PrepareCommit", ["single"]) == (
+        described.transaction_state,
+        [each.topic for each in described.topics],
+    )
+
+    sim.start()
+    assert [b"x"] == scene.committed("single")
+    assert E.NONE == scene.error_of(producer.add("t"))
+
+
+def test_partitions_of_several_leaders_join_a_transaction_in_one_step(scene):
+    sim = scene.sim
+    scene.wait(sim.client.create_topic("wide", replicas=[[0, 1, 2], [1, 2, 0], [2, 0, 1]]))
+    producer = scene.producer()
+    log = sim[0].node.partitions.get(TRANSACTIONS_TOPIC, 0)
+    end = log.log.end
+    for broker in sim.brokers:
+        broker.threads.pools["sync"].work.hold()
+
+    for index in range(3):
+        sim.spawn(producer.send("wide", index, b"x"))
+    sim.run(0.5)
+
+    assert (end, end + 3) == (log.high_watermark, log.log.end)
+
+
+def test_a_marker_reaches_a_shard_that_is_loading(scene):
+    sim, producer, held = scene.sim, begin(scene), []
+    with patch.object(Loading, "_take_turn", lambda loading: held.append(loading)):
+        sim.stop(sim[1])
+        scene.wait(producer.end(commit=True))
+        sim.run(1)
+    assert "PrepareCommit" == scene.wait(producer.describe()).transaction_state
+
+    sim[2].process.inside(held[0]._take_turn)
+    sim.run(2)
+    sim.client.forget_routes()
+
+    assert 7 == scene.offset()
+
+
+def test_read_committed_at_a_follower_equals_the_leaders(scene):
+    scene.wait(begin(scene, b"aborted").end(commit=False))
+    scene.wait(begin(scene, b"kept").end(commit=True))
+    begin(scene, b"open")
+
+    assert [[b"kept"]] * 3 == [scene.committed(at=each) for each in scene.sim.brokers]
+
+
+def test_a_replica_that_was_away_during_compaction_hides_aborted_records(scene):
+    sim, producer = scene.sim, begin(scene, b"aborted")
+    sim.stop(sim[2])
+    scene.wait(producer.end(commit=False))
+    for _ in range(8):
+        scene.wait(producer.send("t", 0, b"later", key=b"later"))
+        scene.wait(producer.end(commit=True))
+        sim.run(0.7)
+    assert sim[1].lines("log compacted")
+
+    sim.start()
+    sim.run(3)
+
+    assert {b"later"} == set(scene.committed(at=sim[2]))
+
+
+# -- transactions that no coordinator knows
+
+
+def test_a_leader_ends_an_unknown_transaction_and_keeps_a_live_one(scene):
+    sim, lost = scene.sim, begin(scene, b"lost", name="lost")
+    scene.wait(sim.client.delete_topic(TRANSACTIONS_TOPIC))
+    live = scene.producer("live")
+    scene.wait(live.send("t", 0, b"live", key=b"live"))
+
+    sim.run(15)
+    scene.wait(live.end(commit=True))
+
+    assert [[b"live"]] * 3 == [scene.committed(at=each) for each in sim.brokers]
+    assert -1 == scene.offset()
+    assert E.INVALID_PRODUCER_EPOCH == scene.error_of(lost.send("t", 0, b"late", key=b"late"))
+
+
+@BOTH
+def test_a_leader_commits_a_transaction_whose_marker_was_lost(scene, version):
+    producer = begin(scene, version=version)
+    with patch.object(MarkerSender, "start", lambda _, delivery: delivery.done()):
+        scene.wait(producer.end(commit=True))
+
+    scene.sim.run(15)
+
+    assert ([b"x"], 7) == (scene.committed(), scene.offset())
+
+
+def test_the_next_transaction_does_not_publish_records_whose_abort_marker_was_lost(scene):
+    producer = begin(scene, b"aborted")
+    with patch.object(MarkerSender, "start", lambda _, delivery: delivery.done()):
+        scene.wait(producer.end(commit=False))
+
+    assert E.INVALID_TXN_STATE == scene.error_of(producer.send("t", 0, b"next", key=b"next"))
+    scene.wait(producer.end(commit=False))
+    scene.wait(producer.send("t", 0, b"kept", key=b"kept"))
+    scene.wait(producer.end(commit=True))
+
+    assert [b"kept"] == scene.committed()
+
+
+def test_a_leader_ends_nothing_while_one_shard_does_not_answer(scene):
+    sim = scene.sim
+    place(sim, TRANSACTIONS_TOPIC, [0])
+    producer = begin(scene)
+    sim.stop(sim[0])
+
+    sim.run(30)
+    sim.start()
+    scene.wait(producer.end(commit=True))
+
+    assert ([b"x"], []) == (scene.committed(), sim[1].lines(ENDED))
+
+
+# -- upgrades and growth
+
+
+def start_older(sim, broker):
+    with patch.object(features, "LEVEL", features.TRANSACTIONS - 1):
+        sim.start(broker)
+
+
+def transaction_version(sim):
+    found = sim.wait(
+        sim.client.ask(sim[0], ApiVersionsRequest(client_software_name="a", client_software_version="1"))
+    )
+    levels = {each.name: each.max_version_level for each in found.finalized_features}
+    return levels.get("transaction.version"), found.finalized_features_epoch
+
+
+def test_no_transaction_begins_while_an_older_broker_is_registered(sim):
+    sim.stop(sim[2])
+    start_older(sim, sim[2])
+    sim.run(0.5)
+    scene = Scene(sim)
+
+    assert E.TRANSACTIONAL_ID_AUTHORIZATION_FAILED == scene.error_of(SimProducer(sim.client, "id").init())
+    assert any(each.lines("upgrade or unregister broker 2") for each in sim.brokers)
+    assert TRANSACTIONS_TOPIC not in sim[0].state.topics
+    assert (None, 0) == transaction_version(sim)
+
+    sim.stop(sim[2])
+    sim.start()
+    sim.run(0.5)
+    assert (2, 1) == transaction_version(sim)
+    assert 0 == scene.producer().epoch
+
+
+def test_an_older_broker_cannot_return_after_the_first_transaction(scene):
+    scene.sim.stop(scene.sim[2])
+
+    with pytest.raises(StartError, match="the cluster uses feature level 6"):
+        start_older(scene.sim, scene.sim[2])
+
+
+def test_the_state_topic_gets_replicas_and_keeps_its_transactions_when_one_broker_becomes_three():
+    with SimCluster(3, options=ONE_SHARD) as sim:
+        voters, scene = sim[0].options.pop("kbroker.cluster.voters"), Scene(sim)
+        sim.start(sim[0])
+        sim.wait(sim.client.create_topic("t"))
+        producer = begin(scene)
+        sim.stop(sim[0])
+
+        sim[0].options["kbroker.cluster.voters"] = voters
+        sim.start()
+        sim.run(15)
+        scene.wait(producer.end(commit=True))
+
+        assert 3 == len(sim[0].state.topics[TRANSACTIONS_TOPIC].partitions[0].isr)
+        assert ([b"x"], 7) == (scene.committed(), scene.offset())
+
+
+def test_options_of_one_replica_do_not_weaken_a_cluster_in_silence():
+    weak = {"transaction.state.log.replication.factor": "1", "transaction.state.log.min.isr": "1"}
+    with SimCluster(3, options=ONE_SHARD | weak) as sim:
+        sim.start()
+        Scene(sim).producer()
+        sim.run(1)
+
+        assert sim.controller().lines("leave transaction.state.log.replication.factor unset")
+        assert "min.insync.replicas" not in sim[0].state.topic_config(TRANSACTIONS_TOPIC)

@@ -1,0 +1,442 @@
+"""Transactions on one broker, request by request."""
+
+import pytest
+
+from kbroker.errors import ErrorCode as E
+from kbroker.errors import KafkaError
+from kbroker.protocol.markers import COMMIT, marker_in
+from kbroker.protocol.messages import transactions as messages
+from kbroker.protocol.messages.api_versions import ApiVersionsRequest
+from kbroker.protocol.records import split_batches
+from kbroker.transactions.permits import Applicant
+from tests.sim.transactional import SimProducer
+
+BOTH = pytest.mark.parametrize("version", [1, 2])
+
+
+@BOTH
+def test_committed_records_are_read_and_aborted_and_open_ones_are_not(scene, version):
+    producer = scene.producer(version=version)
+    for value, commit in ((b"kept", True), (b"aborted", False), (b"kept too", True)):
+        scene.wait(producer.send("t", 0, value))
+        scene.wait(producer.send("u", 0, value))
+        scene.wait(producer.end(commit=commit))
+    scene.wait(producer.send("t", 0, b"open"))
+    scene.wait(scene.sim.client.produce("t", 0, b"behind the open one"))
+
+    assert [b"kept", b"kept too"] == scene.committed("t") == scene.committed("u")
+
+
+@BOTH
+def test_a_marker_is_kafkas_batch(scene, version):
+    producer = scene.producer(version=version)
+    scene.wait(producer.send("t", 0, b"x"))
+    scene.wait(producer.end(commit=True))
+    scene.sim.run(0.5)
+
+    [marker] = split_batches(memoryview(scene.wait(scene.sim.client.fetch("t", 0, 1)).records))
+    assert (78, version - 1, -1) == (marker.size, marker.producer_epoch, marker.base_sequence)
+    assert (COMMIT, 0) == marker_in(marker.view)
+
+
+@BOTH
+def test_requests_that_meet_the_end_of_a_transaction_wait_for_it(scene, version):
+    producer = scene.producer(version=version)
+    scene.sim[0].disk_seconds, producer.retries = 0.2, False
+
+    for number in range(3):
+        scene.wait(producer.send("t", 0, b"%d" % number))
+        scene.wait(producer.end(commit=True))
+
+    assert [b"0", b"1", b"2"] == scene.committed()
+
+
+@BOTH
+def test_a_new_instance_aborts_the_open_transaction_and_fences_the_old_one(scene, version):
+    old = scene.producer(version=version)
+    scene.wait(old.send("t", 0, b"abandoned"))
+    new = SimProducer(scene.sim.new_client("new"), "id", version=version)
+    new.retries = False
+
+    scene.wait(new.init())
+    scene.wait(new.send("t", 0, b"new"))
+    end = scene.end_of()
+
+    assert old.epoch + 2 == new.epoch
+    for topic in ("t", "u"):
+        assert E.INVALID_PRODUCER_EPOCH == scene.error_of(old.produce(topic, 0, old.batch(topic, 0, b"late")))
+    assert E.INVALID_PRODUCER_EPOCH == scene.error_of(old.send_offset("g", "t", 1, adds=False))
+    assert E.PRODUCER_FENCED == scene.error_of(old.end(commit=True)) == scene.error_of(old.init(resumes=True))
+    assert (end, 0) == (scene.end_of("t"), scene.end_of("u"))
+    scene.wait(new.end(commit=True))
+    assert [b"new"] == scene.committed()
+
+
+def test_old_versions_get_47_and_48_never_90_or_120(scene):
+    old = scene.producer(version=1)
+    never_added = old.batch("t", 0, b"x")
+    assert E.INVALID_TXN_STATE == scene.error_of(old.produce("t", 0, never_added, version=10))
+    assert E.TRANSACTION_ABORTABLE == scene.error_of(old.produce("t", 0, never_added, version=11))
+    assert E.TRANSACTION_ABORTABLE == scene.error_of(old.send_offset("g", "t", 1, adds=False))
+    scene.producer()
+
+    calls = (old.add("t", version=1), old.end(commit=True, version=1), old.init(resumes=True, version=3))
+
+    assert [E.INVALID_PRODUCER_EPOCH] * 3 == [scene.error_of(each) for each in calls]
+    assert 0 == scene.end_of()
+
+
+@pytest.mark.parametrize("timeout_ms", [-1, 0, 900_001])
+def test_a_time_out_beyond_the_limits_is_refused(scene, timeout_ms):
+    producer = SimProducer(scene.sim.client, "id", timeout_ms=timeout_ms)
+
+    assert E.INVALID_TRANSACTION_TIMEOUT == scene.error_of(producer.init())
+    assert E.TRANSACTIONAL_ID_NOT_FOUND == scene.error_of(producer.describe())
+
+
+@BOTH
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_producer_that_died_leaves_nothing_open_beyond_its_time_out(scene, version, restarts):
+    producer = scene.producer(version=version, timeout_ms=10_000)
+    scene.wait(producer.send("t", 0, b"abandoned"))
+    scene.wait(producer.send_offset("g", "t", 5))
+    scene.wait(scene.sim.client.produce("t", 0, b"behind"))
+    scene.sim.run(8)
+    if restarts:
+        scene.restart()
+    assert [] == scene.committed()
+
+    scene.sim.run(1.5)
+
+    assert ([b"behind"], -1) == (scene.committed(), scene.offset())
+    assert E.PRODUCER_FENCED == scene.error_of(producer.end(commit=True))
+    assert scene.sim[0].lines("transaction timed out")
+
+
+@BOTH
+@pytest.mark.parametrize("clean", [False, True])
+def test_a_restart_of_a_single_broker_keeps_a_transaction_open(scene, version, clean):
+    producer = scene.producer(version=version)
+    scene.wait(producer.send("t", 0, b"before"))
+    scene.wait(producer.send_offset("g", "t", 5))
+
+    scene.restart(clean=clean)
+    scene.sim.run(20)
+
+    assert ([], E.UNSTABLE_OFFSET_COMMIT) == (scene.committed(), scene.offset())
+    scene.wait(producer.send("t", 0, b"after"))
+    scene.wait(producer.end(commit=True))
+    assert ([b"before", b"after"], 5) == (scene.committed(), scene.offset())
+
+
+@BOTH
+def test_a_power_cut_at_any_write_leaves_a_transaction_whole_or_not_at_all(scene, version):
+    sim, outcomes = scene.sim, set()
+
+    async def transact(producer, number):
+        for topic in ("t", "u"):
+            await producer.send(topic, 0, b"%d" % number)
+        await producer.send_offset("g", "t", number)
+        await producer.end(commit=True)
+
+    scene.wait(transact(scene.producer(), 1000))
+    for number in range(100):
+        producer, writes = scene.producer(version=version), iter(range(number))
+        producer.retries, producer.client.timeout_seconds = False, 1.0
+        sim[0].power_cut_at(lambda *_, writes=writes: next(writes, None) is None)
+        acknowledged = scene.error_of(transact(producer, number)) == E.NONE
+        sim.run(0.5)
+        sim[0].mend_disk()
+        if sim[0].running:
+            break
+        sim.client.disconnect()
+        sim.start()
+        scene.producer()
+
+        parts = {scene.offset() == number, *(b"%d" % number in scene.committed(topic) for topic in "tu")}
+        assert parts in ({True}, {acknowledged})
+        outcomes |= parts
+    assert acknowledged
+    assert {False, True} == outcomes
+
+
+def test_a_clean_stop_right_after_a_commit_makes_the_next_start_write_no_marker(scene):
+    producer = scene.producer()
+    scene.wait(producer.send("t", 0, b"x"))
+    scene.wait(producer.end(commit=True))
+    scene.sim.run(0.01)
+
+    scene.restart(clean=True)
+
+    assert 2 == scene.end_of()
+
+
+def test_a_transaction_ends_although_one_of_its_topics_is_deleted(scene):
+    producer = scene.producer()
+    scene.wait(producer.send("t", 0, b"kept"))
+    scene.wait(producer.send("u", 0, b"gone"))
+    scene.wait(scene.sim.client.delete_topic("u"))
+
+    scene.wait(producer.end(commit=True))
+
+    assert [b"kept"] == scene.committed()
+    assert "CompleteCommit" == scene.wait(producer.describe()).transaction_state
+
+
+def test_an_idle_id_expires_and_one_with_an_open_transaction_does_not(scene):
+    scene.sim[0].options |= {
+        "transactional.id.expiration.ms": "5000",
+        "transaction.remove.expired.transaction.cleanup.interval.ms": "1000",
+    }
+    scene.restart(clean=True)
+    idle, busy = scene.producer("idle"), scene.producer("busy")
+    scene.wait(busy.send("t", 0, b"x"))
+
+    scene.sim.run(7)
+    assert E.INVALID_PRODUCER_ID_MAPPING == scene.error_of(idle.send("u", 0, b"x"))
+    scene.restart()
+
+    assert [E.TRANSACTIONAL_ID_NOT_FOUND, E.NONE] == [
+        scene.error_of(each.describe()) for each in (idle, busy)
+    ]
+
+
+def test_a_producer_goes_on_under_a_new_id_when_its_epochs_are_used_up(scene):
+    producer = scene.producer()
+    scene.restart()  # the broker has no block of producer ids now
+    [hosted] = scene.sim[0].node.services.transactions.ids()
+    hosted.state = hosted.state._replace(epoch=32766)
+    first_id, producer.epoch = producer.producer_id, 32766
+
+    for value in (b"last", b"first"):
+        scene.wait(producer.send("t", 0, value))
+        scene.wait(producer.end(commit=True))
+
+    assert (True, 1) == (producer.producer_id != first_id, producer.epoch)
+    assert [b"last", b"first"] == scene.committed()
+
+
+# -- partitions
+
+
+def test_a_late_batch_opens_no_transaction_after_the_marker(scene):
+    for version, error in ((1, E.TRANSACTION_ABORTABLE), (2, E.INVALID_PRODUCER_EPOCH)):
+        producer = scene.producer(version=version)
+        scene.wait(producer.send("t", 0, b"x"))
+        late = producer.batch("t", 0, b"late")
+        scene.wait(producer.end(commit=False))
+        end = scene.end_of()
+
+        assert (error, end) == (scene.error_of(producer.produce("t", 0, late)), scene.end_of())
+
+
+def test_a_verification_from_before_the_marker_is_void(scene):
+    producer, node, granted = scene.producer(version=1), scene.sim[0].node, {}
+    scene.wait(producer.add("t"))
+    partition = node.partitions.get("t", 0)
+    node.services.transactions.permits.ask(
+        Applicant("id", producer.producer_id, 0, False), [partition], granted.update
+    )
+    scene.wait(producer.end(commit=False))
+    scene.sim.run(0.5)
+
+    with pytest.raises(KafkaError, match="a marker came before the batch"):
+        partition.append(memoryview(bytearray(producer.batch("t", 0, b"late"))), -1, granted[partition])
+
+
+def test_a_fast_path_takes_no_transactional_batch(scene):
+    producer, client = scene.producer(), scene.sim.client
+    scene.wait(producer.send("t", 0, b"open"))
+    for _ in range(3):
+        scene.wait(client.produce("t", 0, b"plain"))
+
+    smuggled = client.produce_batch("t", 0, producer.batch("t", 0, b"without its id"))
+
+    assert (E.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, 4) == (scene.error_of(smuggled), scene.end_of())
+
+
+def test_a_plain_batch_of_a_producer_with_an_open_transaction_is_refused(scene):
+    producer = scene.producer()
+    scene.wait(producer.send("t", 0, b"open"))
+
+    plain = producer.batch("t", 0, b"plain", transactional=False)
+
+    assert E.INVALID_TXN_STATE == scene.error_of(producer.produce("t", 0, plain))
+
+
+def test_a_transaction_begins_at_sequence_zero_and_its_partition_stays_added(scene):
+    producer = scene.producer()
+
+    second = producer.batch("t", 0, b"second", base_sequence=1)
+
+    assert E.OUT_OF_ORDER_SEQUENCE_NUMBER == scene.error_of(producer.produce("t", 0, second))
+    assert [("t", [0])] == [(each.topic, each.partitions) for each in scene.wait(producer.describe()).topics]
+
+
+def test_a_retried_batch_of_a_transaction_is_stored_once(scene):
+    producer = scene.producer()
+    batch = producer.batch("t", 0, b"once")
+
+    assert [0, 0] == [scene.wait(producer.produce("t", 0, batch)) for _ in range(2)]
+
+
+@pytest.mark.parametrize(
+    "other, error",
+    [("missing", E.UNKNOWN_TOPIC_OR_PARTITION), ("__transaction_state", E.TOPIC_AUTHORIZATION_FAILED)],
+)
+def test_no_partition_is_added_if_one_is_refused(scene, other, error):
+    producer = scene.producer(version=1)
+    request = messages.AddPartitionsToTxnRequest(
+        v3_and_below_transactional_id="id",
+        v3_and_below_producer_id=producer.producer_id,
+        v3_and_below_topics=[
+            messages.AddPartitionsToTxnTopic(name=name, partitions=[0]) for name in ("t", other)
+        ],
+    )
+
+    results = scene.wait(scene.sim.client.ask(scene.sim[0], request, 3)).results_by_topic_v3_and_below
+
+    assert [E.OPERATION_NOT_ATTEMPTED, error] == [
+        each.results_by_partition[0].partition_error_code for each in results
+    ]
+    assert "Empty" == scene.wait(producer.describe()).transaction_state
+
+
+def test_a_broker_of_kafka_can_verify_partitions(scene):
+    producer = scene.producer()
+    scene.wait(producer.send("t", 0, b"x"))
+    asked = messages.AddPartitionsToTxnTransaction(
+        transactional_id="id",
+        producer_id=producer.producer_id,
+        verify_only=True,
+        topics=[messages.AddPartitionsToTxnTopic(name=name, partitions=[0]) for name in "tu"],
+    )
+
+    response = scene.wait(
+        scene.sim.client.ask(scene.sim[0], messages.AddPartitionsToTxnRequest(transactions=[asked]))
+    )
+
+    results = response.results_by_transaction[0].topic_results
+    assert [E.NONE, E.TRANSACTION_ABORTABLE] == [
+        each.results_by_partition[0].partition_error_code for each in results
+    ]
+
+
+def test_requests_of_very_many_partitions_are_answered_like_small_ones(scene, monkeypatch):
+    monkeypatch.setattr("kbroker.cooperative.SLICE", 1)
+    for version in (1, 2):
+        producer = scene.producer(version=version)
+        scene.wait(producer.send("t", 0, b"%d" % version))
+        scene.wait(producer.send_offset("g", "t", version))
+        scene.wait(producer.end(commit=True))
+
+    assert ([b"1", b"2"], 2) == (scene.committed(), scene.offset())
+
+
+# -- markers
+
+
+def test_a_late_marker_does_not_end_the_next_transaction(scene):
+    producer = scene.producer()
+    scene.wait(producer.send("t", 0, b"first"))
+    scene.wait(producer.end(commit=False))
+    scene.wait(producer.send("t", 0, b"second"))
+
+    for epoch in (0, 1):
+        assert E.INVALID_PRODUCER_EPOCH == scene.write_marker(
+            producer, producer_epoch=epoch, transaction_version=2
+        )
+
+    scene.wait(producer.end(commit=True))
+    assert [b"second"] == scene.committed()
+
+
+def test_a_doubled_marker_changes_nothing(scene):
+    producer = scene.producer()
+    scene.wait(producer.send("t", 0, b"kept"))
+    scene.wait(producer.end(commit=True))
+
+    assert E.NONE == scene.write_marker(producer, transaction_result=True, transaction_version=2)
+    assert (3, [b"kept"]) == (scene.end_of(), scene.committed())
+
+
+def test_an_old_coordinator_is_fenced(scene):
+    producer = scene.producer(version=1)
+    assert E.NONE == scene.write_marker(producer, coordinator_epoch=5)
+    producer.retries = False
+
+    assert E.TRANSACTION_COORDINATOR_FENCED == scene.write_marker(producer, coordinator_epoch=4)
+    assert E.NOT_ENOUGH_REPLICAS == scene.error_of(producer.send("t", 0, b"with the old one's consent"))
+    assert 1 == scene.end_of()
+
+
+# -- what tools see
+
+
+def test_describe_producers_names_the_open_transaction(scene):
+    scene.wait(scene.sim.client.produce("t", 0, b"plain"))
+    producer = scene.producer()
+    scene.wait(producer.send("t", 0, b"open"))
+    request = messages.DescribeProducersRequest(
+        topics=[messages.TopicRequest(name="t", partition_indexes=[0, 1])]
+    )
+
+    known, unknown = scene.wait(scene.sim.client.ask(scene.sim[0], request)).topics[0].partitions
+
+    [found] = known.active_producers
+    assert (producer.producer_id, 0, 0) == (found.producer_id, found.producer_epoch, found.last_sequence)
+    assert (-1, 1) == (found.coordinator_epoch, found.current_txn_start_offset)
+    assert E.UNKNOWN_TOPIC_OR_PARTITION == unknown.error_code
+
+
+@pytest.mark.parametrize(
+    "filters, expected",
+    [
+        ({}, ["billing-1", "idle"]),
+        ({"state_filters": ["Ongoing", "Wrong"]}, ["billing-1"]),
+        ({"state_filters": ["Wrong"]}, []),
+        ({"producer_id_filters": [0]}, ["idle"]),
+        ({"duration_filter": 1000, "state_filters": ["Ongoing"]}, ["billing-1"]),
+        ({"duration_filter": 9000, "state_filters": ["Ongoing"]}, []),
+        ({"transactional_id_pattern": r"(billing|orders)-\d+"}, ["billing-1"]),
+        ({"transactional_id_pattern": "bill"}, []),
+        ({"transactional_id_pattern": "(?i).*L[*+e].*"}, ["idle"]),
+        *(
+            ({"transactional_id_pattern": pattern}, E.INVALID_REGULAR_EXPRESSION)
+            for pattern in (
+                "(",
+                "(a+)+b",
+                r"(a)\1",
+                "(?=a)a",
+                ".*" * 20 + "x",
+                "a?" * 40,
+                "[[:alpha:]]",
+                "a" * 1001,
+            )
+        ),
+    ],
+    ids=lambda each: str(each)[:50],
+)
+def test_list_transactions_filters(scene, filters, expected):
+    scene.producer("idle")
+    scene.wait(scene.producer("billing-1").send("t", 0, b"x"))
+    scene.sim.run(2)
+
+    found = scene.wait(scene.sim.client.ask(scene.sim[0], messages.ListTransactionsRequest(**filters)))
+
+    assert expected == (
+        found.error_code or sorted(each.transactional_id for each in found.transaction_states)
+    )
+    assert [
+        each for each in filters.get("state_filters", ()) if each == "Wrong"
+    ] == found.unknown_state_filters
+
+
+def test_clients_are_told_of_transaction_version_2(scene):
+    request = ApiVersionsRequest(client_software_name="a", client_software_version="1")
+
+    found = scene.wait(scene.sim.client.ask(scene.sim[0], request))
+
+    assert (
+        2 == {each.name: each.max_version_level for each in found.finalized_features}["transaction.version"]
+    )
