@@ -31,12 +31,16 @@ from kbroker.replication.leader.reviews import Reviews
 from kbroker.replication.leader.role import Leading
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
+from kbroker.replication.transaction_rules import EndMarker
 from kbroker.storage import spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.region import Region
 from kbroker.storage.unsynced import Unsynced
+from kbroker.transactions.hosted import HostedId
+from kbroker.transactions.machine import Status
+from kbroker.transactions.marker_sender import Delivery
 
 Wrapper = Callable[..., Any]  # takes the original function, then its arguments
 
@@ -69,6 +73,16 @@ def _wraps(defect: str, owner: object, name: str) -> Callable[[Wrapper], Wrapper
 def _returns(defect: str, owner: object, name: str, value: object) -> None:
     """Have a function do nothing, and return `value`."""
     DEFECTS[defect].append((owner, name, lambda *arguments, **named: value))
+
+
+@_wraps("marker-before-decision", HostedId, "_write")
+def _send_markers_at_once(write, hosted, state, *arguments):
+    write(hosted, state, *arguments)
+    if state is not None and state.status is Status.PREPARE_COMMIT:
+        marker = EndMarker(
+            state.producer_id, state.epoch, True, hosted._host.coordinator_epoch, state.raises_epoch
+        )
+        hosted._host.markers.start(Delivery(marker, state.partitions, lambda: None))
 
 
 @_wraps("vote-before-fsync", Outbox, "send")

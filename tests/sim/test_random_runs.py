@@ -22,6 +22,7 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
         ("vote-before-fsync", "sent before its fsync: Vote"),
         ("answer-before-fsync", "not on a majority of disks"),
         ("election-outside-the-set", "record lost"),
+        ("marker-before-decision", "marker before its decision"),
     ],
 )
 def test_a_planted_defect_is_found_within_50_seeds(defect, harm):

@@ -17,6 +17,8 @@ class History:
         self.forfeited = False  # its only replica has lost its disk, so nothing is promised any more
         self.compacted = compacted
         self._last_offsets: dict[bytes | None, int] = {}  # by key
+        # Offsets in transactional batches. Compaction drops aborted ones and markers: their workload checks the rest.
+        self._transactional: set[int] = set()
         self._ends: dict[int, int] = {}  # the highest watermark of each leader epoch
 
     @property
@@ -30,13 +32,16 @@ class History:
     def require(self, holds: object, harm: str, details: str) -> None:
         require(holds or self.forfeited, f"{harm}: {self.name}: {details}")
 
-    def commit(self, records: Sequence[Record], written_in: int, epoch: int) -> None:
+    def commit(self, records: Sequence[Record], written_in: int, epoch: int, *, transactional: bool) -> None:
         """Add the records of a batch, which the leader of `epoch` has committed."""
         for record in records:
             if record.offset == self.end:
                 self.records.append(record)
                 self.epochs.append(written_in)
-                self._last_offsets[record.key] = record.offset
+                if transactional:
+                    self._transactional.add(record.offset)
+                else:
+                    self._last_offsets[record.key] = record.offset
                 self._ends[epoch] = self.end
 
     def check_read(self, reader: object, records: Sequence[Record], start: int, end: int) -> None:
@@ -53,7 +58,8 @@ class History:
 
     def check_values(self, reader: object, records: Sequence[Record]) -> None:
         """Check that a whole compacted log gives each key its last value, and none to a deleted key."""
-        for key, value in {record.key: record.value for record in records}.items():
+        plain = {each.key: each.value for each in records if each.offset not in self._transactional}
+        for key, value in plain.items():
             last = self.records[self._last_offsets[key]]
             self.require(value == last.value, "deleted key is back", f"{reader} has {value} and lacks {last}")
 
@@ -64,5 +70,7 @@ class History:
         )
 
     def _may_be_gone(self, record: Record) -> bool:
+        if record.offset in self._transactional:
+            return self.compacted
         superseded = self._last_offsets[record.key] > record.offset or record.value is None
         return record.offset < self.deleted_before or (self.compacted and superseded)

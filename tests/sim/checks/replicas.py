@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 
 from kbroker.errors import ProtocolError
-from kbroker.protocol.records import Record
+from kbroker.protocol.records import Record, RecordBatch
 from kbroker.replication.partition import Partition
 from tests.sim.broker import DATA_DIR, SimBroker
 from tests.sim.checks.files import BATCH_HEAD, batches_in, has_damaged_segment, partition_of, segment_files
@@ -24,6 +24,9 @@ class ReplicaCheck:
 
     def __init__(self, sim: SimCluster) -> None:
         self.histories: dict[tuple[str, int], History] = {}
+        self.on_commit: list[
+            Callable[[Partition, RecordBatch], None]
+        ] = []  # called with each batch that becomes readable
         self._sim = sim
         self._seen: dict[Partition, tuple[int, int]] = {}  # watermark and leader epoch
         for broker in sim.brokers:
@@ -105,7 +108,10 @@ class ReplicaCheck:
             found = [each for each in self._records_of(broker, history, batch) if first <= each.offset < end]
             if found and found[-1].offset >= history.end:
                 self._check_durable(broker, partition, batch)
-                history.commit(found, BATCH_HEAD.unpack_from(batch)[2], partition.leader_epoch)
+                head = RecordBatch(memoryview(batch))
+                for check in self.on_commit:
+                    check(partition, head)
+                history.commit(found, head.epoch, partition.leader_epoch, transactional=head.is_transactional)
             records += found
         history.check_read(broker, records, start, end)
         return records

@@ -27,6 +27,8 @@ FILE_WEIGHTS = {
     "*.index": 1,
     "*.timeindex": 1,
     "*.snapshot": 1,
+    "*.txnindex": 2,
+    "aborted-checksums": 1,
     "partition.metadata": 1,
     "meta.properties": 1,
     ".kafka_cleanshutdown": 1,

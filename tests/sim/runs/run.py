@@ -7,10 +7,11 @@ import traceback
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import product
 from random import Random
 from unittest.mock import patch
 
-from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.raft import log as raft_log
 from kbroker.cluster.state import Topic
 from kbroker.errors import ErrorCode, KafkaError
@@ -24,6 +25,7 @@ from tests.sim.runs.liveness import SESSION_SECONDS
 from tests.sim.runs.records import CarelessProducer, IdempotentProducer, Reader
 from tests.sim.runs.repairs import is_complete
 from tests.sim.runs.stage import REPLICATED, Stage, Workload
+from tests.sim.runs.transactions import ACCOUNTS, LEDGER, Transactions
 from tests.sim.world.scheduler import Violation, require
 
 FAULT_SECONDS = 12.0
@@ -31,11 +33,12 @@ FAULT_SECONDS = 12.0
 STAYING_SHARE = 0.35
 HEAL_SECONDS_MAX = 90.0
 # Brokers, and how many of them vote.
-SHAPES = [(3, 3), (3, 3), (3, 3), (3, 3), (4, 3), (5, 5)]
+SHAPES = [(3, 3), (3, 3), (3, 3), (3, 3), (4, 3), (5, 3), (5, 5)]
 # Sessions end, and checkpoints, compaction, scrubbing and deletion happen, within a run.
 OPTIONS = {
     "broker.session.timeout.ms": "2000",
     "offsets.topic.num.partitions": "2",
+    "transaction.state.log.num.partitions": "2",
     "log.initial.task.delay.ms": "500",
     "log.flush.offset.checkpoint.interval.ms": "2000",
     "log.retention.check.interval.ms": "3000",
@@ -55,6 +58,8 @@ COMPACTED = {
 TOPICS = {
     "events": (2, 3, {"internal.segment.bytes": "1000"}),
     "table": (1, 3, COMPACTED),
+    "ledger": (1, 3, {"internal.segment.bytes": "1000"}),
+    "accounts": (1, 3, COMPACTED),
     "single": (1, 1, {}),
 }
 # Things that are counted by the beginning of their log lines.
@@ -68,6 +73,8 @@ LOGGED = {
     "replicas repaired": "replica repaired",
     "logs compacted": "log compacted",
 }
+# No fault of a run loses a coordinator's record or a marker.
+LEFT_OPEN = "transaction without a coordinator"
 # Only a broker with a damaged file may log these.
 DAMAGE_FOUND = [
     "segment is missing",
@@ -82,6 +89,7 @@ WORK = [
     "reads at followers",
     "offsets committed",
     "groups joined",
+    *(f"transactions that {end}" for end in ("commit", "abort", "die", "time out")),
     "topics created and configured",
     "topics deleted",
     "quotas set",
@@ -160,6 +168,10 @@ def _play(stage: Stage, kinds: Sequence[str], fault_seconds: float, *, stays: bo
         sim.wait(verifying, HEAL_SECONDS_MAX)
     sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
     stage.replicas.check_whole_logs()
+    require(
+        not any(broker.lines(LEFT_OPEN) for broker in sim.brokers),
+        "a live transaction was ended by its leader",
+    )
     for broker in sim.others(*stage.repairs.ever_damaged):
         for event in DAMAGE_FOUND:
             require(not broker.lines(event), f"whole log taken for a damaged one: {broker}: {event}")
@@ -169,7 +181,10 @@ async def _with_three_replicas(stage: Stage, kinds: Sequence[str]) -> None:
     """Let one fault stay, once the replicated topics have their replicas and some records."""
     stage.keeps_replicas = True
     await asyncio.sleep(stage.sim.random.uniform(0.5, 2))
-    while not _is_settled(stage) or not _has_three_replicas(stage.states.state.topics.get(GROUPS_TOPIC)):
+    internal = (GROUPS_TOPIC, TRANSACTIONS_TOPIC)
+    while not _is_settled(stage) or not all(
+        _has_three_replicas(stage.states.state.topics.get(name)) for name in internal
+    ):
         await asyncio.sleep(0.1)
     await staying_fault(stage, kinds)
     stage.keeps_replicas = False
@@ -192,9 +207,11 @@ def _workloads(stage: Stage) -> list[Workload]:
         Commits(stage, "events"),
         Member(stage, "first", "events", 2, owners),
         Member(stage, "second", "events", 2, owners),
+        Transactions(stage, version=1),
+        Transactions(stage, version=2),
         Topics(stage),
         Quotas(stage),
-        Moves(stage, [*REPLICATED, (GROUPS_TOPIC, 0), (GROUPS_TOPIC, 1)]),
+        Moves(stage, [*REPLICATED, LEDGER, ACCOUNTS, *product((GROUPS_TOPIC, TRANSACTIONS_TOPIC), (0, 1))]),
     ]
 
 

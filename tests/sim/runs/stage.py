@@ -11,6 +11,7 @@ from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.protocol.records import Record
 from tests.sim.broker import SimBroker
 from tests.sim.checks.cluster_log import StateCheck
+from tests.sim.checks.decisions import DecisionCheck
 from tests.sim.checks.files import has_damaged_segment
 from tests.sim.checks.history import History
 from tests.sim.checks.replicas import ReplicaCheck
@@ -30,6 +31,7 @@ class Stage:
         self.sim = sim
         self.states = StateCheck(sim)
         self.replicas = ReplicaCheck(sim)
+        DecisionCheck(self.replicas)
         self.counts: Counter[str] = Counter()  # of faults that took effect, and of what the cluster did
         self.repairs = Repairs(sim, self.states, self.replicas, self.counts)
         self.struck: list[SimBroker] = []  # a fault is at work on them
