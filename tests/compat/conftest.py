@@ -107,6 +107,12 @@ def peers(
             certificates,
             {"offsets.topic.num.partitions": "1"},
         ),
+        "transactions": _Peers(
+            peer_kind,
+            tmp_path_factory.mktemp("transactions"),
+            certificates,
+            {"transaction.abort.timed.out.transaction.cleanup.interval.ms": "200"},
+        ),
     }
     yield made
     for one in made.values():

@@ -11,7 +11,7 @@ The operations (every one also has servers, ca, client_id and the fields of `Ide
     produce         topic, partition, records, acks, codec, idempotent,
                     tiny (a request per record, pipelined), pause_ms,
                     give_up_ms                                           -> offsets [n or null]
-    begin_transaction  transactional_id, give_up_ms: initialise its producer, begin -> {}
+    begin_transaction  transactional_id, give_up_ms: initialise its producer, begin -> {}; drivers without txn_*
     consume         topic, partition, offset (number, earliest, latest),
                     count, timeout_ms, committed, max_wait_ms, min_bytes -> records
     offset          topic, partition, when (number: a time, earliest, latest) -> offset (null: no such time)
@@ -32,6 +32,18 @@ A member of a group lives from `join` to `leave`, under a name of the test's, an
     group_offset    group, topic, partition                              -> offset (null: none), metadata, epoch
     alter_offset    group, topic, partition, offset                      -> {}
     delete_offset   group, topic, partition                              -> {}
+
+A transactional producer lives from `txn_open` to `txn_close`. Every operation has `producer`, a name of the test's:
+    txn_open        transactional_id, timeout_ms: initialise the id      -> {}
+    txn_begin                                                            -> {}
+    txn_send        topic, values [{partition, value: a text}]           -> {}
+    txn_copy        group, topic, target, count: join the group, read committed records of partition 0, send them to
+                    the target in upper case, send their offsets, leave  -> {}
+    txn_end         commit                                               -> {}
+    txn_close                                                            -> {}
+    txn_identity    Java only                                            -> producer_id, epoch
+    txn_resume      Java only: txn_open without initialising, in the open transaction of producer_id and epoch;
+                    version: the transaction.version by which it ends it -> {}
 """
 
 from __future__ import annotations

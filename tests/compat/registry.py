@@ -72,6 +72,7 @@ GROUPS = frozenset(
 )
 EPOCHS = frozenset({"commits epochs", "tells epochs"})
 NEW_GROUPS = frozenset({"new groups"})  # by KIP-848, when told so
+TRANSACTIONS = frozenset({"transaction scenarios"})  # its driver has the operations txn_*
 RESTART = frozenset({"restart"})  # also takes part in the scenarios that restart the broker
 
 
@@ -235,32 +236,33 @@ CLIENTS = {
     ),
     "kafka-python": Spec(
         _python("kafka_python_driver.py", "kafka", "kafka-python python-snappy lz4 zstandard"),
-        can=EVERYTHING - {"null headers"} | RESTART | GROUPS - {"many members", "reads on"},
+        can=EVERYTHING - {"null headers"} | RESTART | TRANSACTIONS | GROUPS - {"many members", "reads on"},
         versions={"Produce": {9}, "Fetch": {12}, "Metadata": {13}},
         group_versions=_group_versions(8, 8, 6, 7, 4, 5, 5),
     ),
     "confluent": Spec(
         _python("confluent_driver.py", "confluent_kafka", "confluent-kafka"),
-        can=EVERYTHING | RESTART | NEW_GROUPS | GROUPS - {"delete offsets"},
+        can=EVERYTHING | RESTART | TRANSACTIONS | NEW_GROUPS | GROUPS - {"delete offsets"},
         versions={"Produce": {10}, "Fetch": {16}, "Metadata": {13}},
         group_versions=_group_versions(9, 9, 2, 5, 3, 1, 3),
     ),
     "aiokafka": Spec(
         _python("aiokafka_driver.py", "aiokafka", "aiokafka cramjam"),
         can=EVERYTHING
+        | TRANSACTIONS
         | GROUPS - EPOCHS - {"fenced", "cooperative", "delete groups", "alter offsets", "delete offsets"},
         versions={"Produce": {7}, "Fetch": {11}, "Metadata": {5}},
         group_versions=_group_versions(3, 3, 1, 5, 1, 1, 3),
     ),
     "java": Spec(
         _java,
-        can=EVERYTHING | RESTART | NEW_GROUPS | GROUPS,
+        can=EVERYTHING | RESTART | TRANSACTIONS | NEW_GROUPS | GROUPS,
         versions={"Produce": {13}, "Fetch": {18}, "Metadata": {13}},
         group_versions=_group_versions(9, 9, 6, 9, 4, 5, 5),
     ),
     "franz-go": Spec(
         _go("franz-go"),
-        can=EVERYTHING | RESTART | GROUPS,
+        can=EVERYTHING | RESTART | TRANSACTIONS | GROUPS,
         versions={"Produce": {13}, "Fetch": {18}, "Metadata": {13}},
         group_versions=_group_versions(10, 10, 6, 9, 4, 5, 5),
     ),
@@ -290,6 +292,7 @@ CLIENTS = {
         _node("kafkajs_driver.js"),
         # it consumes in groups only
         can=EVERYTHING - {"consume", "committed", "tiny", "null headers"}
+        | TRANSACTIONS
         | GROUPS
         - EPOCHS
         - {

@@ -18,10 +18,13 @@ def leader_of(at, topic, partition=0):
     return next((_endpoint(at, each) for each in told.brokers if each.node_id == leaders.get(partition)), at)
 
 
-def coordinator_of(at, group):
-    """Wait until a group has a coordinator, and return its endpoint."""
+def coordinator_of(at, key, *, key_type=0):
+    """Wait until a group, or with `key_type=1` a transactional id, has a coordinator, and return its endpoint."""
     return _endpoint(
-        at, _ask_until(at, FindCoordinatorRequest(key=group), 2, lambda told: not told.error_code)
+        at,
+        _ask_until(
+            at, FindCoordinatorRequest(key=key, key_type=key_type), 2, lambda told: not told.error_code
+        ),
     )
 
 

@@ -16,6 +16,8 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import for_code
 from aiokafka.helpers import create_ssl_context
 from aiokafka_groups import group_ops
+from aiokafka_transactions import AiokafkaTransactional
+from transactions import transaction_ops
 
 from lines import Ask, Failed, headers_in, raw, record_out, serve
 
@@ -114,18 +116,6 @@ async def alter(ask: Ask) -> Any:
         return {}
 
 
-async def begin_transaction(ask: Ask) -> Any:
-    producer = AIOKafkaProducer(
-        **common(ask), transactional_id=ask["transactional_id"], request_timeout_ms=ask["give_up_ms"]
-    )
-    try:
-        await producer.start()
-        await producer.begin_transaction()
-        return {}
-    finally:
-        await producer.stop()
-
-
 async def produce(ask: Ask) -> Any:
     producer = AIOKafkaProducer(
         **common(ask),
@@ -217,10 +207,10 @@ OPS = {
     "describe": run(describe),
     "alter": run(alter),
     "produce": run(produce),
-    "begin_transaction": run(begin_transaction),
     "consume": run(consume),
     "offset": run(offset),
     **group_ops(common, admin, run),
+    **transaction_ops(lambda ask: AiokafkaTransactional(common(ask), ask)),
 }
 
 if __name__ == "__main__":

@@ -15,6 +15,8 @@ from confluent_kafka.admin import (
     NewTopic,
     ResourceType,
 )
+from confluent_transactions import ConfluentTransactional
+from transactions import transaction_ops
 
 from lines import Ask, Failed, headers_in, raw, record_out, serve
 
@@ -143,13 +145,6 @@ def produce(ask: Ask) -> Any:
     return {"offsets": offsets}
 
 
-def begin_transaction(ask: Ask) -> Any:
-    producer = Producer({**common(ask), "transactional.id": ask["transactional_id"]})
-    producer.init_transactions(ask["give_up_ms"] / 1000)
-    producer.begin_transaction()
-    return {}
-
-
 def consume(ask: Ask) -> Any:
     consumer = Consumer(
         {
@@ -213,10 +208,10 @@ OPS = {
     "describe": describe,
     "alter": alter,
     "produce": produce,
-    "begin_transaction": begin_transaction,
     "consume": consume,
     "offset": offset,
     **group_ops(common, admin),
+    **transaction_ops(lambda ask: ConfluentTransactional(common(ask), ask)),
 }
 
 if __name__ == "__main__":

@@ -10,6 +10,8 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, NewTopic
 from kafka.net.sasl.oauth import AbstractTokenProvider
 from kafka_python_groups import group_ops
+from kafka_python_transactions import KafkaPythonTransactional
+from transactions import transaction_ops
 
 from lines import Ask, headers_in, raw, record_out, serve
 
@@ -135,18 +137,6 @@ def produce(ask: Ask) -> Any:
         producer.close(timeout=5)
 
 
-def begin_transaction(ask: Ask) -> Any:
-    producer = KafkaProducer(
-        **common(ask), transactional_id=ask["transactional_id"], max_block_ms=ask["give_up_ms"]
-    )
-    try:
-        producer.init_transactions()
-        producer.begin_transaction()
-        return {}
-    finally:
-        producer.close(timeout=5)
-
-
 def consumer_for(ask: Ask, **settings: Any) -> tuple[KafkaConsumer, TopicPartition]:
     consumer = KafkaConsumer(
         **common(ask), enable_auto_commit=False, allow_auto_create_topics=False, **settings
@@ -205,10 +195,10 @@ OPS = {
     "describe": describe,
     "alter": alter,
     "produce": produce,
-    "begin_transaction": begin_transaction,
     "consume": consume,
     "offset": offset,
     **group_ops(common),
+    **transaction_ops(lambda ask: KafkaPythonTransactional(common(ask), ask)),
 }
 
 if __name__ == "__main__":

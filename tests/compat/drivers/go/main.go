@@ -72,6 +72,11 @@ type Ask struct {
 	HeartbeatMs int     `json:"heartbeat_ms"`
 	Since       int     `json:"since"`
 	Metadata    *string `json:"metadata"`
+
+	Producer string  `json:"producer"`
+	Values   []Value `json:"values"`
+	Target   string  `json:"target"`
+	Commit   bool    `json:"commit"`
 }
 
 // Failed is a client's error with Kafka's code, nil where it has none.

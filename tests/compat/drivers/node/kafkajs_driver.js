@@ -5,6 +5,7 @@ const fs = require('node:fs')
 const { CompressionCodecs, CompressionTypes, Kafka, Partitioners, logLevel } = require('kafkajs')
 const SnappyCodec = require('kafkajs-snappy')
 const groupOps = require('./kafkajs_groups.js')
+const transactionOps = require('./kafkajs_transactions.js')
 const { raw, serve, search } = require('./lines.js')
 
 CompressionCodecs[CompressionTypes.Snappy] = SnappyCodec
@@ -114,20 +115,9 @@ async function produce (ask) {
   }
 }
 
-async function beginTransaction (ask) {
-  const producer = client(ask).producer({ transactionalId: ask.transactional_id, maxInFlightRequests: 1, idempotent: true })
-  await producer.connect()
-  try {
-    await producer.transaction()
-    return {}
-  } finally {
-    await producer.disconnect()
-  }
-}
-
 const codeOf = error => search(error, one => one.code)
 const groups = groupOps(client, withAdmin, codeOf)
 
-const more = { delete_records: deleteRecords, begin_transaction: beginTransaction, ...groups }
+const more = { delete_records: deleteRecords, ...groups, ...transactionOps(client) }
 
 serve({ metadata, create, delete: del, describe, alter, offset, produce, ...more }, codeOf)
