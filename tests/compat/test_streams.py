@@ -1,15 +1,18 @@
-"""A Kafka Streams application: counts words, at least once, through its own internal topics."""
+"""A Kafka Streams application: counts words, at least once and exactly once, through its own internal topics."""
 
 from __future__ import annotations
 
 import struct
+from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.compat import registry
 from tests.compat.application import PROGRAMS, Application, Looker, java_application
 from tests.compat.driver import Client, Record
+from tests.compat.exact_counts import ExactCounts
 from tests.support.peers import Peer
 
 PARTITIONS = 2
@@ -77,3 +80,17 @@ def test_words_are_counted_while_instances_come_are_ended_and_are_killed(
 
     made = set(helper.call("metadata", at, topics=None)["topics"])
     assert {f"{application}-counts-changelog", f"{application}-counts-repartition"} <= made
+
+
+def test_words_are_counted_exactly_once_although_an_instance_is_killed(
+    peers: dict[str, Any], topic: str, tmp_path: Path
+) -> None:
+    """The successor has another transactional id, so it waits until its predecessor's transaction has timed out."""
+    with ExitStack() as stack:
+        counting = ExactCounts(stack, peers["transactions"].get().plain.servers, topic, tmp_path)
+        counting.start("only")
+        counting.wait_for_commits()
+
+        counting.start("only")
+
+        counting.check()

@@ -12,7 +12,11 @@ import org.apache.kafka.streams.kstream.Grouped;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
 
-/** Kafka Streams' first example: counts the words of one topic into another, at least once. Stores are in memory. */
+/**
+ * Kafka Streams' first example: counts the words of one topic into another. Stores are in memory.
+ *
+ * It counts at least once or, with an instance's name as the sixth argument, exactly once.
+ */
 public class WordCount {
     public static void main(String[] args) throws InterruptedException {
         String servers = args[0], application = args[1], lines = args[2], counts = args[3], state = args[4];
@@ -29,6 +33,10 @@ public class WordCount {
         config.put("session.timeout.ms", 20_000); // one that stands still for less is not left out, and nothing is counted twice
         config.put("heartbeat.interval.ms", 500);
         config.put("internal.leave.group.on.close", true); // the next start need not wait for the session's end
+        if (args.length > 5) {
+            config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
+            config.put("group.instance.id", args[5]); // a successor takes a killed instance's place at once
+        }
 
         StreamsBuilder builder = new StreamsBuilder();
         builder.<String, String>stream(lines)

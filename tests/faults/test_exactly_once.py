@@ -1,0 +1,60 @@
+"""Kafka Streams with exactly_once_v2 on three brokers, while its instances and the brokers are killed.
+
+KBROKER_FAILOVER_KILLS says how often (50), KBROKER_FAULT_SEED which of them and at which moments.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import time
+from collections import Counter
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from kbroker.testing import Cluster
+from tests.compat.exact_counts import ExactCounts
+
+KILLS = int(os.environ.get("KBROKER_FAILOVER_KILLS", "50"))
+SEED = int(os.environ.get("KBROKER_FAULT_SEED", "1"))
+INSTANCES = ("first", "second")
+# The numbers of instances and of brokers that die together, in turn.
+VICTIMS = [(1, 0), (0, 1), (1, 1), (0, 1), (0, 2), (2, 0), (0, 1), (0, 3)]
+
+
+@pytest.mark.faults
+@pytest.mark.long
+@pytest.mark.timeout(300 + 60 * KILLS)
+def test_kafka_streams_counts_exactly_while_instances_and_brokers_are_killed(
+    new_cluster: Callable[..., Cluster], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    chance, killed = random.Random(SEED), Counter[str]()
+    cluster = new_cluster(
+        3,
+        transaction_state_log_num_partitions=3,
+        transaction_abort_timed_out_transaction_cleanup_interval_ms=500,
+    ).start()
+    with ExitStack() as stack:
+        counting = ExactCounts(stack, cluster.bootstrap_servers, "words", tmp_path)
+        for name in INSTANCES:
+            counting.start(name)
+
+        for number in range(KILLS):
+            counting.wait_for_commits()
+            time.sleep(chance.uniform(0, 0.5))
+            instances, brokers = VICTIMS[number % len(VICTIMS)]
+            killed.update(instances=instances, brokers=brokers)
+            if brokers:
+                cluster.kill(*chance.sample(range(3), brokers))
+            for name in chance.sample(INSTANCES, instances):
+                counting.start(name)
+            time.sleep(chance.uniform(0, 1))
+            cluster.start()
+
+        words, aborted = counting.check()
+
+    with capsys.disabled():
+        print(f"\n{KILLS} kills, of {dict(killed)}: {words} words counted exactly, {aborted} counts aborted")
