@@ -36,6 +36,11 @@ VERBS = {
         "group",
         "List and describe groups with their lag, move their offsets, delete them.",
     ),
+    "transaction": Verb(
+        "kbroker.cli.transaction",
+        "transaction",
+        "List, describe and abort transactions, and find those that hang.",
+    ),
     "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics and brokers."),
     "cluster": Verb("kbroker.cli.cluster", "cluster", "Show a cluster's state, and elect leaders."),
     "user": Verb(

@@ -51,6 +51,9 @@ _FIXES_OF_CODES = {
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "an administrator grants it by kbroker acl allow USER OPERATION --topic NAME",
     ErrorCode.GROUP_AUTHORIZATION_FAILED: "an administrator grants it by kbroker acl allow USER OPERATION --group NAME",
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "an administrator grants it by kbroker acl allow USER OPERATION --cluster",
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: (
+        "an administrator grants it by kbroker acl allow USER OPERATION --transactional-id NAME"
+    ),
     ErrorCode.MESSAGE_TOO_LARGE: "kbroker topic alter TOPIC --config max.message.bytes=N lets larger ones in",
 }
 

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, complete_topics, group_argument
 from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, refuse_dashes, remote
-from kbroker.cli.output import heading, on_terminal, table
+from kbroker.cli.output import heading, on_terminal, printable, table
 from kbroker.client.lag import Progress, progress_of, total_lag
+from kbroker.client.open_transactions import Hold, Status, holds
 from kbroker.client.positions import Position, offsets_of, within_logs
 from kbroker.client.resets import NothingCommitted, obstacle_to_reset, shifted
 
@@ -55,12 +56,13 @@ async def list_(session: Session, state: str | None) -> None:
 @group_argument
 @remote
 async def describe(session: Session, group: str) -> None:
-    """Show a group's members, offsets and lag."""
+    """Show a group's members, offsets and lag, and the transactions that read_committed readers wait for."""
     from kbroker.client.groups import describe_group
 
     async with session.cluster() as cluster:
         described = await describe_group(cluster, group)
         rows = await progress_of(cluster, described)
+        held = await holds(cluster, {_place(row): row.end for row in rows if row.end is not None})
     name_silent_brokers(cluster)
     state = described.group_state
     if session.json:
@@ -79,7 +81,9 @@ async def describe(session: Session, group: str) -> None:
                     }
                     for member in described.members
                 ],
-                "partitions": [row._asdict() for row in rows],
+                "partitions": [
+                    row._asdict() | {"held_by": _hold_as_json(held.get(_place(row)))} for row in rows
+                ],
             }
         )
         return
@@ -89,11 +93,47 @@ async def describe(session: Session, group: str) -> None:
     columns = ["topic", ">partition", ">committed", ">end", ">lag", "member", "client", "host"]
     if on_terminal():
         table(columns, rows)
+        for (topic, partition), hold in sorted(held.items()):
+            words = f"{topic}-{partition}: read_committed waits at offset {hold.offset} for {_hold_in_words(hold)}"
+            click.echo(printable(words))
     else:  # there is no heading: each row carries the state, and there is always one
-        table([*columns, "state"], [(*row, state) for row in rows or [NOTHING]])
+        cells = [(*row, state, *_hold_as_cells(held.get(_place(row)))) for row in rows or [NOTHING]]
+        table([*columns, "state", "held at", "held by"], cells)
 
 
 NOTHING = Progress(*[None] * len(Progress._fields))
+
+
+def _place(row: Progress) -> Place:
+    return row.topic or "", row.partition or 0
+
+
+def _hold_as_json(hold: Hold | None) -> dict[str, Any] | None:
+    if hold is None:
+        return None
+    found = hold.transaction
+    return {
+        "offset": hold.offset,
+        "transactional_id": None if found is None else found.transactional_id,
+        "producer_id": None if found is None else found.producer_id,
+        "status": Status.UNKNOWN if found is None else found.status,
+    }
+
+
+def _hold_as_cells(hold: Hold | None) -> tuple[int | None, str | None]:
+    if hold is None:
+        return None, None
+    return hold.offset, None if hold.transaction is None else hold.transaction.transactional_id
+
+
+def _hold_in_words(hold: Hold) -> str:
+    found = hold.transaction
+    if found is None:
+        return "an open transaction"
+    owner = found.transactional_id or f"producer {found.producer_id}"
+    if found.status == Status.HANGING:
+        return f"a hanging transaction of {owner}; see kbroker transaction find-hanging"
+    return f"the transaction of {owner}"
 
 
 def lag_in_words(rows: list[Progress]) -> str:

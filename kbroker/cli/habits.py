@@ -81,6 +81,7 @@ _VERBS = {
     **dict.fromkeys(("cat", "tail", "read", "subscribe"), "say kbroker consume"),
     **dict.fromkeys(("send", "publish", "write"), "say kbroker produce"),
     **dict.fromkeys(("offsets", "lag"), "say kbroker group describe"),
+    **dict.fromkeys(("txn", "transactions"), "say kbroker transaction"),
     "help": "say kbroker --help",
     "version": "say kbroker --version",
 }
@@ -95,6 +96,7 @@ _SUBVERBS = {
     **dict.fromkeys(("new", "add"), ("create",)),
     **dict.fromkeys(("update", "change", "edit", "set"), ("alter", "set")),
     **dict.fromkeys(("reset", "seek", "rewind"), ("reset-offsets",)),
+    **dict.fromkeys(("forceTerminateTransaction", "terminate", "fence"), ("abort",)),
 }
 
 # By the name of an option whose value was refused.

@@ -35,7 +35,7 @@ NEXT_ADDRESS_SECONDS = 1.0
 SHORT_WAIT_SECONDS = 5.0
 
 TOPIC_IDS_FROM = 12  # Metadata's topics may be named by ids from v10; names do for us
-GROUP = 0  # FindCoordinator's kind of key
+GROUP, TRANSACTION = 0, 1  # FindCoordinator's kinds of keys
 
 
 # Why there is no such topic, by what the broker answers.
@@ -177,6 +177,15 @@ class Cluster:
             raise_error(answer)
             address = self._coordinators[group] = Address(answer.host, answer.port)
         return await self.at(address, patient=patient)
+
+    async def transaction_coordinator_id(self, transactional_id: str) -> int:
+        """Return the id of the broker that coordinates a transactional id."""
+        request = FindCoordinatorRequest(key=transactional_id, key_type=TRANSACTION)
+        answer = await (await self.any()).ask(request, oldest=1, newest=3)
+        if answer.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE:
+            raise KafkaError(ErrorCode(answer.error_code), f"no broker coordinates {transactional_id!r} now")
+        raise_error(answer)
+        return int(answer.node_id)
 
     async def leader(self, topic: str, partition: int) -> Connection:
         """The connection to a partition's leader."""

@@ -97,6 +97,7 @@ SENTENCES = {
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "you may not do this with the topic",
     ErrorCode.GROUP_AUTHORIZATION_FAILED: "you may not do this with the group",
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "you may not do this in this cluster",
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "you may not do this with the transactional id",
     ErrorCode.NOT_ENOUGH_REPLICAS: "fewer replicas are in sync than min.insync.replicas",
     ErrorCode.COORDINATOR_NOT_AVAILABLE: "no broker coordinates groups now",
     ErrorCode.REQUEST_TIMED_OUT: "the broker was not done in time",

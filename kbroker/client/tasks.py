@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Awaitable, Iterable, Sequence
+from typing import Any, TypeVar
+
+T = TypeVar("T")
 
 
 async def until_one_ends(tasks: Sequence[asyncio.Task[Any]]) -> set[asyncio.Task[Any]]:
@@ -16,3 +18,10 @@ async def until_one_ends(tasks: Sequence[asyncio.Task[Any]]) -> set[asyncio.Task
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
     return done
+
+
+async def all_of(work: Iterable[Awaitable[T]]) -> list[T]:
+    """Return all results, or raise the first error. Unlike `asyncio.gather`, leave nothing running in either case."""
+    tasks = [asyncio.ensure_future(each) for each in work]
+    await asyncio.gather(*tasks, return_exceptions=True)
+    return [task.result() for task in tasks]

@@ -79,10 +79,10 @@ def test_rows_carry_the_state_and_members_without_partitions(cli, process, topic
     def rows():
         return cli("group", "describe", group).rows if group in cli("group", "list").out else []
 
-    until(lambda: [row[-1] for row in rows()] == ["Stable"] * 4)
+    until(lambda: [row[8] for row in rows()] == ["Stable"] * 4)
 
     *reading, idle = rows()
-    assert {9} == {len(row) for row in [*reading, idle]}
+    assert {11} == {len(row) for row in [*reading, idle]}
     assert ["-"] * 5 == idle[:5]
     assert 4 == len({row[5] for row in [*reading, idle]})
     for member in members:
@@ -94,7 +94,7 @@ def test_a_group_of_which_there_is_only_a_state_has_a_row(cli, monkeypatch, brok
     broker.delete_topic(filled)
     until(lambda: not [row for row in cli("group", "describe", group).rows if row[0] == filled])
 
-    assert [["-"] * 8 + ["Empty"]] == cli("group", "describe", group).rows
+    assert [["-"] * 8 + ["Empty", "-", "-"]] == cli("group", "describe", group).rows
     assert None is cli("group", "describe", group, "-o", "json").json["lag"]
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Iterable
 
+from kbroker.node.node import Node
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker, marker_in
 from kbroker.protocol.records import RecordBatch, decode_records, split_batches
 from kbroker.storage.log import PartitionLog
+from kbroker.testing import Broker
 from tests.support.storage import batch, region_bytes
 
 
@@ -48,6 +51,22 @@ class Writer:
     def _end(self, producer_id: int, marker: Marker) -> int:
         raw = build_marker(marker, producer_id=producer_id, producer_epoch=0, now_ms=1000)
         return self.log.append(RecordBatch(memoryview(bytearray(raw))), self.epoch)
+
+
+def leave_hanging(broker: Broker, topic: str, *, producer_id: int) -> None:
+    """Write to partition 0, between "before" and "behind", a transaction that no coordinator knows."""
+
+    async def write(node: Node) -> None:
+        partition = node.partitions.get(topic, 0)
+        assert partition is not None
+        writer = Writer(partition.log, partition.leader_epoch)
+        writer.plain(b"before")
+        writer.send(producer_id, b"hanging")
+        writer.plain(b"behind")
+        while partition.high_watermark < partition.log.end:  # `call` has a limit
+            await asyncio.sleep(0)
+
+    broker.call(write)
 
 
 def committed(batches: Iterable[RecordBatch], aborted: Iterable[tuple[int, int]]) -> list[int]:

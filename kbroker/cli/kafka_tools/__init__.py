@@ -25,6 +25,7 @@ TOOLS = {
     "kafka-console-producer": "console_producer",
     "kafka-console-consumer": "console_consumer",
     "kafka-consumer-groups": "consumer_groups",
+    "kafka-transactions": "transactions",
     "kafka-storage": "storage",
     "cub": "cub",
 }
@@ -66,7 +67,6 @@ REPLACEMENTS = {
     "kafka-share-groups": _CLASSIC_GROUPS,
     "kafka-streams-application-reset": _FROM_KAFKA,
     "kafka-streams-groups": _CLASSIC_GROUPS,
-    "kafka-transactions": "kbroker has no transactions; leave the call out",
     "kafka-verifiable-consumer": _FROM_KAFKA,
     "kafka-verifiable-producer": _FROM_KAFKA,
     "kafka-verifiable-share-consumer": "kbroker has no share groups; use Apache Kafka's kafka-verifiable-consumer",
