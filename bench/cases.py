@@ -18,6 +18,7 @@ from bench import (
     neighbours,
     replicated,
     scrape,
+    transactions,
 )
 from bench.brokers import Peer
 from bench.common import Bench
@@ -49,6 +50,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "partitions": fresh.partitions,
     "fsync": fresh.fsync,
     "group-memory": groups.memory,
+    "transactions": transactions.transactions,
     "compaction": compaction.compaction,
     "logins": logins.logins,
     "neighbours": neighbours.neighbours,

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import statistics
+import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 
 from bench import client, frames, generator, machine
-from bench.brokers import ApacheKafka, Certificate, Kbroker, Meter, Peer, start
+from bench.brokers import ROOT, ApacheKafka, Certificate, Kbroker, Meter, Peer, start
 from bench.client import Address
 from bench.generator import Run
 
@@ -108,6 +110,15 @@ def topic(peer: Peer, name: str, partitions: int) -> Iterator[str]:
     yield name
     client.delete_topics(peer.plain, [name])
     time.sleep(1.5)  # the delay in brokers.SHARED_CONFIG, and the deletion itself
+
+
+@cache
+def franz_program(folder: str = "") -> str:
+    """Build the Go program in `bench/franz`, or in a folder of it, and return its path."""
+    program = str(ROOT / ".cache" / f"bench-franz{folder}")
+    command = ["go", "build", "-buildvcs=false", "-o", program, "."]
+    subprocess.run(command, cwd=ROOT / "bench" / "franz" / folder, check=True, timeout=600)
+    return program
 
 
 # -- loads that several cases share

@@ -29,6 +29,27 @@ def _less(key: str, title: str, unit: str, ratio: float | None = None, **more: o
     return Metric(key, title, unit, False, ratio, **more)  # type: ignore[arg-type]
 
 
+def _transactions(*, fsync: bool) -> Iterator[Metric]:
+    """Yield the rows of transactions. With fsync they are compared with Kafka's, which has none."""
+    prefix, title = ("fsync_", "transactions with fsync") if fsync else ("", "transactions")
+    for key, producers in (("txn1", "1 producer"), ("txn16", "16 producers")):
+        against = key if fsync else None
+        yield _more(
+            f"{prefix}{key}",
+            f"{title}, 100 x 1 KiB and an offset, {producers}",
+            "transactions/s",
+            1.0,
+            against=against,
+        )
+        for rank, words, unit, digits in (
+            ("p50", "begin to commit, median", "ms", 2),
+            ("p99", "99th percentile", "ms", 2),
+            ("cpu", "server CPU", "us/transaction", 0),
+        ):
+            against = f"{key}_{rank}" if fsync else None
+            yield _less(f"{prefix}{key}_{rank}", f"the same: {words}", unit, digits=digits, against=against)
+
+
 def _neighbours(*, fsync: bool) -> Iterator[Metric]:
     """Yield the rows of a quiet client beside a loud one. Kafka has no fsync in any of them."""
     prefix, client = ("fsync_", "quiet client with fsync") if fsync else ("", "quiet client")
@@ -147,6 +168,8 @@ METRICS = (
     _more("compaction_100", "compaction of 100 B records, a tenth stays", "MB/s", 0.5),
     _less("compaction_100_p99", "the same: 99th percentile of a produce beside it", "ms", digits=2),
     _less("compaction_100_p99_without", "the same without compaction", "ms", digits=2),
+    *_transactions(fsync=False),
+    *_transactions(fsync=True),
     *_neighbours(fsync=False),
     *_neighbours(fsync=True),
     _less(
@@ -213,6 +236,7 @@ METRICS = (
     _less(
         "member_kb", "memory per member of a group of 100, its connection closed", "KB", limit=10.0, digits=2
     ),
+    _less("txn_id_kb", "memory per idle transactional id", "KB", limit=2.0, digits=2),
     _less("connection_kb", "memory per idle connection", "KB", limit=3.0, digits=2),
 )
 

@@ -10,13 +10,12 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator
-from functools import cache
 from pathlib import Path
 from typing import Any
 
 from bench import machine
-from bench.brokers import ROOT, Peer
-from bench.common import MB, PARTITIONS, Bench, put_delays, running, topic
+from bench.brokers import Peer
+from bench.common import MB, PARTITIONS, Bench, franz_program, put_delays, running, topic
 
 QUIET_PER_SECOND = 200
 FULL_SPEED = 0
@@ -86,7 +85,7 @@ def _round(bench: Bench, peer: Peer, key: str, rate: int | None, *, fsync: bool)
 @contextlib.contextmanager
 def _client(peer: Peer, name: str, rate: int, *, timed: bool = False) -> Iterator[subprocess.Popen[str]]:
     """Run a client that writes to topic `name` and reads from it."""
-    command = [_program(), f"-broker=127.0.0.1:{peer.plain.port}", f"-topic={name}", f"-rate={rate}"]
+    command = [franz_program(), f"-broker=127.0.0.1:{peer.plain.port}", f"-topic={name}", f"-rate={rate}"]
     command += ["-timed"] if timed else []
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         limit = threading.Timer(CLIENT_S_MAX, process.kill)
@@ -105,14 +104,6 @@ def _result(process: subprocess.Popen[str]) -> dict[str, Any]:
     if process.returncode:
         raise RuntimeError("the franz-go client failed; its output is above")
     return json.loads(output)
-
-
-@cache
-def _program() -> str:
-    program = str(ROOT / ".cache" / "bench-franz")
-    command = ["go", "build", "-buildvcs=false", "-o", program, "."]
-    subprocess.run(command, cwd=ROOT / "bench" / "franz", check=True, timeout=600)
-    return program
 
 
 def _longest_turn(peer: Peer, turns: Path) -> float:
