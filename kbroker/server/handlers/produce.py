@@ -215,14 +215,19 @@ class _Produce:
         """Take note of a batch that the transaction's coordinator may have to be asked about."""
         assert self.permits is not None
         try:
-            self.permits.want(self._hosted(topic, data, False), _view(data))
+            partition = self._hosted(topic, data, False)
         except KafkaError:  # `append` will say so
-            return
+            partition = None
+        self.permits.want(partition, _view(data))
 
     def ask_for_permits(self) -> bool:
         """Ask the transaction's coordinator. Return whether the answer is there."""
         assert self.permits is not None
-        return self.permits.ask(self._services)
+        try:
+            return self.permits.ask(self._services)
+        except KafkaError as denial:
+            self.refused = denial
+            return True
 
     def answers_of(self, topic: TopicProduceData) -> list[PartitionProduceResponse]:
         """The list that this topic's answers go to."""

@@ -34,10 +34,11 @@ class ProducePermits:
         self._granted: Granted | None = None
         self._when_answered: Callable[[None], None] | None = None
 
-    def want(self, partition: Partition, records: memoryview) -> None:
-        """Take note of a batch. Only a transactional one needs a permit."""
-        if not partition.internal and _is_transactional(records):
-            self._wanted[partition] = None
+    def want(self, partition: Partition | None, records: memoryview) -> None:
+        """Take note of a batch, and of its partition unless that is refused. Only a transactional batch needs a permit."""
+        if _is_transactional(records):
+            if partition is not None and not partition.internal:
+                self._wanted[partition] = None
             if self._applicant is None:
                 batch, adds = RecordBatch(records), self._call.version >= ADDS_FROM
                 self._applicant = Applicant(
@@ -45,15 +46,19 @@ class ProducePermits:
                 )
 
     def ask(self, services: Services) -> bool:
-        """Ask for all permits. Return whether the answer is there."""
-        if self._applicant is None:
-            self._granted = {}
-        elif self._call.holds(
+        """Ask for all permits. Return whether the answer is there.
+
+        KafkaError without WRITE on the transactional id. As in Kafka, that refuses the whole request, whatever its topics.
+        """
+        if self._applicant is not None and not self._call.holds(
             Operation.WRITE, Resource.TRANSACTIONAL_ID, self._transactional_id, report=True
         ):
-            services.transactions.permits.ask(self._applicant, list(self._wanted), self._answered)
+            self._granted = {}
+            raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+        if self._applicant is None or not self._wanted:
+            self._granted = {}
         else:
-            self._granted = dict.fromkeys(self._wanted, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+            services.transactions.permits.ask(self._applicant, list(self._wanted), self._answered)
         return self._granted is not None
 
     def when_answered(self, call: Callable[[None], None]) -> None:
