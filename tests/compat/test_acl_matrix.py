@@ -4,6 +4,7 @@ With `--peer=kafka` the same requests hold the table and the twin against Kafka'
 """
 
 import random
+from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace
 
@@ -11,13 +12,13 @@ import pytest
 
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import APIS as NAMES
-from kbroker.protocol.messages import cluster, groups, metadata, offsets, producers, topics
+from kbroker.protocol.messages import cluster, groups, metadata, offsets, producers, topics, transactions
 from kbroker.security.acls import CLUSTER_NAME, OPERATIONS_OF, Resource
 from kbroker.security.acls import Operation as Op
-from kbroker.server.apis import APIS, CLUSTER, GROUP, TOPIC
+from kbroker.server.apis import APIS, CLUSTER, GROUP, TOPIC, TRANSACTIONAL_ID
 from kbroker.server.needs import DENIAL_CODES
-from tests.compat import group_requests
-from tests.compat.acl_probes import MISSING, NAME, probes
+from tests.compat import group_requests, transaction_requests
+from tests.compat.acl_probes import MISSING, NAME, STRANGER, probes
 from tests.support.acls import allow, deny, logged_in, random_acl, set_acls, twin_allows
 from tests.support.raw import error_codes
 from tests.support.raw_client import RawClient, address_of
@@ -26,13 +27,14 @@ DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 NAMED = {resource.name: CLUSTER_NAME if resource is CLUSTER else "*" for resource in DENIAL_CODES}
 ALL = [allow("ALL", *each) for each in NAMED.items()]
 PATTERNS = ["*", "s", "shop.", NAME, MISSING, "other"]
+CHECKED_BEFORE = {"TOPIC": (TRANSACTIONAL_ID, GROUP), "GROUP": (TRANSACTIONAL_ID,)}
 # Logins come before ACLs. The others do not fit the rule of `expected_denials`, and have checks of their own here.
 WITHOUT_PROBES = {17, 36} | {16, 20, 22, 65, 66}
 
 
 def cases():
     for resource, name in NAMED.items():
-        others = [acl for acl in ALL if acl.resource is GROUP and resource == "TOPIC"]
+        others = [acl for acl in ALL if acl.resource in CHECKED_BEFORE.get(resource, ())]
         for operation in Op:
             if (
                 resource == "CLUSTER"
@@ -51,7 +53,7 @@ CASES = dict(cases())
 
 @pytest.fixture(scope="module")
 def world(acl_peer):
-    """A topic, a group with an offset in it, and connections that outlive all changes of ACLs."""
+    """A topic, a group with an offset in it, an open transaction, and connections that outlive all changes of ACLs."""
     sasl = address_of(acl_peer.sasl.servers)
     with (
         RawClient(address_of(acl_peer.plain.servers)) as admin,
@@ -59,8 +61,15 @@ def world(acl_peer):
         logged_in(sasl, "bob") as bob,
     ):
         topic_id = admin.create(NAME, 2)
-        group_requests.committed(SimpleNamespace(name=NAME, id=topic_id, ask=admin.ask))
-        yield SimpleNamespace(admin=admin, users={"anne": anne, "bob": bob}, topic_id=topic_id)
+        at = SimpleNamespace(name=NAME, id=topic_id, ask=admin.ask)
+        group_requests.committed(at)
+        transactional_id = transaction_requests.begun(at).transactional_id
+        yield SimpleNamespace(
+            admin=admin,
+            users={"anne": anne, "bob": bob},
+            topic_id=topic_id,
+            transactional_id=transactional_id,
+        )
 
 
 def expected_denials(may, needs, names):
@@ -91,7 +100,11 @@ def test_every_api_has_a_probe_for_each_type_of_resource_that_it_declares():
         assert set(APIS[key].needs.operations) == {resource for each in found for resource in each.names}
 
 
-@pytest.mark.parametrize("acls", [[], [allow("ALL", "GROUP", "*")], ALL], ids=["none", "groups", "all"])
+@pytest.mark.parametrize(
+    "acls",
+    [[], [allow("ALL", "GROUP", "*")], [allow("ALL", "TRANSACTIONAL_ID", "*")], ALL],
+    ids=["none", "groups", "transactional ids", "all"],
+)
 def test_every_version_of_every_api_is_checked(world, acls):
     set_acls(world.admin, *acls)
 
@@ -114,6 +127,8 @@ def test_the_broker_decides_as_the_twin_does(world, case):
         check_listings(client, may)
         check_authorized_operations(client, may)
         check_producer_id(client, may)
+        check_transactional_writes(client, may)
+        check_transaction_listings(client, may, world.transactional_id)
 
 
 def check_listings(client, may):
@@ -161,6 +176,28 @@ def check_producer_id(client, may):
     writes = any(may(Op.WRITE, TOPIC, name + end) for name in ["x", *PATTERNS] for end in ("", "x"))
     code = client.ask(producers.InitProducerIdRequest(transactional_id=None), 4).error_code
     assert (writes or may(Op.IDEMPOTENT_WRITE, CLUSTER, CLUSTER_NAME)) == (code != DENIAL_CODES[CLUSTER])
+
+
+def check_transactional_writes(client: RawClient, may: Callable[..., bool]) -> None:
+    """Neither request has an effect: the time-out is invalid, and the producer unknown."""
+    of_id = None if may(Op.WRITE, TRANSACTIONAL_ID, NAME) else DENIAL_CODES[TRANSACTIONAL_ID]
+    of_topic = None if may(Op.WRITE, TOPIC, NAME) else DENIED
+    initialising = producers.InitProducerIdRequest(transactional_id=NAME, transaction_timeout_ms=0)
+
+    assert (of_id or ErrorCode.INVALID_TRANSACTION_TIMEOUT) == client.ask(initialising, 4).error_code
+    for version in (9, 12):
+        codes = error_codes(client.ask(transaction_requests.produce(STRANGER, NAME), version))
+        assert [of_id or of_topic or ErrorCode.INVALID_PRODUCER_ID_MAPPING] == codes
+
+
+def check_transaction_listings(client: RawClient, may: Callable[..., bool], transactional_id: str) -> None:
+    sees_id = may(Op.DESCRIBE, TRANSACTIONAL_ID, transactional_id)
+    listed = client.ask(transactions.ListTransactionsRequest(), 2).transaction_states
+    asked = transactions.DescribeTransactionsRequest(transactional_ids=[transactional_id])
+    [described] = client.ask(asked, 0).transaction_states
+
+    assert sees_id == (transactional_id in [each.transactional_id for each in listed])
+    assert (sees_id and may(Op.DESCRIBE, TOPIC, NAME)) == (NAME in [each.topic for each in described.topics])
 
 
 @pytest.mark.parametrize(

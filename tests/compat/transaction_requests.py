@@ -8,7 +8,9 @@ from typing import Any, NamedTuple
 from kbroker.protocol.messages import transactions as messages
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.messages.producers import InitProducerIdRequest
+from kbroker.protocol.records import build_batch, record
 from kbroker.protocol.wire import Message
 from tests.compat.group_requests import At, _asked, committed
 from tests.support.raw import error_codes
@@ -35,6 +37,20 @@ def add_partitions(producer: Producer, topic: str, version: int) -> Message:
         )
     return messages.AddPartitionsToTxnRequest(
         **{f"v3_and_below_{name}": value for name, value in fields.items()}
+    )
+
+
+def produce(producer: Producer, topic: str) -> Message:
+    batch = build_batch(
+        [record(b"value")],
+        producer_id=producer.producer_id,
+        producer_epoch=producer.producer_epoch,
+        base_sequence=0,
+        transactional=True,
+    )
+    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=1, records=batch)])
+    return ProduceRequest(
+        transactional_id=producer.transactional_id, acks=-1, timeout_ms=60_000, topic_data=[data]
     )
 
 
