@@ -61,6 +61,7 @@ class TransactionCoordinator:
     ) -> None:
         self._settings = settings
         self._state = state = cluster.state
+        self._catch_up = cluster.barrier
         self._new_producer_id = new_producer_id
         self._turn = turn
         self._clock = clock
@@ -90,6 +91,7 @@ class TransactionCoordinator:
             self._markers,
             self._new_producer_id,
             self.outcomes,
+            self._catch_up,
         )
         return TransactionShard(partition, context)
 
@@ -153,12 +155,15 @@ class TransactionCoordinator:
             shard = self.serving(asked.transactional_id)
         except KafkaError as error:
             return answer(Consent(error.code))
-        # A coordinator that has not heard of a new topic yet would take it for deleted, and send it no marker.
-        for tp, topic_id in asked.partitions:
+        for tp, topic_id, leader_epoch in asked.partitions:
             topic = self._state.topics.get(tp.topic)
+            # A coordinator that has not heard of a new topic yet would take it for deleted, and send it no marker.
             if topic is None or topic.id.bytes != topic_id or tp.partition >= len(topic.partitions):
                 return answer(Consent(ErrorCode.COORDINATOR_NOT_AVAILABLE))
-        partitions = frozenset([tp for tp, _ in asked.partitions])
+            # A replaced leader lacks the markers that its successor got.
+            if topic.partitions[tp.partition].leader_epoch > leader_epoch:
+                return answer(Consent(ErrorCode.NOT_LEADER_OR_FOLLOWER))
+        partitions = frozenset([tp for tp, _, _ in asked.partitions])
         shard.handle(
             asked.transactional_id,
             Add(asked.producer_id, asked.producer_epoch, partitions, asked.add, verify_only=not asked.add),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from typing import NamedTuple
 
@@ -56,6 +57,9 @@ class Host(NamedTuple):
     new_id: NewId
     outcomes: Counter[str]  # of the transactions that were decided here
     forget: Callable[[str], None]
+    confirm: Callable[
+        [Callable[[Answer], None], Answer], None
+    ]  # gives an answer if this shard is still current
 
 
 class _Waiting(NamedTuple):
@@ -185,10 +189,12 @@ class HostedId:
         if state is None and answer is None and now < first.deadline:
             return False
         waiting.popleft()
-        if state is None:
+        if state is not None:
+            self._write(state, first, answer)
+        elif answer is None or answer.error.retriable or _is_consent(first.request, answer):
             _reply(first.to, answer or Answer(ErrorCode.CONCURRENT_TRANSACTIONS))
         else:
-            self._write(state, first, answer)
+            self._host.confirm(partial(_reply, first.to), answer)
         return True
 
     def _decide(self, request: Request) -> Decision:
@@ -286,6 +292,12 @@ class HostedId:
         self.state, self._delivery, self._retry_at = machine.completed(state), None, 0.0
         self._save_at = self._host.clock.monotonic() + COMPLETE_SECONDS
         self.advance()
+
+
+def _is_consent(request: Request, answer: Answer) -> bool:
+    """Tell whether a leader is told that its partitions have joined. The leader notices an outdated coordinator itself."""
+    is_leaders = isinstance(request, Add) and (request.verify_only or request.raises_epoch)
+    return is_leaders and not answer.error and not answer.missing
 
 
 def _reply(to: Callable[[Answer], None], answer: Answer) -> None:

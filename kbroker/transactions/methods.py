@@ -18,7 +18,7 @@ class AskConsent(msgspec.Struct, array_like=True):
     transactional_id: str
     producer_id: int
     producer_epoch: int
-    partitions: list[tuple[TopicPartition, bytes]]  # each with its topic's id
+    partitions: list[tuple[TopicPartition, bytes, int]]  # each with its topic's id and its leader epoch
     add: bool  # False: the producer must have added them
 
 

@@ -72,7 +72,7 @@ class Permits:
         coordinator = coordinator_of(self._state, TRANSACTIONS_TOPIC, applicant.transactional_id)
         if coordinator == NO_BROKER or not asks_left:
             return answered(None)
-        named = [(each.tp, each.topic_id.bytes) for each in guards]
+        named = [(each.tp, each.topic_id.bytes, each.leader_epoch) for each in guards]
         request = AskConsent(*applicant[:3], named, applicant.adds)
         self._calls.call(coordinator, ASK_CONSENT, request, answered)
 

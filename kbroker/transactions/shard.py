@@ -6,9 +6,10 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+from kbroker.cluster.log import Done
 from kbroker.cooperative import RoundRobin
 from kbroker.coordination.alarms import Alarms
-from kbroker.coordination.state_machine_log import StateMachineLog
+from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
@@ -38,6 +39,7 @@ class ShardContext(NamedTuple):
     markers: MarkerSender
     new_id: NewId
     outcomes: Counter[str]
+    catch_up: Callable[[Done], None]  # with the cluster's log
 
 
 class TransactionShard:
@@ -64,7 +66,9 @@ class TransactionShard:
             context.new_id,
             context.outcomes,
             self._forget,
+            self._confirm,
         )
+        self._catch_up = context.catch_up
         self._loaded: dict[str, Transaction] = {}
         self._loaded_open: list[HostedId] = []
         # By producer id and epoch: the partitions of the commits that were loaded as prepared. Their completed
@@ -83,9 +87,25 @@ class TransactionShard:
         hosted = self.ids.get(transactional_id)
         if hosted is None:
             if not isinstance(request, Init):
-                return to(Answer(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
+                return self._confirm(to, Answer(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
             hosted = self.ids[transactional_id] = HostedId(transactional_id, None, self._host)
         hosted.handle(request, to)
+
+    def _confirm(self, to: Callable[[Answer], None], answer: Answer) -> None:
+        """Give an answer that no committed record vouches for, unless another coordinator has taken over.
+
+        A replaced coordinator may hold its lease for a moment. By its old state it would fence a live producer, or
+        take the commit of a later transaction for a repeated one.
+        """
+
+        def caught_up(_: object, error: BaseException | None) -> None:
+            is_current = error is None and self.state_log.state is LogState.SERVING
+            to(answer if is_current else Answer(ErrorCode.NOT_COORDINATOR))
+
+        if self.state_log.partition.is_replicated:
+            self._catch_up(caught_up)
+        else:
+            to(answer)
 
     def _forget(self, transactional_id: str) -> None:
         self.ids.pop(transactional_id, None)

@@ -7,11 +7,13 @@ from unittest.mock import patch
 import pytest
 
 from kbroker.cluster import features
+from kbroker.cluster.commands import HandOver, Successor
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.coordination.state_machine_loading import Loading
 from kbroker.errors import ErrorCode as E
 from kbroker.errors import StartError
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
+from kbroker.protocol.messages.transactions import EndTxnRequest
 from kbroker.transactions.marker_sender import MarkerSender
 from tests.sim.cluster import SimCluster
 from tests.sim.transactional import Scene, SimProducer
@@ -115,6 +117,39 @@ def test_a_marker_of_a_connection_that_was_given_up_does_not_end_the_next_transa
 
     assert sim[0].lines("a broker does not answer calls")
     assert [b"first"] == scene.committed()
+
+
+def replace_unnoticed(sim, broker, topic):
+    """Move the lead of a topic's partition 0 away from a broker that does not hear of it."""
+    successor = next(each for each in sim.newest.state.topics[topic].partitions[0].isr if each != broker.id)
+    found = sim.newest.state.topics[topic]
+    sim.isolate(broker)
+    handover = HandOver([Successor(found.id, 0, found.partitions[0].leader_epoch, successor)])
+    sim.propose(sim[successor], handover)
+    sim.run(0.1)
+    return sim[successor]
+
+
+def test_a_replaced_coordinator_confirms_no_commit_and_fences_nobody(scene):
+    sim = scene.sim
+    old = next(each for each in (sim[0], sim[2]) if each is not sim.controller())
+    place(sim, TRANSACTIONS_TOPIC, [old.id, *(each.id for each in sim.others(old))])
+    producer = begin(scene, version=1)
+    scene.wait(producer.end(commit=True))
+    sim.run(0.5)
+    successor = replace_unnoticed(sim, old, TRANSACTIONS_TOPIC)
+    producer.retries, producer._coordinator = False, successor
+    scene.wait(producer.add("t"))
+    assert old.node.membership.leased()
+
+    async def stale():
+        return old
+
+    commit = EndTxnRequest(transactional_id="id", producer_id=producer.producer_id, committed=True)
+    later = EndTxnRequest(transactional_id="id", producer_id=producer.producer_id, producer_epoch=1)
+    calls = [sim.spawn(producer.call(each, version=4, route=stale)) for each in (commit, later)]
+
+    assert [True, True] == [scene.error_of(each).retriable for each in calls]
 
 
 def test_a_request_is_answered_51_while_a_marker_cannot_be_written(scene):
