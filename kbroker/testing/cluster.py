@@ -227,7 +227,7 @@ class Cluster:
         A broker without a replica takes over that of the old leader.
         """
         leader = self.leader_of(topic, partition)
-        replicas = self._replicas_of(topic, partition)
+        replicas = _replicas_in(self._views([topic])[0], partition)
         awake = [broker.id for broker in self._awake()]
         if to is None:
             to = next((each for each in [*replicas, *awake] if each != leader and each in awake), None)
@@ -235,9 +235,12 @@ class Cluster:
                 raise RuntimeError(f"broker {leader} leads {topic}-{partition}, and no other broker serves")
         elif self[to].id not in awake:
             raise ValueError(f"to={to}: that broker does not serve; choose among {awake}")
-        others = [each for each in replicas if each != (to if to in replicas else leader)]
+        wanted = [to, *(each for each in replicas if each != (to if to in replicas else leader))]
         ask = partial(self._ask, self[self.controller()])
-        leaders.reassign(ask, topic, partition, [to, *others])
+        leaders.reassign(ask, topic, partition, wanted)
+        self._wait_for(
+            [topic], f"have moved {topic}-{partition}", lambda view: _replicas_in(view, partition) == wanted
+        )
 
         def look() -> None:
             leaders.elect_first_replica(ask, topic, partition)
@@ -256,10 +259,6 @@ class Cluster:
     def move_coordinator(self, group: str, *, to: int | None = None) -> int:
         """Give a group to broker `to`, or to another one, by `move_leader`. Return the new coordinator."""
         return self.move_leader(GROUPS_TOPIC, self._partition_of(group), to=to)
-
-    def _replicas_of(self, topic: str, partition: int) -> list[int]:
-        parts = self._views([topic])[0].topics[0].partitions
-        return next(part.replica_nodes for part in parts if part.partition_index == partition)
 
     def _partition_of(self, group: str) -> int:
         """Return a group's partition of `__consumer_offsets`, which the first search for a coordinator creates."""
@@ -343,6 +342,10 @@ class Cluster:
             raise NotYet(f"no running broker is the {role} after {external.ANSWER_SECONDS_MAX:.0f} s")
 
         return until(look)
+
+
+def _replicas_in(view: MetadataResponse, partition: int) -> list[int]:
+    return next(part.replica_nodes for part in view.topics[0].partitions if part.partition_index == partition)
 
 
 def _named(options: Mapping[str, Any]) -> dict[str, Any]:
