@@ -45,6 +45,8 @@ if TYPE_CHECKING:
 
     from kbroker.testing.broker_thread import BrokerThread
 
+__tracebackhide__ = True  # pytest shows a wrong argument at the line of the test
+
 WAIT_SECONDS = 10.0
 # Without fetch sessions every Fetch names its partitions, which filters and errors need. Clients ask for a session again
 # with each request, as they do where Kafka's cache is full.
@@ -176,7 +178,6 @@ class FaultyBroker(Broker):
 
     def check_faults(self) -> None:
         """Cancel all faults, and raise AssertionError if one has hit nothing. pytest calls this at the end of a test."""
-        __tracebackhide__ = True
         unchecked, self._unchecked = self._unchecked, {}
         if not unchecked:
             return
@@ -247,7 +248,6 @@ class FaultyBroker(Broker):
 
         `where` is a further filter, which sees the response. TimeoutError after `timeout` seconds.
         """
-        __tracebackhide__ = True
         chosen = checked_filter(api, filters, ("nth", "where", "timeout"))
         check_count("nth", nth)
         check_duration("timeout", timeout)

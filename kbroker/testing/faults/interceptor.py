@@ -56,8 +56,16 @@ class Interceptor:
             )
 
         action, chosen = self._script.pick(api, matches) or (None, Filter())
-        body, fault = _bytes_of(request, call.version), None if action is None else str(action)
-        arrival = Arrival(self._script.seconds(), api, call.version, call.client_id, places, body, fault)
+        arrival = Arrival(
+            seconds=self._script.seconds(),
+            api=api,
+            version=call.version,
+            client_id=call.client_id,
+            peer=cast(Connection, call.connection).peer,
+            places=places,
+            body=_bytes_of(request, call.version),
+            fault=None if action is None else str(action),
+        )
         exchange = _Exchange(self._script, self._script.note(arrival), services, call, self._unanswered)
         try:
             return exchange.play(handler, outline, action, chosen)
@@ -89,25 +97,28 @@ class _Exchange:
 
     def play(self, handler: Handler, outline: Outline, action: Action | None, chosen: Filter) -> Answer:
         """Do with the request what its fault says, and return the answer for the dispatcher."""
-        request, kind = outline.request, action and action.kind
-        is_unanswered = isinstance(request, ProduceRequest) and request.acks == 0
-        # An error of a Produce with acks=0 closes the connection, as in Kafka.
-        if kind in ("disconnect", "lose_response") or (kind == "error" and is_unanswered):
-            self._closes = True
-            self._connection.pause()  # the requests behind this one are not carried out
-        if action is None or kind == "lose_response":
-            pass
-        elif kind == "disconnect":
-            return self._answer(NO_RESPONSE)
-        elif kind == "delay":
-            self._delay_seconds = action.seconds
-        elif kind == "rebalance":
-            begin_rebalance(self._services, request.group_id)
-        else:
-            self._refusal = Refusal(action.error, outline, chosen.covers)
-            if not action.carried_out and not self._cut(request, self._refusal, action.error):
-                return self._answer(NO_RESPONSE if is_unanswered else None)
+        request = outline.request
+        match action:
+            case Action(kind="disconnect"):
+                self._plan_to_close()
+                return self._answer(NO_RESPONSE)
+            case Action(kind="lose_response"):
+                self._plan_to_close()
+            case Action(kind="delay"):
+                self._delay_seconds = action.seconds
+            case Action(kind="rebalance"):
+                begin_rebalance(self._services, request.group_id)
+            case Action(kind="error"):
+                self._refusal = Refusal(action.error, outline, chosen.covers)
+                if isinstance(request, ProduceRequest) and request.acks == 0:
+                    self._plan_to_close()  # as in Kafka: there is no response to carry the error
+                if not action.carried_out and not self._cut(request, self._refusal, action.error):
+                    return self._answer(NO_RESPONSE if self._closes else None)
         return self._follow(handler(self._services, self._call, request))
+
+    def _plan_to_close(self) -> None:
+        self._closes = True
+        self._connection.pause()  # the requests behind this one are not carried out
 
     def _cut(self, request: Any, refusal: Refusal, error: ErrorCode) -> bool:
         """Take the refused elements out of the request. Return whether the handler has to answer the rest."""
@@ -205,7 +216,11 @@ class _Exchange:
             0
         ]._waits_to_close:  # in the next turn: the responses before it leave at the end of this one
             clock = self._services.clock
-            clock.call_at(clock.monotonic(), self._connection.close)
+            clock.call_at(clock.monotonic(), waiting[0]._close)
+
+    def _close(self) -> None:
+        self.end(failed=True)  # first: a test may read the notes as soon as its client sees the end
+        self._connection.close()
 
 
 def _topic_name(services: Services, topic_id: bytes) -> str | None:

@@ -28,9 +28,16 @@ def of_fault(plan: Plan, timeline: Timeline) -> str:
 
 def of_wait(chosen: Filter, nth: int, seconds: float, timeline: Timeline) -> str:
     """Return the sentence for a `wait_for` whose time is over."""
+    import asyncio  # only now: a test of blocking clients need not pay for it
+
     count = len(timeline.requests(chosen))
     why = f"{count} arrived" if count else _what_came(chosen, timeline)
-    return f"waited {seconds:g} s in vain for {f'number {nth} of ' if nth > 1 else ''}{chosen}: {why}"
+    sentence = f"waited {seconds:g} s in vain for {f'number {nth} of ' if nth > 1 else ''}{chosen}: {why}"
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return sentence
+    return f"{sentence}\nThe wait has blocked this event loop and its clients: call it by asyncio.to_thread."
 
 
 def _what_came(chosen: Filter, timeline: Timeline) -> str:

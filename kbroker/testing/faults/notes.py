@@ -14,6 +14,7 @@ class Arrival(Struct, frozen=True, tag=True):
     api: str
     version: int
     client_id: str | None
+    peer: str  # the client's end of the connection, as host:port
     places: list[Place]
     body: bytes
     fault: str | None

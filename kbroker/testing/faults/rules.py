@@ -13,9 +13,13 @@ from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import APIS
 from kbroker.testing.faults.places import Place, kinds_named_by
 
+__tracebackhide__ = True  # pytest shows a wrong argument at the line of the test
+
 # A login takes over its connection and carries passwords: its requests are neither hit nor recorded.
 LOGIN_APIS = ("SaslHandshake", "SaslAuthenticate")
 API_KEYS = {name: key for key, (_, name) in APIS.items() if name not in LOGIN_APIS}
+# The message about an unknown name lists all that exist if they are not more than these.
+LISTED_MAX = 10
 
 
 class Filters(TypedDict, total=False):
@@ -145,10 +149,6 @@ def check_duration(name: str, value: object) -> None:
     """Raise ValueError unless an argument is a length of time."""
     if isinstance(value, bool) or not isinstance(value, int | float) or not isfinite(value) or value < 0:
         raise ValueError(f"{name}={value!r}: give a number, 0 or more")
-
-
-# A message lists all names that exist if they are not more than these.
-LISTED_MAX = 10
 
 
 def suggestion(word: object, names: Iterable[str]) -> str:

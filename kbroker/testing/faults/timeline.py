@@ -23,8 +23,9 @@ _REPEATED_APIS = ("ApiVersions", "Fetch", "Heartbeat", "Metadata", "OffsetCommit
 class Request:
     """A request that the broker has received, and what had become of it when the test last looked."""
 
-    def __init__(self, number: int, arrival: Arrival) -> None:
+    def __init__(self, number: int, connection: int, arrival: Arrival) -> None:
         self.number = number  # rises in the order of arrival
+        self.connection = connection  # counted from 1: many clients have the same id
         self.api = arrival.api
         self.version = arrival.version
         self.client_id = arrival.client_id
@@ -128,6 +129,7 @@ class Timeline:
         self.position = 0  # of the next note
         self.is_whole = True  # the broker has dropped no note before it was read
         self._entries: dict[int, Request | Event] = {}  # by the position of the first note
+        self._connections: dict[str, int] = {}  # their numbers, by the client's address
 
     def extend(self, page: Page) -> None:
         """Take those notes of a page that are new."""
@@ -137,7 +139,8 @@ class Timeline:
                 continue
             self.position = position + 1
             if isinstance(note, Arrival):
-                self._entries[position] = Request(position, note)
+                connection = self._connections.setdefault(note.peer, len(self._connections) + 1)
+                self._entries[position] = Request(position, connection, note)
             elif isinstance(note, Event):
                 self._entries[position] = note
             elif isinstance(request := self._entries.get(note.request), Request):
@@ -163,7 +166,7 @@ class _Line:
 
     def __init__(self, entry: Request | Event) -> None:
         self.seconds = entry.seconds
-        self.client = "(test)" if isinstance(entry, Event) else entry.client_id or "-"
+        self.client = "(test)" if isinstance(entry, Event) else f"#{entry.connection} {entry.client_id or ''}"
         self.words = entry.text if isinstance(entry, Event) else str(entry)
         self.is_marked = isinstance(entry, Event) or entry.fault is not None
         self.count = 1

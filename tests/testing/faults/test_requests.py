@@ -1,5 +1,7 @@
 """Faults of requests, as a client of bytes sees them."""
 
+from collections import Counter
+
 import pytest
 
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -8,6 +10,7 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopics,
 )
+from kbroker.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from kbroker.testing import ErrorCode, FaultyBroker
 from tests.support import raw_groups
 from tests.support.orders import order, values, write
@@ -228,3 +231,34 @@ def test_a_request_that_acls_deny_is_in_the_timeline():
         assert [19, 29] == [write(client, b"1"), write(client, b"2")]
 
     assert ["NOT_ENOUGH_REPLICAS", "TOPIC_AUTHORIZATION_FAILED"] == [each.error for each in broker.requests()]
+
+
+def test_a_request_that_is_worked_on_in_slices_gets_its_fault(kafka_faults, client):
+    kafka_faults.error("Metadata", "LEADER_NOT_AVAILABLE", topic="orders")
+    names = ["orders", *(f"unknown-{number}" for number in range(3000))]
+    request = MetadataRequest(
+        topics=[MetadataRequestTopic(name=name) for name in names], allow_auto_topic_creation=False
+    )
+
+    answers = [client.ask(request, 12) for _ in range(2)]
+
+    assert [{3: 3000, 5: 1}, {3: 3000, 0: 1}] == [
+        Counter(topic.error_code for topic in each.topics) for each in answers
+    ]
+
+
+def test_a_client_with_a_login_gets_its_fault_and_its_password_is_not_recorded():
+    module = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_shop="secret";'
+    options = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "sasl.enabled.mechanisms": "PLAIN"}
+    options["listener.name.sasl_plaintext.plain.sasl.jaas.config"] = module
+    with FaultyBroker(options) as broker, RawClient(address_of(broker.bootstrap_servers)) as client:
+        broker.create_topic("orders")
+        broker.disconnect(nth=2)
+        client.ask(SaslHandshakeRequest(mechanism="PLAIN"), 1)
+        client.ask(SaslAuthenticateRequest(auth_bytes=b"\0shop\0secret"), 2)
+
+        assert 0 == write(client, b"written")
+        client.send(order(b"dropped"), 9)
+        assert client.closed()
+
+    assert ["Produce", "Produce"] == [each.api for each in broker.requests()]

@@ -44,6 +44,14 @@ def test_requests_come_decoded_in_order_with_their_responses(kafka_faults, clien
     assert [] == kafka_faults.requests(api="Produce", partition=0)
 
 
+def test_clients_of_one_id_are_told_apart_by_their_connections(kafka_faults, connect):
+    first, second = connect(), connect()
+    for client in (first, second, first):
+        write(client, b"order")
+
+    assert [1, 2, 1] == [each.connection for each in kafka_faults.requests()]
+
+
 def test_a_lost_response_can_be_read(kafka_faults, client):
     kafka_faults.lose_response("Produce")
     client.send(order(b"order"), 9)
@@ -91,6 +99,19 @@ def test_wait_for_ends_at_its_time_limit_and_says_what_came(kafka_faults, client
         kafka_faults.wait_for(api, timeout=0.01, **how)
 
 
+async def test_a_wait_that_has_blocked_an_event_loop_says_so(kafka_faults):
+    with pytest.raises(TimeoutError, match=r"asyncio\.to_thread"):
+        kafka_faults.wait_for("Fetch", timeout=0)
+
+
+def test_a_wait_ends_while_the_test_has_frozen_the_time(kafka_faults, monkeypatch):
+    with monkeypatch.context() as frozen:
+        frozen.setattr("time.monotonic", lambda: 0.0)
+        frozen.setattr("time.time", lambda: 0.0)
+        with pytest.raises(TimeoutError, match="no client has used this broker"):
+            kafka_faults.wait_for("Fetch", timeout=0.01)
+
+
 def test_the_printed_timeline_marks_faults_and_counts_repetitions(kafka_faults, connect):
     client = connect("shop")
     kafka_faults.lose_response("Produce", topic="orders")
@@ -102,12 +123,12 @@ def test_the_printed_timeline_marks_faults_and_counts_repetitions(kafka_faults, 
     assert client.closed()
 
     assert [
-        "(test)  planned: lose_response for Produce with topic='orders'",
-        "shop    Fetch orders-0@0 -> ok  (3 times)",
-        "shop    FindCoordinator group=billing -> ok",
-        "shop    OffsetCommit group=billing orders-1@7 -> ok",
-        "(test)  lose_offsets billing",
-        "shop    Produce orders-0 -> ok, not sent: connection closed  <== lose_response",
+        "(test)   planned: lose_response for Produce with topic='orders'",
+        "#1 shop  Fetch orders-0@0 -> ok  (3 times)",
+        "#1 shop  FindCoordinator group=billing -> ok",
+        "#1 shop  OffsetCommit group=billing orders-1@7 -> ok",
+        "(test)   lose_offsets billing",
+        "#1 shop  Produce orders-0 -> ok, not sent: connection closed  <== lose_response",
     ] == printed(kafka_faults)
 
 
@@ -119,9 +140,9 @@ def test_a_long_timeline_keeps_its_faults_and_its_end(kafka_faults, client, monk
 
     assert [
         "(test)  planned: error CORRUPT_MESSAGE for Produce, nth=2",
-        "raw     Produce orders-0 -> CORRUPT_MESSAGE  <== error CORRUPT_MESSAGE",
+        "#1 raw  Produce orders-0 -> CORRUPT_MESSAGE  <== error CORRUPT_MESSAGE",
         "(3 lines before this one are left out)",
-        *["raw     Produce orders-1 -> ok"] * 2,
+        *["#1 raw  Produce orders-1 -> ok"] * 2,
     ] == printed(kafka_faults)
 
 
@@ -134,4 +155,4 @@ def test_requests_refuses_to_tell_a_part_for_the_whole(kafka_faults, connect, mo
 
     with pytest.raises(RuntimeError, match="oldest requests are lost"):
         kafka_faults.requests()
-    assert ["raw  Produce orders-1 -> ok"] == printed(kafka_faults)
+    assert ["#1 raw  Produce orders-1 -> ok"] == printed(kafka_faults)
