@@ -174,7 +174,7 @@ many-seeds:
 # These mostly wait for clients, so more of them run than there are cores.
 recipes-and-chaos: $(DEV_STAMP)
 	KBROKER_RECIPE_ROUNDS=30 KBROKER_CHAOS_SEEDS=100 \
-		$(PYTEST) tests/testing/faults/test_recipes.py tests/testing/faults/test_chaos.py -n 4 $(PYTEST_ARGS)
+		$(PYTEST) $(patsubst %,tests/testing/faults/test_%.py,recipes chaos transactions) -n 4 $(PYTEST_ARGS)
 
 spec: $(DEV_STAMP)
 	$(BIN)/python -m tests.sim.spec

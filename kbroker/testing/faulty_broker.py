@@ -213,10 +213,15 @@ class FaultyBroker(Broker):
         check_name("group", group)
         self._ask("lose_offsets", group)
 
+    def fence_producer(self, transactional_id: str) -> None:
+        """Act as a new producer with this transactional id: the present one is fenced, and its transaction aborted."""
+        check_name("transactional_id", transactional_id)
+        self._ask("fence_producer", transactional_id)
+
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
         """Make what is stored that much older, and remove the records, offsets and producers that expire by it.
 
-        Records that are written later are fresh, and members of groups stay.
+        Open transactions time out by it. Records that are written later are fresh, and members of groups stay.
         """
         for name, value in {"days": days, "hours": hours, "minutes": minutes, "seconds": seconds}.items():
             check_duration(name, value)

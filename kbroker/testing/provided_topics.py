@@ -6,9 +6,8 @@ from typing import Protocol
 
 from kbroker.protocol.record import Record
 
-AS_CONFIGURED = (
-    -1
-)  # partitions: the broker's `num.partitions`, as if a client had the topic created (KIP-464)
+# As a number of partitions: the broker's `num.partitions`, as for a topic that is created automatically (KIP-464).
+AS_CONFIGURED = -1
 
 
 class Host(Protocol):

@@ -14,6 +14,8 @@ from kbroker.groups.group_shard import HostedGroup
 from kbroker.replication.partition import Partition
 from kbroker.server.services import Services
 from kbroker.testing.faults.script import Advance
+from kbroker.transactions.hosted import HostedId
+from kbroker.transactions.machine import Status
 
 # Timestamps count milliseconds: after this pause none is that of the advance.
 PAUSE_SECONDS = 0.002
@@ -25,9 +27,12 @@ async def advance(services: Services, advances: list[Advance], age_ms: int) -> N
     ends = {_key_of(partition): partition.high_watermark for partition in services.partitions}
     advances.append(Advance(services.clock.wall_ms(), age_ms, ends))
     await asyncio.sleep(PAUSE_SECONDS)
-    settings = services.settings
+    settings, now_ms = services.settings, services.clock.wall_ms()
+    for each in list(services.transactions.ids()):
+        await _age_transaction(each, age_ms)
+        each.expire(oldest_kept_ms(advances, now_ms, settings.transactional_id_expiration_ms) - 1)
+        await _until_idle(each)
     for partition in services.partitions:
-        now_ms = services.clock.wall_ms()
         partition.log.producers.expire(oldest_kept_ms(advances, now_ms, settings.producer_id_expiration_ms))
         await _delete_old_records(partition, advances, now_ms)
     for hosted in list(services.groups.hosted_groups()):
@@ -35,7 +40,7 @@ async def advance(services: Services, advances: list[Advance], age_ms: int) -> N
 
 
 def oldest_kept_ms(advances: list[Advance], now_ms: int, retention_ms: int) -> int:
-    """Return the oldest timestamp whose age, with all advances since then, is below `retention_ms`."""
+    """Return the oldest timestamp whose age, with all advances since then, is at most `retention_ms`."""
     oldest_ms = now_ms - retention_ms
     for each in reversed(advances):
         if oldest_ms > each.wall_ms:
@@ -44,19 +49,30 @@ def oldest_kept_ms(advances: list[Advance], now_ms: int, retention_ms: int) -> i
     return oldest_ms
 
 
+async def _age_transaction(hosted: HostedId, age_ms: int) -> None:
+    """Move the start of an open transaction back, so that its coordinator times it out that much sooner."""
+    await _until_idle(hosted)
+    if hosted.state is not None and hosted.state.status is Status.ONGOING:
+        hosted.state = hosted.state._replace(started_ms=hosted.state.started_ms - age_ms)
+        hosted.advance()
+        await _until_idle(hosted)
+
+
+async def _until_idle(hosted: HostedId) -> None:
+    while hosted.is_busy:  # the test's call has a time limit
+        await asyncio.sleep(PAUSE_SECONDS)
+
+
 async def _delete_old_records(partition: Partition, advances: list[Advance], now_ms: int) -> None:
     """Move the log's start to the first record that `retention.ms` keeps."""
     config, log = partition.config, partition.log
     if "delete" not in config.cleanup_policy or config.retention_ms < 0:
         return
     start, age_ms = log.start, sum(each.age_ms for each in advances)
-    for (
-        each
-    ) in advances:  # offsets tell which advances a record has seen: its timestamp is the client's choice
-        end = each.ends.get(_key_of(partition), 0)
-        kept = (
-            log.find_time(max(now_ms + age_ms - config.retention_ms, 0), up_to=end) if start < end else None
-        )
+    # Offsets tell which advances a record has seen: its timestamp is the client's choice.
+    for each in advances:
+        end, oldest_ms = each.ends.get(_key_of(partition), 0), max(now_ms + age_ms - config.retention_ms, 0)
+        kept = log.find_time(oldest_ms, up_to=end) if start < end else None
         start = max(start, end if kept is None else kept[0])
         await _delete_before(partition, start)
         if kept is not None:

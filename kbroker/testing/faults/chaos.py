@@ -28,6 +28,7 @@ _NETWORK = (Action("lose_response"), _DISCONNECT, _DELAY)
 _LEADER = _errors(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 _COORDINATOR = _errors(ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 _LOADING = _errors(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+_OF_TRANSACTIONS = (*_NETWORK, *_COORDINATOR, *_LOADING)
 
 # Apache Kafka does each of these while a broker restarts. ApiVersions is spared: clients guess the version after a failure.
 ACTIONS: dict[str, tuple[Action, ...]] = {
@@ -50,6 +51,10 @@ ACTIONS: dict[str, tuple[Action, ...]] = {
     "OffsetCommit": (*_NETWORK, *_COORDINATOR, *_LOADING, Action("rebalance")),
     # After NOT_COORDINATOR librdkafka asks again only if it finds another coordinator, and here there is one broker.
     "OffsetFetch": (*_NETWORK, *_LOADING),
+    "AddPartitionsToTxn": _OF_TRANSACTIONS,
+    "AddOffsetsToTxn": _OF_TRANSACTIONS,
+    "TxnOffsetCommit": _OF_TRANSACTIONS,
+    "EndTxn": _OF_TRANSACTIONS,
 }
 
 

@@ -17,7 +17,8 @@ InBroker = Callable[[Callable[[Node], Any]], Any]
 
 _OF_THE_SCRIPT = ("cancel", "plans", "read", "state")  # these work while the broker is down, too
 _EVENTS: dict[str, Callable[..., Any]] = {
-    each.__name__: each for each in (events.expire_member, events.lose_offsets, events.rebalance)
+    each.__name__: each
+    for each in (events.expire_member, events.fence_producer, events.lose_offsets, events.rebalance)
 }
 
 

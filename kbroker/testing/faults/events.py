@@ -1,4 +1,4 @@
-"""Events that a test brings about in groups. Each runs in the broker's thread, through the real coordinator."""
+"""Events that a test brings about in groups and transactions. Each runs in the broker's thread, through a coordinator."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from kbroker.groups.group_shard import HostedGroup
 from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 from kbroker.testing.faults.rules import suggestion
+from kbroker.transactions.machine import Answer, Init
 
 VISITOR = "kbroker.testing"  # the client id and instance id of the member that begins a rebalance
 
@@ -67,6 +68,21 @@ async def lose_offsets(services: Services, group: str) -> None:
     await removed
     if removed.value:
         raise KafkaError(removed.value)
+
+
+async def fence_producer(services: Services, transactional_id: str) -> None:
+    """Ask for the id's next epoch, as a new producer does. Return once the open transaction is aborted."""
+    states = {each.transactional_id: each.state for each in services.transactions.ids() if each.state}
+    if transactional_id not in states:
+        raise KeyError(
+            f"no producer has the transactional id {transactional_id!r}{suggestion(transactional_id, states)}"
+        )
+    answered: Awaited[Answer] = Awaited()
+    init = Init(states[transactional_id].timeout_ms, producer_id=-1, epoch=-1)
+    services.transactions.handle(transactional_id, init, answered)
+    await answered
+    if answered.value.error:
+        raise KafkaError(answered.value.error)
 
 
 def _hosted(services: Services, group: str) -> HostedGroup:

@@ -212,9 +212,8 @@ class _Exchange:
             self._script.note(End(first._position, closed=first._failed or not self._connection.open))
         if not waiting:
             self._unanswered.pop(self._connection, None)
-        elif waiting[
-            0
-        ]._waits_to_close:  # in the next turn: the responses before it leave at the end of this one
+        elif waiting[0]._waits_to_close:
+            # In the next turn: the responses before it leave at the end of this one.
             clock = self._services.clock
             clock.call_at(clock.monotonic(), waiting[0]._close)
 

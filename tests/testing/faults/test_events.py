@@ -154,7 +154,7 @@ def test_ages_outlive_a_restart_and_follow_the_brokers_options():
         assert [] == values(broker)
 
 
-def test_the_oldest_timestamp_that_is_kept_is_the_first_below_the_retention():
+def test_the_oldest_timestamp_that_is_kept_is_the_first_within_the_retention():
     advances = [Advance(10, 30, {}), Advance(20, 0, {}), Advance(25, 7, {})]
 
     def age(timestamp):
