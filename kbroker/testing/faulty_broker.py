@@ -185,7 +185,7 @@ class FaultyBroker(Broker):
             self._ask("cancel", index)
         plans: list[Plan] = self._ask("plans", result=list[Plan])
         if missed := [plans[index] for index in unchecked if misses.is_missed(plans[index])]:
-            self._read(0.0)
+            self._read()
             with self._reading:
                 raise AssertionError("\n".join(misses.of_fault(plan, self._timeline) for plan in missed))
 
@@ -232,7 +232,7 @@ class FaultyBroker(Broker):
     def requests(self, api: str | None = None, **filters: Unpack[Filters]) -> list[Request]:
         """Return the requests that match, in the order of their arrival, with their responses."""
         chosen = checked_filter(api, filters)
-        self._read(0.0)
+        self._read()
         with self._reading:
             if not self._timeline.is_whole:
                 raise RuntimeError(
@@ -256,19 +256,21 @@ class FaultyBroker(Broker):
         chosen = checked_filter(api, filters, ("nth", "where", "timeout"))
         check_count("nth", nth)
         check_duration("timeout", timeout)
-        now = self._read(0.0)
+        now = self._read()
         deadline = now + timeout
-        while len(found := self._decided(chosen, where)) < nth:
+        while True:
+            seen = self._timeline.position  # another thread may read on before this one waits
+            if len(found := self._decided(chosen, where)) >= nth:
+                return found[nth - 1]
             if now >= deadline or self._script is None:
                 with self._reading:
                     raise TimeoutError(misses.of_wait(chosen, nth, timeout, self._timeline))
-            now = self._read(min(deadline - now, CALL_SECONDS_MAX))
-        return found[nth - 1]
+            now = self._read(seen, min(deadline - now, CALL_SECONDS_MAX))
 
     def timeline(self) -> str:
         """Return the requests, faults and events as lines of text. The report of a failed test has them."""
         with suppress(Gone):
-            self._read(0.0)
+            self._read()
         with self._reading:
             return str(self._timeline)
 
@@ -277,11 +279,12 @@ class FaultyBroker(Broker):
             requests = self._timeline.requests(chosen)
         return [each for each in requests if each.is_decided and (where is None or where(each))]
 
-    def _read(self, wait_seconds: float) -> float:
-        """Add the broker's new notes to the timeline, and return the broker's time."""
+    def _read(self, position: int | None = None, wait_seconds: float = 0.0) -> float:
+        """Add the broker's new notes to the timeline, and return the broker's time. Wait for the note at `position`."""
         if self._script is None:
             return 0.0
-        page: Page = self._ask("read", self._timeline.position, wait_seconds, result=Page)
+        first = self._timeline.position if position is None else position
+        page: Page = self._ask("read", first, wait_seconds, result=Page)
         with self._reading:
             self._timeline.extend(page)
         return page.seconds
@@ -297,7 +300,7 @@ class FaultyBroker(Broker):
         finally:
             self._unchecked = {}
             with suppress(Gone):
-                self._read(0.0)
+                self._read()
                 if isinstance(self._script, BrokerProcess):
                     self._script.ask("drop_script", self._name)
             self._script = None
