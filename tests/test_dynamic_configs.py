@@ -270,7 +270,8 @@ def test_every_dynamic_option_that_is_no_topics_has_a_test_of_its_effect() -> No
         "kbroker.replica.absence.max.ms",  # tests/sim/test_tombstones.py
         *("kbroker.scrub.bytes.per.second", "kbroker.scrub.interval.ms"),  # tests/storage/test_scrubber.py
         # read at each use; tests/sim and tests/server/authentication set them at the start
-        "kbroker.repair.bytes.per.second",
+        *("kbroker.repair.bytes.per.second", "kbroker.move.bytes.per.second", "kbroker.rebuild.after.ms"),
+        *("kbroker.move.disk.percent.max", "kbroker.balance.excluded.topics"),
         *("kbroker.replica.slow.ms", "kbroker.authentication.timeout.ms"),
         *("kbroker.max.unauthenticated.connections", "kbroker.max.unauthenticated.connections.per.ip"),
     } == {name for name in DYNAMIC if name not in of_topics and not BROKER_OPTIONS[name].inert}

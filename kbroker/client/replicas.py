@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, raise_error
@@ -19,11 +19,16 @@ Targets = dict[tuple[str, int], list[int]]  # replicas by topic and partition
 
 
 def plan(
-    topics: Sequence[MetadataResponseTopic], racks: Mapping[int, str | None], factor: int, moving: Targets
+    topics: Sequence[MetadataResponseTopic],
+    racks: Mapping[int, str | None],
+    factor: int,
+    moving: Targets,
+    cordoned: Container[int] = (),
 ) -> Targets:
     """Return new replicas for the partitions that neither have `factor` nor move to as many. `racks`: of live brokers.
 
     Replicas in sync stay where they are. The others are spread over racks and brokers, and so are preferred leaders.
+    `cordoned` brokers get no new ones.
     """
     targets: Targets = {}
     changing = {
@@ -40,7 +45,7 @@ def plan(
     )
     led: Counter[int] = Counter()
     for place, partition in changing.items():
-        chosen = _choose(partition, racks, factor, held)
+        chosen = _choose(partition, racks, factor, held, cordoned)
         held.update(
             each
             for each in chosen
@@ -53,12 +58,18 @@ def plan(
 
 
 def _choose(
-    partition: MetadataResponsePartition, racks: Mapping[int, str | None], factor: int, held: Counter[int]
+    partition: MetadataResponsePartition,
+    racks: Mapping[int, str | None],
+    factor: int,
+    held: Counter[int],
+    cordoned: Container[int],
 ) -> list[int]:
-    candidates = sorted({*racks, *partition.replica_nodes})
+    takers = [each for each in racks if each not in cordoned]
+    candidates = sorted({*takers, *partition.replica_nodes})
     if factor > len(candidates):
         raise ClientError(
-            f"{factor} replicas need {factor} running brokers, and the cluster has {len(racks)}"
+            f"{factor} replicas need {factor} running brokers, and the cluster has {len(takers)}"
+            + " that are not cordoned" * (len(takers) < len(racks))
         )
     chosen: list[int] = []
 

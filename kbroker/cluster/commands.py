@@ -52,6 +52,7 @@ class RegisterBroker(msgspec.Struct, frozen=True, array_like=True, tag="register
     lost: Sequence[tuple[UUID, int]] = []  # topic id and number of the partitions whose records it has lost
     min_insync_replicas: int | None = None  # of its static configuration
     damaged: Sequence[tuple[UUID, int]] = []  # as `lost`, but a part is left: the last member of a set stays
+    cordoned: bool = False  # by its static configuration
 
 
 class FenceBroker(msgspec.Struct, frozen=True, array_like=True, tag="fence"):
@@ -273,6 +274,45 @@ class Reassign(msgspec.Struct, frozen=True, array_like=True, tag="reassign"):
     moves: Sequence[NewReplicas]
 
 
+class PlannedMove(NamedTuple):
+    """A partition's next replicas, and the version of the partition that they were planned on."""
+
+    topic_id: UUID
+    partition: int
+    version: int
+    replicas: tuple[int, ...]  # the original ones take a move back
+
+
+class MoveReplicas(msgspec.Struct, frozen=True, array_like=True, tag="move-replicas"):
+    """The planner's moves, which go on as those of Reassign do. Result: per move None or a KafkaError."""
+
+    moves: Sequence[PlannedMove]
+
+
+class SetLeaving(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):
+    """Begin or cancel the removal of brokers. One that is not registered is ignored. Result: None."""
+
+    brokers: Sequence[int]
+    leaving: bool
+
+
+class FinishRemoval(msgspec.Struct, frozen=True, array_like=True, tag="removed"):
+    """Forget the registration `epoch` of a broker if it is leaving, fenced and empty. Result: whether it was."""
+
+    broker: int
+    epoch: int
+
+
+class BeginBalance(msgspec.Struct, frozen=True, array_like=True, tag="balance"):
+    """Have the controller balance replicas and leaders. Result: None."""
+
+
+class EndBalance(msgspec.Struct, frozen=True, array_like=True, tag="balanced"):
+    """End the balances up to the `number`-th: a later one may know of further brokers. Result: None."""
+
+    number: int
+
+
 class Finding(IntEnum):
     """A broker's news of one of its replicas."""
 
@@ -331,6 +371,11 @@ Command = (
     | AlterInSync
     | ElectLeaders
     | Reassign
+    | MoveReplicas
+    | SetLeaving
+    | FinishRemoval
+    | BeginBalance
+    | EndBalance
     | ReportReplicas
     | MoveLeaders
     | HandOver

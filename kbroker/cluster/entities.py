@@ -18,6 +18,22 @@ class Reassignment(NamedTuple):
 
     original: tuple[int, ...]
     target: tuple[int, ...]
+    planned: bool = False  # the controller's planner has begun it, and may redirect it
+
+
+class Intents(msgspec.Struct, frozen=True, array_like=True):
+    """The moves of replicas that users have asked the controller for."""
+
+    leaving: tuple[
+        int, ...
+    ] = ()  # registered brokers that are emptied, and unregistered once they have stopped
+    balances_begun: int = 0
+    balances_ended: int = 0
+
+    @property
+    def balancing(self) -> bool:
+        """Whether a balance is under way."""
+        return self.balances_ended < self.balances_begun
 
 
 class PartitionState:
@@ -52,6 +68,11 @@ class PartitionState:
         """The replicas that a reassignment removes at its end."""
         move = self.reassignment
         return () if move is None else tuple(each for each in self.replicas if each not in move.target)
+
+    @property
+    def is_moved_by_plan(self) -> bool:
+        """Whether a reassignment is under way that the controller's planner has begun."""
+        return self.reassignment is not None and self.reassignment.planned
 
     @property
     def replication_factor(self) -> int:
@@ -99,6 +120,7 @@ class Broker(msgspec.Struct, frozen=True, array_like=True):
     )
     stopping: bool = False  # it stays fenced until it registers again
     min_insync_replicas: int | None = None  # of its static configuration
+    cordoned: bool = False  # likewise
 
     def endpoint(self, listener: str) -> Endpoint | None:
         """Return the address of a listener for clients."""
@@ -125,6 +147,8 @@ class StateView(Protocol):
 
     def partitions(self) -> Iterator[tuple[Topic, int, PartitionState]]: ...
 
+    def takes_replicas(self, broker: int) -> bool: ...
+
     def shown_isr(self, partition: PartitionState) -> tuple[int, ...]: ...
 
     def electable(self, partition: PartitionState) -> tuple[int, ...]: ...
@@ -146,6 +170,7 @@ class Change:
         "acls_removed",
         "brokers_changed",
         "configs_changed",
+        "intents_changed",
         "partitions_changed",
         "quotas_changed",
         "shards_changed",
@@ -162,6 +187,7 @@ class Change:
         self.configs_changed: list[tuple[int, str]] = []  # (resource type, name)
         self.quotas_changed = False
         self.shards_changed = False  # a coordinators' topic that was there has come into use
+        self.intents_changed = False
         self.acls_added: list[Acl] = []
         self.acls_removed: list[Acl] = []
 
@@ -176,6 +202,7 @@ class Change:
             or self.configs_changed
             or self.quotas_changed
             or self.shards_changed
+            or self.intents_changed
             or self.acls_added
             or self.acls_removed
         )

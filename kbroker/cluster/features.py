@@ -17,8 +17,9 @@ MOVE_LEADERS = 3  # leaders leave a full disk
 DAMAGED_LOGS = 4  # a registration tells damaged logs from lost ones
 REPAIR = 5  # the cluster works around damaged disks and broken paths
 TRANSACTIONS = 6  # transaction coordinators, markers, and calls between brokers
+MOVES = 7  # the controller balances, empties brokers, and rebuilds the replicas of gone ones
 
-LEVEL = TRANSACTIONS  # the highest that this version knows
+LEVEL = MOVES  # the highest that this version knows
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
 _LEVELS: dict[type, int] = {
@@ -30,6 +31,7 @@ _LEVELS: dict[type, int] = {
     c.ReportReplicas: REPAIR,
     c.RaiseTombstoneBounds: REPAIR,
     c.EnableTransactions: TRANSACTIONS,
+    **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
 }
 
 

@@ -220,13 +220,29 @@ class Leadership:
         elif move is None:
             raise KafkaError(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
         target = tuple(wanted.replicas or original)
-        if target == (original if move is None else move.target):
-            return
-        partition.reassignment = Reassignment(original, target)
+        if target != (original if move is None else move.target):
+            self._begin_reassignment(topic, wanted.partition, Reassignment(original, target))
+
+    def move_by_plan(self, wanted: c.PlannedMove) -> None:
+        """Begin, redirect or take back a move of the planner, or raise KafkaError if it has seen an older state."""
+        topic, partition = self._find(wanted.topic_id, wanted.partition)
+        if wanted.version != partition.version:
+            raise KafkaError(ErrorCode.INVALID_UPDATE_VERSION)
+        original = partition.replicas if partition.reassignment is None else partition.reassignment.original
+        for added in set(wanted.replicas).difference(original):
+            if added not in self._state.unfenced or not self._state.takes_replicas(added):
+                raise KafkaError(ErrorCode.INELIGIBLE_REPLICA)
+        self._begin_reassignment(
+            topic, wanted.partition, Reassignment(original, wanted.replicas, planned=True)
+        )
+
+    def _begin_reassignment(self, topic: Topic, index: int, move: Reassignment) -> None:
+        partition = topic.partitions[index]
+        partition.reassignment = move
         members = (*partition.isr, *(partition.condition or SOUND).unproven)
-        self._set_replicas(partition, dict.fromkeys((*target, *original, *members)))
+        self._set_replicas(partition, dict.fromkeys((*move.target, *move.original, *members)))
         self._finish_reassignment(topic, partition)
-        self._changed(topic, wanted.partition)
+        self._changed(topic, index)
 
     def _finish_reassignment(self, topic: Topic, partition: PartitionState) -> None:
         """Drop the old replicas once all new ones are in sync, enough members stay, and one of those can lead."""

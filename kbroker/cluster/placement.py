@@ -13,9 +13,19 @@ from kbroker.errors import ErrorCode, KafkaError
 def place_in(
     state: StateView, *, partitions: int, replication_factor: int, start: int, first: int = 0
 ) -> list[tuple[int, ...]]:
-    """Place partitions as `place` does, on the unfenced brokers. Fenced ones fill up where those are too few."""
-    brokers = list(state.unfenced.values())
-    fenced = [broker for broker in state.brokers.values() if broker.fenced]
+    """Place partitions as `place` does, on the unfenced brokers. Fenced ones fill up where those are too few.
+
+    Cordoned and leaving brokers get none.
+    """
+    takers = [broker for broker in state.brokers.values() if state.takes_replicas(broker.id)]
+    if len(takers) < replication_factor <= len(state.brokers):
+        raise KafkaError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"Unable to replicate the partition {replication_factor} time(s): only {len(takers)} broker(s) are "
+            "neither cordoned nor being removed.",
+        )
+    brokers = [broker for broker in takers if not broker.fenced]
+    fenced = [broker for broker in takers if broker.fenced]
     brokers += fenced[: max(0, replication_factor - len(brokers))]
     placed = place(
         brokers, partitions=partitions, replication_factor=replication_factor, start=start, first=first

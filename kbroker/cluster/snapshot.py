@@ -8,7 +8,7 @@ import msgspec
 
 from kbroker.cluster import commands as c
 from kbroker.cluster.condition import Condition
-from kbroker.cluster.entities import Broker, PartitionState, Reassignment
+from kbroker.cluster.entities import Broker, Intents, PartitionState
 from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
@@ -32,13 +32,15 @@ class Snapshot(msgspec.Struct, array_like=True):
     deleted: list[UUID] = []
     group_partitions: int = 0  # 0: all partitions of the topic
     level_in_use: int = 0
-    reassignments: list[tuple[UUID, int, Reassignment]] = []
+    reassignments: list[tuple[UUID, int, tuple[tuple[int, ...], tuple[int, ...]]]] = []  # from, to
     scram_users: list[tuple[str, dict[int, ScramCredential]]] = []
     scram_salt_key: bytes = b""
     acls: list[Acl] = []
     tombstone_bounds: list[c.TombstoneBound] = []
     conditions: list[tuple[UUID, int, Condition]] = []
     transaction_partitions: int = 0  # 0: transactions are not enabled
+    intents: Intents = Intents()
+    planned: list[tuple[UUID, int]] = []  # those of `reassignments` that the planner has begun
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features, snapshot
-from kbroker.cluster.entities import Broker, Change, PartitionState, Topic
+from kbroker.cluster.entities import Broker, Change, Intents, PartitionState, Reassignment, Topic
 from kbroker.cluster.leadership import Leadership
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC, collision_key
 from kbroker.cluster.snapshot import Row, Snapshot
@@ -55,6 +55,7 @@ class ClusterState:
         self.scram_salt_key = b""
         self.acls: dict[Acl, None] = {}  # in the order of their creation
         self.tombstone_bounds: dict[tuple[UUID, int], c.TombstoneBound] = {}  # by topic id and partition
+        self.intents = Intents()
         self.next_producer_id = 0
         self.next_broker_epoch = 1
         # The partitions that each coordinators' topic had at its first use. Keys would move if later ones counted.
@@ -84,6 +85,17 @@ class ClusterState:
     def topic_config(self, name: str) -> dict[str, str]:
         """Return a topic's overrides, which the caller must not change."""
         return self.configs.get((ResourceType.TOPIC, name), _NO_CONFIG)
+
+    def is_cordoned(self, broker: int) -> bool:
+        """Tell whether a broker's `cordoned.log.dirs` names its log directory (KIP-1066)."""
+        dynamic = self.config(ResourceType.BROKER, str(broker)).get("cordoned.log.dirs")
+        if dynamic is not None:  # the broker has refused any other directory
+            return bool(dynamic.strip())
+        return broker in self.brokers and self.brokers[broker].cordoned
+
+    def takes_replicas(self, broker: int) -> bool:
+        """Tell whether a broker is neither cordoned nor leaving."""
+        return not (self.is_cordoned(broker) or broker in self.intents.leaving)
 
     def shown_isr(self, partition: PartitionState) -> tuple[int, ...]:
         """Return the unfenced members of a partition's in-sync set: Kafka's ISR."""
@@ -149,6 +161,7 @@ class ClusterState:
             feature_level=command.feature_level,
             fenced=command.fenced,
             min_insync_replicas=command.min_insync_replicas,
+            cordoned=command.cordoned,
         )
         self.next_broker_epoch += 1
         self._set_brokers(self.brokers | {broker.id: broker}, change)
@@ -181,8 +194,41 @@ class ClusterState:
             )
         if gone in self.unfenced:
             return KafkaError(ErrorCode.INVALID_REQUEST, f"Broker {gone} is running: stop it first.")
-        self._set_brokers({id: broker for id, broker in self.brokers.items() if id != gone}, change)
+        self._forget_broker(gone, change)
         return None
+
+    def _finish_removal(self, command: c.FinishRemoval, change: Change) -> bool:
+        gone = command.broker
+        if (
+            gone not in self.intents.leaving
+            or gone in self.unfenced
+            or self.brokers[gone].epoch != command.epoch
+        ):
+            return False
+        if any(gone in each.replicas for _, _, each in self.partitions()):
+            return False
+        self._forget_broker(gone, change)
+        return True
+
+    def _forget_broker(self, gone: int, change: Change) -> None:
+        self._set_leaving(c.SetLeaving([gone], leaving=False), change)
+        self._set_brokers({id: broker for id, broker in self.brokers.items() if id != gone}, change)
+
+    def _set_leaving(self, command: c.SetLeaving, change: Change) -> None:
+        before, named = set(self.intents.leaving), self.brokers.keys() & command.brokers
+        leaving = before | named if command.leaving else before - named
+        self._set_intents(replace(self.intents, leaving=tuple(sorted(leaving))), change)
+
+    def _begin_balance(self, command: c.BeginBalance, change: Change) -> None:
+        self._set_intents(replace(self.intents, balances_begun=self.intents.balances_begun + 1), change)
+
+    def _end_balance(self, command: c.EndBalance, change: Change) -> None:
+        ended = max(command.number, self.intents.balances_ended)
+        self._set_intents(replace(self.intents, balances_ended=ended), change)
+
+    def _set_intents(self, intents: Intents, change: Change) -> None:
+        change.intents_changed = intents != self.intents
+        self.intents = intents
 
     def _set_brokers(self, brokers: dict[int, Broker], change: Change) -> None:
         change.brokers_changed += map(BrokerId, _differing(self.brokers, brokers))
@@ -210,6 +256,9 @@ class ClusterState:
 
     def _reassign(self, command: c.Reassign, change: Change) -> list[KafkaError | None]:
         return _outcomes(Leadership(self, change).reassign, command.moves)
+
+    def _move_replicas(self, command: c.MoveReplicas, change: Change) -> list[KafkaError | None]:
+        return _outcomes(Leadership(self, change).move_by_plan, command.moves)
 
     def _raise_epochs(self, command: c.RaiseEpochs, change: Change) -> None:
         self._raise_to_floors(command.floors, change, set())
@@ -434,7 +483,7 @@ class ClusterState:
                 self.shard_counts.get(GROUPS_TOPIC, 0),
                 self.level_in_use,
                 [
-                    (topic.id, index, each.reassignment)
+                    (topic.id, index, each.reassignment[:2])
                     for topic, index, each in self.partitions()
                     if each.reassignment
                 ],
@@ -448,6 +497,10 @@ class ClusterState:
                 ],
                 tombstone_bounds=sorted(self.tombstone_bounds.values()),
                 transaction_partitions=self.shard_counts.get(TRANSACTIONS_TOPIC, 0),
+                intents=self.intents,
+                planned=[
+                    (topic.id, index) for topic, index, each in self.partitions() if each.is_moved_by_plan
+                ],
             )
         )
 
@@ -475,6 +528,7 @@ class ClusterState:
         change.acls_added = [acl for acl in self.acls if acl not in former_acls]
         change.acls_removed = [acl for acl in former_acls if acl not in self.acls]
         self.tombstone_bounds = {bound[:2]: bound for bound in saved.tombstone_bounds}
+        self._set_intents(saved.intents, change)
         self.next_producer_id = saved.next_producer_id
         self.next_broker_epoch = saved.next_broker_epoch
         self.deleted = dict.fromkeys(saved.deleted)
@@ -502,8 +556,10 @@ class ClusterState:
                     change.partitions_changed.append((topic, index))
                 elif any(member in change.brokers_changed for member in topic.partitions[index].isr):
                     change.partitions_changed.append((topic, index))
-        for topic_id, index, reassignment in saved.reassignments:
-            self.topics_by_id[topic_id].partitions[index].reassignment = reassignment
+        planned = set(saved.planned)
+        for topic_id, index, (original, target) in saved.reassignments:
+            move = Reassignment(original, target, planned=(topic_id, index) in planned)
+            self.topics_by_id[topic_id].partitions[index].reassignment = move
         for topic_id, index, condition in saved.conditions:
             self.topics_by_id[topic_id].partitions[index].condition = condition
 
@@ -539,6 +595,11 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.HandOver: ClusterState._hand_over,
     c.ReportReplicas: ClusterState._report_replicas,
     c.Reassign: ClusterState._reassign,
+    c.MoveReplicas: ClusterState._move_replicas,
+    c.SetLeaving: ClusterState._set_leaving,
+    c.FinishRemoval: ClusterState._finish_removal,
+    c.BeginBalance: ClusterState._begin_balance,
+    c.EndBalance: ClusterState._end_balance,
     c.FenceBroker: ClusterState._fence_broker,
     c.UnfenceBroker: ClusterState._unfence_broker,
     c.UnregisterBroker: ClusterState._unregister_broker,

@@ -13,11 +13,7 @@ def refusal(state: StateView, voters: Container[int], broker: int) -> KafkaError
     if broker not in state.brokers:
         return None
     if broker in voters:
-        return KafkaError(
-            ErrorCode.INVALID_REQUEST,
-            f"Broker {broker} is a voter, and counts for the majority even when it is gone. To replace its machine, "
-            f"start a broker with node.id={broker} on an empty data directory.",
-        )
+        return voter_refusal(broker)
     others = state.brokers.keys() - {broker}
     held = [
         f"{topic.name}-{index}"
@@ -29,6 +25,15 @@ def refusal(state: StateView, voters: Container[int], broker: int) -> KafkaError
     more = f" and {len(held) - 1} more" if len(held) > 1 else ""
     return KafkaError(
         ErrorCode.INVALID_REQUEST,
-        f"Broker {broker} has the only in-sync replica of {held[0]}{more}. Reassign its partitions while it runs, "
-        "or delete their topics.",
+        f"Broker {broker} has the only in-sync replica of {held[0]}{more}. Reassign its partitions while it runs "
+        f"(kbroker cluster remove {broker}), or delete their topics.",
+    )
+
+
+def voter_refusal(broker: int) -> KafkaError:
+    """Return why a voter cannot leave, with the fix."""
+    return KafkaError(
+        ErrorCode.INVALID_REQUEST,
+        f"Broker {broker} is a voter, and counts for the majority even when it is gone. To replace its machine, "
+        f"start a broker with node.id={broker} on an empty data directory.",
     )

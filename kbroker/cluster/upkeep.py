@@ -6,6 +6,7 @@ Pure, like the `Controller`. It looks at the partitions only after the state has
 from __future__ import annotations
 
 from collections.abc import Sequence
+from uuid import UUID
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
@@ -19,6 +20,7 @@ from kbroker.cluster.state import ClusterState
 from kbroker.cluster.voters import Voters
 from kbroker.cluster.weak_topics import WeakTopics, some
 from kbroker.config import Settings
+from kbroker.cooperative import Pace, Work, run_now
 from kbroker.model import NO_BROKER
 
 
@@ -66,20 +68,30 @@ class Upkeep:
             self._stale = False
         return self._preferred_leaders(now)
 
+    def due_elections(self) -> Work[list[tuple[UUID, int]]]:
+        """Return the partitions that their preferred leaders could lead, and do not."""
+        state, found, pace = self._state, [], Pace()
+        for topic in list(state.topics.values()):
+            for index, each in enumerate(topic.partitions):
+                preferred = each.replicas[0]
+                if (
+                    each.leader != preferred
+                    and preferred in state.electable(each)
+                    and preferred not in self._full
+                    and self._paths.can_lead(preferred, *self._copies(topic, each))
+                ):
+                    found.append((topic.id, index))
+                if pace.over(1 if each.leader == preferred else 10):
+                    yield None
+        return found
+
     def _preferred_leaders(self, now: float) -> Decision | None:
-        state, settings = self._state, self._settings
+        settings = self._settings
         due = now >= self._rebalanced_at + settings.leader_imbalance_check_interval_seconds
         if not (due and settings.auto_leader_rebalance_enable):
             return None
         self._rebalanced_at = now
-        found = [
-            (topic.id, index)
-            for topic, index, each in state.partitions()
-            if each.leader != each.replicas[0]
-            and each.replicas[0] in state.electable(each)
-            and each.replicas[0] not in self._full
-            and self._paths.can_lead(each.replicas[0], *self._copies(topic, each))
-        ]
+        found = run_now(self.due_elections())
         if not found:
             return None
         return Decision(c.ElectLeaders(found), "preferred leaders elected", {"partitions": len(found)})
@@ -182,13 +194,18 @@ class Upkeep:
 
     def _more_replicas(self, topic: Topic, factor: int) -> Decision | None:
         state = self._state
-        if len(state.unfenced) < factor:
-            return None
-        moves = [
-            c.NewReplicas(topic.id, index, extended(each.replicas, state.unfenced.values(), factor, index))
-            for index, each in enumerate(topic.partitions)
-            if len(each.replicas) < factor and each.reassignment is None and each.leader != NO_BROKER
-        ]
+        moves = []
+        for index, each in enumerate(topic.partitions):
+            if len(each.replicas) < factor and each.reassignment is None and each.leader != NO_BROKER:
+                brokers = [
+                    one
+                    for id, one in state.unfenced.items()
+                    if id in each.replicas or state.takes_replicas(id)
+                ]
+                if len(brokers) >= factor:
+                    moves.append(
+                        c.NewReplicas(topic.id, index, extended(each.replicas, brokers, factor, index))
+                    )
         if not moves:
             return None
         return Decision(c.Reassign(moves), "replicas are added", {"topic": topic.name, "replicas": factor})

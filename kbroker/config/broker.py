@@ -215,6 +215,26 @@ class BrokerOptions:
         "kbroker.repair.bytes.per.second", LONG, 50 * 1024 * 1024, at_least=1024, dynamic=CLUSTER_WIDE,
         doc="Rate at which a broker checks and sends logs for the repair of damaged replicas, unless writes wait for them.",
     )  # fmt: skip
+    cordoned_log_dirs: tuple[str, ...] = option(
+        "cordoned.log.dirs", LIST, (), dynamic=PER_BROKER,
+        doc="* or the log directory: the broker keeps its replicas, and gets no new ones.",
+    )  # fmt: skip
+    kbroker_move_bytes_per_second: int = option(
+        "kbroker.move.bytes.per.second", LONG, 20 * 1024 * 1024, at_least=1024, dynamic=CLUSTER_WIDE,
+        doc="Rate at which a broker sends old records for a balance, a removal or a rebuild. New records come on top.",
+    )  # fmt: skip
+    kbroker_move_disk_percent_max: int = option(
+        "kbroker.move.disk.percent.max", INT, 80, at_least=1, at_most=100, dynamic=CLUSTER_WIDE,
+        doc="A balance, a removal or a rebuild fills no disk beyond this share.",
+    )  # fmt: skip
+    kbroker_rebuild_after_ms: int = option(
+        "kbroker.rebuild.after.ms", LONG, 15 * MINUTE_MS, at_least=10_000, also=-1, dynamic=CLUSTER_WIDE,
+        doc="The replicas of a broker that has been down for so long are rebuilt on other brokers; -1: never.",
+    )  # fmt: skip
+    kbroker_balance_excluded_topics: tuple[str, ...] = option(
+        "kbroker.balance.excluded.topics", LIST, (), dynamic=CLUSTER_WIDE,
+        doc="Topics whose replicas a balance leaves where they are.",
+    )  # fmt: skip
     replica_selector_class: str | None = option(
         "replica.selector.class", STRING, None,
         doc="A name that ends in LeaderSelector keeps consumers with client.rack at the leader. No class is loaded.",

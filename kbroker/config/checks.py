@@ -166,6 +166,8 @@ def _check_brokers_together(settings: Settings, after: Mapping[str, str]) -> Non
         row = _broker_option(settings, name)
         return row.parse(after[name]) if name in after else settings.value(name)
 
+    if "cordoned.log.dirs" in after and not all(map(settings.names_log_dir, value("cordoned.log.dirs"))):
+        raise _wrong(f"cordoned.log.dirs must be * or this broker's log directory, {settings.log_dir}")
     if value("max.connections") < 1:
         raise _wrong("Invalid max.connections 0")
     if "log.cleaner.threads" in after and value("log.cleaner.threads") < 1:

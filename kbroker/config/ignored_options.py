@@ -204,7 +204,6 @@ group.streams.min.assignment.interval.ms|int|0|0..
 group.streams.max.assignment.interval.ms|int|15000|0..
 log.cleaner.io.buffer.size|int|524288|0..|c
 log.cleaner.io.buffer.load.factor|double|0.9||c
-cordoned.log.dirs|list|||b
 create.topic.policy.class.name|class|null
 alter.config.policy.class.name|class|null
 log.dir.failure.timeout.ms|long|30000|1..

@@ -142,6 +142,16 @@ class Settings(BrokerOptions):
         text = self.static.get("min.insync.replicas")
         return None if text is None else int(text)
 
+    @property
+    def static_cordoned(self) -> bool:
+        """Whether the broker was started with a `cordoned.log.dirs` that names its log directory."""
+        return any(map(self.names_log_dir, self.static.get("cordoned.log.dirs", "").split(",")))
+
+    def names_log_dir(self, entry: str) -> bool:
+        """Tell whether an entry of `cordoned.log.dirs` stands for the log directory."""
+        entry = entry.strip()
+        return entry == "*" or (bool(entry) and os.path.abspath(entry) == os.path.abspath(self.log_dir))
+
     def option(self, name: str) -> Option | None:
         """The row of a broker option, whether it has an effect here or not; None: nobody knows it."""
         return _row_of(name)

@@ -235,6 +235,7 @@ async def register(services: Services, bound: Iterable[Endpoint]) -> None:
         floors=epoch_floors(services),
         feature_level=features.LEVEL,
         min_insync_replicas=settings.static_min_insync_replicas,
+        cordoned=settings.static_cordoned,
     )
     directory.registered(await services.propose(registration))
 

@@ -31,7 +31,7 @@ def handle_describe_log_dirs(
     """DescribeLogDirs: v1-5.
 
     The one log directory; topics null: all partitions hosted here, empty: none. Partitions asked for that are not here
-    are left out. A failed directory answers KAFKA_STORAGE_ERROR.
+    are left out. A failed directory answers KAFKA_STORAGE_ERROR. That of a leaving broker is cordoned.
     Not done: moving partitions between directories, so no future ones.
     v2 flexible · v3 an error for the whole answer (KIP-784) · v4 space (KIP-827) · v5 cordoned directories (KIP-1066)
     """
@@ -40,7 +40,9 @@ def handle_describe_log_dirs(
 
 def _described(services: Services, request: DescribeLogDirsRequest) -> Work[DescribeLogDirsResponse]:
     directory = services.directory
-    result = DescribeLogDirsResult(log_dir=directory.path)
+    result = DescribeLogDirsResult(
+        log_dir=directory.path, is_cordoned=not services.cluster.state.takes_replicas(services.node_id)
+    )
     try:
         result.usable_bytes = directory.disk.free_bytes(directory.path)
         result.total_bytes = directory.disk.total_bytes(directory.path)

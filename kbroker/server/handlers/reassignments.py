@@ -92,6 +92,12 @@ def _refusal(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
             f"The manual partition assignment includes {wanted} replicas for {len(state.brokers)} broker(s).",
         )
+    for added in asked.replicas:
+        if added not in partition.replicas and not state.takes_replicas(added):
+            return KafkaError(
+                ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+                f"The manual partition assignment includes broker {added}, which is cordoned or being removed.",
+            )
     factor = len(partition.replicas) - len(partition.removing)
     if wanted != factor and not resize:
         return KafkaError(

@@ -132,7 +132,7 @@ class ReplicaCheck:
         view = topic.partitions[partition.tp.partition]
         replicas = len(view.replicas)
         if view.reassignment:
-            replicas = min(map(len, view.reassignment))
+            replicas = min(map(len, view.reassignment[:2]))
         folder = f"{DATA_DIR}/{partition.tp}"
         holders = [
             each.id
