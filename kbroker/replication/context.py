@@ -32,5 +32,6 @@ class ReplicationContext:
     leader_throttle: Throttle
     follower_throttle: Throttle
     repair_throttle: Throttle
+    move_throttle: Throttle
     truncations: RoundRobin
     checks: LogChecks

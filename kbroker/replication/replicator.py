@@ -67,6 +67,7 @@ class Replicator:
             leader_throttle=Throttle(lambda: settings.leader_replication_throttled_rate),
             follower_throttle=Throttle(lambda: settings.follower_replication_throttled_rate),
             repair_throttle=repair_throttle,
+            move_throttle=Throttle(lambda: settings.kbroker_move_bytes_per_second),
             checks=LogChecks(repair_throttle, clock),
             truncations=RoundRobin(clock, partial(logger.exception, "truncation broke")),
         )

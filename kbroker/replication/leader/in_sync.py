@@ -31,6 +31,7 @@ class InSyncView(NamedTuple):
     floor: int  # no proposal leaves fewer members: a majority, or a lower min.insync.replicas
     needed: int  # members that a commit needs: the floor, or a higher min.insync.replicas
     condition: Condition = SOUND
+    moved_in: tuple[int, ...] = ()  # replicas that the controller's planner adds
 
 
 class Proposal(NamedTuple):

@@ -82,6 +82,7 @@ class Reviews:
             floor,
             max(floor, wanted),
             view.condition or SOUND,
+            view.adding if view.is_moved_by_plan else (),
         )
 
     def new_set(self, topic: Topic, index: int, *, epoch_start: int) -> InSyncSet:

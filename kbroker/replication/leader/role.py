@@ -40,6 +40,7 @@ class Feed:
     """A follower's fetch of one partition, from an offset up to which its log agrees with the leader's."""
 
     __slots__ = (
+        "_backlog",
         "_has_readers",
         "_sent_start",
         "_sent_watermark",
@@ -60,11 +61,28 @@ class Feed:
         self.next_offset = offset  # all below was sent, or was there
         self._sent_watermark = self._sent_start = 0
         self._has_readers = False
+        self._backlog = (
+            leading.partition.log.written - offset
+        )  # offsets that the throttle of moves has yet to pay
 
     @property
     def is_counted(self) -> bool:
         """Whether the high watermark waits for this follower."""
         return self.position in self.leading.in_sync.counted
+
+    @property
+    def is_move(self) -> bool:
+        """Whether the controller's planner adds this replica, and no producer waits for it."""
+        return self.position.broker in self.leading.in_sync.view.moved_in and self.leading.shortage is None
+
+    @property
+    def loses_ground(self) -> bool:
+        """Whether producers have taken back some of what the throttle of moves has paid for."""
+        return self.leading.partition.log.written - self.next_offset > self._backlog
+
+    def gain_ground(self, offset: int) -> None:
+        """Count the records up to `offset` as paid for by the throttle of moves."""
+        self._backlog -= offset - self.next_offset
 
     def report(self, flushed: int, start: int, has_readers: bool) -> None:
         """Take the follower's progress."""

@@ -44,6 +44,9 @@ logger = logs.get_logger("replication")
 ANSWER_BYTES_MAX: Final = 2_000_000
 # A new high watermark waits so long for records to go with.
 WATERMARK_SECONDS: Final = 0.025
+# A move gets as many records beyond its throttle as producers add, so that it ends at any rate. It gets them in portions
+# of this size, and so is ahead of the throttle by one portion at most.
+KEEP_UP_BYTES: Final = 256 << 10
 
 
 class FollowerSession:
@@ -260,7 +263,7 @@ class FollowerSession:
         """Add what a follower lacks of one partition. False: it does not fit, and is the first of the next answer."""
         partition = feed.leading.partition
         log, config = partition.log, partition.config
-        by_leader = by_follower = by_repair = False
+        by_leader = by_follower = by_repair = by_move = False
         room = ANSWER_BYTES_MAX - answer.record_bytes
         if not feed.is_counted:  # members are never throttled: producers wait for them
             index = partition.tp.partition
@@ -270,6 +273,10 @@ class FollowerSession:
             by_repair = _is_repair(feed)
             if by_repair:
                 portion = min(portion, self._context.repair_throttle.portion(self._context.clock.monotonic()))
+            if feed.is_move:
+                by_move = not feed.loses_ground
+                now = self._context.clock.monotonic()
+                portion = min(portion, self._context.move_throttle.portion(now) if by_move else KEEP_UP_BYTES)
             if portion <= 0 and feed.next_offset < log.written:
                 return self._hold(feed)
             room = min(room, portion)
@@ -301,6 +308,9 @@ class FollowerSession:
                 self._context.leader_throttle.take(size, self._context.clock.monotonic())
             if by_repair:
                 self._context.repair_throttle.take(size, self._context.clock.monotonic())
+            if by_move:
+                self._context.move_throttle.take(size, self._context.clock.monotonic())
+                feed.gain_ground(offset)
             if by_follower:
                 self._follower_portion -= size
             if offset < log.written:
