@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from math import ceil, inf
 from typing import Any
+from uuid import UUID
 
 import msgspec
 
@@ -17,6 +18,7 @@ from kbroker.cluster.state import Change
 from kbroker.cluster.upkeep import Upkeep
 from kbroker.cluster.witnesses import Witnesses
 from kbroker.config import Settings
+from kbroker.cooperative import Work
 from kbroker.errors import ProtocolError
 from kbroker.model import NO_BROKER, BrokerId
 from kbroker.observe import logs
@@ -121,6 +123,10 @@ class Heartbeats:
             )
         self._beat()
         self._decide()
+
+    def due_elections(self) -> Work[list[tuple[UUID, int]]]:
+        """Return the partitions that the controller would give back to their preferred leaders."""
+        return [] if self._upkeep is None else (yield from self._upkeep.due_elections())
 
     def stop(self) -> None:
         """Send and decide no more."""

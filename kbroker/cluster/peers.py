@@ -33,6 +33,7 @@ class Channel(IntEnum):
     FORMING = 2
     CONTROL = 3
     VIEWS = 4
+    USAGE = 5
 
 
 class Purpose(IntEnum):

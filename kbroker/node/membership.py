@@ -18,6 +18,7 @@ from kbroker.cluster.heartbeats import Heartbeats
 from kbroker.cluster.isolation import Isolation
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.log import Done
+from kbroker.cluster.moves.mover import Mover
 from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Broker, Change
@@ -26,6 +27,7 @@ from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import NO_BROKER, Endpoint, TopicPartition
 from kbroker.node import inspection, startup, waiting
 from kbroker.node.changes import Changes
+from kbroker.node.usage import measure_usage
 from kbroker.observe import logs
 from kbroker.observe.health import Health
 from kbroker.peers.calls import PeerCalls
@@ -57,6 +59,7 @@ class Membership:
     """Everything that a broker of a cluster has beyond a single one."""
 
     log: RaftLog  # from `open_log` on
+    mover: Mover
     _heartbeats: Heartbeats
 
     def __init__(
@@ -185,7 +188,15 @@ class Membership:
             writable=self._is_writable,
             unreached=lambda: [] if self._replicator is None else self._replicator.unreached(),
         )
+        self.mover = Mover(
+            self.log,
+            self.links,
+            settings=self._settings,
+            clock=self._clock,
+            elections=self._heartbeats.due_elections,
+        )
         self.log.on_leader(self._heartbeats.leader_changed)
+        self.log.on_leader(self.mover.leader_changed)
         self.log.on_change(self._changed)
         return self.log
 
@@ -286,6 +297,7 @@ class Membership:
         epoch = self._epoch()
         if self._replicator is not None:
             self._replicator.start(epoch)
+        self.mover.start(partial(measure_usage, services))
         await self._propose(c.UnfenceBroker(self._settings.node_id, epoch))
         self._ready, self._unfenced_at = True, self._clock.monotonic()
         self._heartbeats.registered(epoch, ready=True)
@@ -346,6 +358,7 @@ class Membership:
                 lost=sorted(lost),
                 damaged=sorted(damaged),
                 min_insync_replicas=settings.static_min_insync_replicas,
+                cordoned=settings.static_cordoned,
             )
         )
         self._epoch()  # raises if another process has registered since
@@ -495,6 +508,7 @@ class Membership:
             self._isolation.stop()
         self._heartbeats.stop()
         self.calls.close()
+        self.mover.stop()
         self.log.close()
         self.links.close()
 

@@ -329,6 +329,7 @@ class Node:
             propose=self.propose,
             authenticator=self._authenticator(storage),
             authorizer=self._authorizer(storage),
+            mover=self.membership.mover,
         )
         if services.authenticator and services.authorizer:
             services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from kbroker.cluster.log import ReplicatedLog
+    from kbroker.cluster.moves.mover import Mover
     from kbroker.config import Settings
     from kbroker.groups.coordinator import GroupCoordinator
     from kbroker.model import BrokerId
@@ -50,3 +51,4 @@ class Services:
     propose: Callable[[Any], Awaitable[Any]]
     authenticator: Authenticator | None = None  # None: all listeners are PLAINTEXT
     authorizer: Authorizer | None = None  # None: no ACLs and no audit log
+    mover: Mover | None = None  # None: the broker runs alone

@@ -1,0 +1,150 @@
+"""`Layout`: where replicas are, and where a plan puts them. A working copy that never changes the cluster's state."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import msgspec
+
+from kbroker.cluster.entities import PartitionState, Topic
+from kbroker.cluster.state import ClusterState
+from kbroker.cooperative import Pace, Work
+from kbroker.model import NO_BROKER
+
+
+class Usage(msgspec.Struct, frozen=True, array_like=True):
+    """A broker's disk, and the sizes of its replicas that have records, by topic and partition."""
+
+    total_bytes: int
+    free_bytes: int
+    sizes: dict[str, dict[int, int]] = {}
+
+
+@dataclass(frozen=True, slots=True)
+class Aims:
+    """The changes that a plan is to make, and its limits."""
+
+    balance: bool = False
+    leaving: frozenset[int] = frozenset()
+    gone: frozenset[int] = frozenset()  # absent for so long that their replicas are rebuilt
+    away: frozenset[int] = frozenset()  # absent for so long that moves to them are given up
+    excluded_topics: frozenset[str] = frozenset()  # from a balance
+    disk_percent_max: int = 80
+
+
+@dataclass(slots=True, eq=False)
+class Placed:
+    """One partition of a layout."""
+
+    topic: Topic
+    index: int
+    view: PartitionState  # may change between two slices of work; a move names `version`, and is refused then
+    version: int
+    held_by: tuple[int, ...]  # the brokers that have a replica now, old and new ones of a move
+    start: tuple[int, ...]  # the replicas once the move under way has ended or is taken back
+    planned: tuple[int, ...]
+    size_bytes: int
+    is_moving: bool = False  # a move is under way and goes on
+    is_misdirected: bool = (
+        False  # a move of the controller is under way, and must be redirected or taken back
+    )
+    is_manual: bool = False  # a user has begun the move
+
+    @property
+    def name(self) -> str:
+        """The partition as logs name it."""
+        return f"{self.topic.name}-{self.index}"
+
+
+class Layout:
+    """All partitions, and the load and the free room that the plan so far leaves each broker."""
+
+    def __init__(self, state: ClusterState, aims: Aims, usage: Mapping[int, Usage]) -> None:
+        self.state = state
+        self.aims = aims
+        self.usage = usage
+        self.vacating = aims.leaving | aims.gone
+        self.staying = [id for id in state.brokers if id not in self.vacating]
+        self.uncordoned = [id for id in self.staying if not state.is_cordoned(id)]
+        self.open = [
+            id for id in self.uncordoned if id in state.unfenced and id in usage
+        ]  # take replicas now
+        self.racks = {id: broker.rack for id, broker in state.brokers.items()}
+        self.room_bytes = {
+            id: each.free_bytes - each.total_bytes * (100 - aims.disk_percent_max) // 100
+            for id, each in usage.items()
+        }
+        self.topics: list[list[Placed]] = []
+        self.partitions: list[Placed] = []
+        self.counts: Counter[int] = Counter()  # of planned replicas
+
+    def read(self) -> Work[None]:
+        """Copy the partitions of the state."""
+        pace = Pace()
+        for topic in list(self.state.topics.values()):
+            self.topics.append(of_topic := [])
+            for index, view in enumerate(topic.partitions):
+                of_topic.append(self._placed(topic, index, view))
+                if pace.over(4):
+                    yield None
+            self.partitions += of_topic
+
+    def _placed(self, topic: Topic, index: int, view: PartitionState) -> Placed:
+        size = max(self._size_on(id, topic.name, index) for id in view.replicas)
+        placed = Placed(topic, index, view, view.version, view.replicas, view.replicas, (), size)
+        if (move := view.reassignment) is not None:
+            placed.is_manual = not move.planned
+            placed.is_moving = placed.is_manual or self._is_wanted(view)
+            placed.is_misdirected = not placed.is_moving
+            placed.start = move.target if placed.is_moving else move.original
+            for id in self.room_bytes.keys() & view.adding if placed.is_moving else ():
+                self.room_bytes[id] -= self.bytes_missing(placed, id)
+        placed.planned = placed.start
+        for id in placed.start:
+            self.counts[id] += 1
+        return placed
+
+    def _is_wanted(self, view: PartitionState) -> bool:
+        """Tell whether a move of the controller still has its cause and its target."""
+        aims, state = self.aims, self.state
+        if view.leader == NO_BROKER:
+            return True  # the source may have lost its disk, and the new replica have the best copy
+        if any(id in aims.away or id not in self.uncordoned for id in view.adding):
+            return False
+        if view.reassignment is not None and view.reassignment.target == view.reassignment.original:
+            return False  # it is being taken back, and may get a new target meanwhile
+        return aims.balance or any(id in aims.leaving or id not in state.unfenced for id in view.removing)
+
+    def _size_on(self, broker: int, topic: str, index: int) -> int:
+        usage = self.usage.get(broker)
+        sizes = None if usage is None else usage.sizes.get(topic)
+        return 0 if sizes is None else sizes.get(index, 0)
+
+    def bytes_missing(self, placed: Placed, broker: int) -> int:
+        """Return the bytes that a broker has yet to copy to hold a partition."""
+        return max(placed.size_bytes - self._size_on(broker, placed.topic.name, placed.index), 0)
+
+    def has_room(self, placed: Placed, broker: int) -> bool:
+        """Tell whether a broker's disk stays within its limit with this partition."""
+        return broker in placed.start or self.room_bytes[broker] >= placed.size_bytes
+
+    def rack_mates(self, replicas: tuple[int, ...], broker: int, *, without: int) -> int:
+        """Return the number of replicas in a broker's rack, but for the replica `without`."""
+        racks, rack = self.racks, self.racks.get(broker)
+        return sum([id != without and racks.get(id) == rack for id in replicas])
+
+    def replace(self, placed: Placed, old: int, new: int) -> None:
+        """Plan to move one replica. The new one takes the place of the old one in the order of preference."""
+        self.plan(placed, tuple([new if id == old else id for id in placed.planned]))
+
+    def plan(self, placed: Placed, replicas: tuple[int, ...]) -> None:
+        """Set a partition's planned replicas. A disk gains room only when a replica has really left it."""
+        for change, these, others in ((-1, placed.planned, replicas), (1, replicas, placed.planned)):
+            for id in these:
+                if id not in others:
+                    self.counts[id] += change
+                    if id not in placed.start:
+                        self.room_bytes[id] -= change * placed.size_bytes
+        placed.planned = replicas

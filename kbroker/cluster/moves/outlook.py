@@ -1,0 +1,121 @@
+"""`Outlook`: a plan as users are told it: what is left to move, and why some of it does not. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Container
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from kbroker.cluster.moves.layout import Layout, Placed
+from kbroker.cluster.moves.planner import Plan
+from kbroker.cluster.moves.steps import waits_for_replicas
+from kbroker.cooperative import Pace, Work
+from kbroker.model import NO_BROKER
+
+# A move whose new replica has not changed its size for so long is reported as stuck. It goes on.
+STALLED_SECONDS = 60.0
+
+
+class Left(NamedTuple):
+    """A partition that is yet to reach its planned replicas."""
+
+    placed: Placed
+    replicas: tuple[int, ...]  # before the move under way
+    bytes_left: int
+
+
+@dataclass(slots=True)
+class Outlook:
+    """Counts by broker, now and when the plan is carried out."""
+
+    replicas: Counter[int] = field(default_factory=Counter)
+    replicas_after: Counter[int] = field(default_factory=Counter)
+    leaders: Counter[int] = field(default_factory=Counter)  # preferred ones
+    leaders_after: Counter[int] = field(default_factory=Counter)
+    left: list[Left] = field(default_factory=list)
+    # each reason with its partitions; a reason about brokers has none
+    obstacles: dict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
+
+
+class Stalls:
+    """The moves under way that copy nothing."""
+
+    def __init__(self) -> None:
+        self.names: set[str] = set()
+        self._marks: dict[str, tuple[object, float]] = {}  # the new replicas' sizes, and since when
+
+    def observe(self, layout: Layout, now: float) -> Work[None]:
+        """Compare the sizes of new replicas with those of the last layout."""
+        marks, pace = {}, Pace()
+        for placed in layout.partitions:
+            if placed.is_moving:
+                sizes = [
+                    (id, placed.size_bytes - layout.bytes_missing(placed, id)) for id in placed.view.adding
+                ]
+                before = self._marks.get(placed.name)
+                marks[placed.name] = before if before is not None and before[0] == sizes else (sizes, now)
+            if pace.over(8 if placed.is_moving else 1):
+                yield None
+        self._marks = marks
+        self.names = {name for name, (_, since) in marks.items() if now - since >= STALLED_SECONDS}
+
+
+def outlook_of(plan: Plan, stalled: Container[str]) -> Work[Outlook]:
+    """Sum a plan up."""
+    layout, outlook, pace = plan.layout, Outlook(), Pace()
+    outlook.replicas_after = layout.counts
+    outlook.obstacles.update((reason, []) for reason in _broker_obstacles(plan))
+    for each in plan.blocked:
+        names, name = outlook.obstacles[each.reason], each.placed.name
+        if name not in names[-1:]:  # two replicas of one partition
+            names.append(name)
+        if pace.over():
+            yield None
+    for placed in layout.partitions:
+        move = placed.view.reassignment
+        replicas = placed.held_by if move is None else move.original
+        for id in placed.held_by:
+            outlook.replicas[id] += 1
+        outlook.leaders[replicas[0]] += 1
+        outlook.leaders_after[placed.planned[0]] += 1
+        if is_left := (placed.is_moving or placed.planned != replicas):
+            missing = sum(layout.bytes_missing(placed, id) for id in placed.planned if id not in replicas)
+            outlook.left.append(Left(placed, replicas, missing))
+            if reason := _why_stuck(layout, placed, stalled):
+                outlook.obstacles[reason].append(placed.name)
+        if pace.over(8 if is_left else 2):
+            yield None
+    return outlook
+
+
+def _broker_obstacles(plan: Plan) -> list[str]:
+    layout, aims = plan.layout, plan.layout.aims
+    reasons = [f"the balance waits for broker {id}: start it, or remove it" for id in plan.awaited]
+    reasons += [
+        f"broker {id} takes no replicas: its disk is over {aims.disk_percent_max}% full (kbroker.move.disk.percent.max)"
+        for id in layout.open
+        if aims.balance and layout.room_bytes[id] < 0
+    ]
+    return reasons
+
+
+def _why_stuck(layout: Layout, placed: Placed, stalled: Container[str]) -> str | None:
+    view = placed.view
+    if not placed.is_moving:
+        waits = waits_for_replicas(layout, placed)
+        return "the balance waits until all replicas are in sync and whole" if waits else None
+    if view.leader == NO_BROKER:
+        return "there is no leader to copy from: start the brokers of the ISR, or allow an unclean election"
+    copying = [id for id in view.adding if id not in view.isr]
+    for id in copying:
+        if id not in layout.state.unfenced:
+            return f"broker {id}, which takes the replica, is down"
+    if not copying:
+        return "too few of the replicas that stay are in sync: start their brokers"
+    if placed.name in stalled:
+        return (
+            f"broker {copying[0]} has copied nothing for {STALLED_SECONDS:.0f} s: see its log and that of broker "
+            f"{view.leader}, and check the throttles"
+        )
+    return None

@@ -1,0 +1,193 @@
+"""The planner: decides where each replica is to be. Pure, in slices.
+
+In order: replicas of gone and leaving brokers, racks, counts of replicas, preferred leaders. It never changes a
+replication factor, never touches a user's move, and fills no disk beyond its limit.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from kbroker.cluster.moves.evening import even_out
+from kbroker.cluster.moves.layout import Aims, Layout, Placed, Usage
+from kbroker.cluster.state import ClusterState
+from kbroker.cooperative import Pace, Work
+from kbroker.model import NO_BROKER
+
+
+class Blocked(NamedTuple):
+    """A replica that must leave its broker, and cannot."""
+
+    placed: Placed
+    broker: int
+    reason: str  # with the fix
+
+
+@dataclass(slots=True)
+class Plan:
+    """A layout with its planned replicas, and what could not be planned."""
+
+    layout: Layout
+    blocked: list[Blocked] = field(default_factory=list)
+    awaited: list[int] = field(default_factory=list)  # brokers without which no balance is planned
+
+
+def plan(state: ClusterState, aims: Aims, usage: Mapping[int, Usage]) -> Work[Plan]:
+    """Return the plan for these aims. A broker without `usage` takes no replica."""
+    layout = Layout(state, aims, usage)
+    result = Plan(layout)
+    if aims.balance:
+        result.awaited = [id for id in layout.staying if id not in state.unfenced or id not in usage]
+    yield from layout.read()
+    for brokers in (aims.gone, aims.leaving - aims.gone):
+        if brokers:
+            result.blocked += yield from _vacate(layout, brokers)
+    if aims.balance and not result.awaited:
+        yield from _spread_over_racks(layout)
+        yield from even_out(layout, _Replicas(layout), layout.open)
+        yield from even_out(layout, _Leaders(layout), layout.staying)
+    return result
+
+
+# -- gone and leaving brokers
+
+
+def _vacate(layout: Layout, brokers: frozenset[int]) -> Work[list[Blocked]]:
+    blocked, pace = [], Pace()
+    for partitions in layout.topics:
+        of_topic = yield from pace.counted(id for placed in partitions for id in placed.planned)
+        for placed in partitions:
+            for old in sorted(brokers.intersection(placed.planned)):
+                target = _obstacle(placed) or _target(layout, placed, old, of_topic)
+                if isinstance(target, str):
+                    blocked.append(Blocked(placed, old, target))
+                else:
+                    layout.replace(placed, old, target)
+                    of_topic[target] += 1
+                if pace.over(4 + 2 * len(layout.open)):
+                    yield None
+            if pace.over():
+                yield None
+    return blocked
+
+
+def _obstacle(placed: Placed) -> str | None:
+    if placed.is_manual:
+        return "a reassignment by a user is under way: wait for its end, or cancel it"
+    if placed.view.leader == NO_BROKER:
+        holders = _either(placed.view.isr or placed.start)
+        return f"there is no leader to copy from: start broker {holders}, or delete the topic"
+    return None
+
+
+def _target(layout: Layout, placed: Placed, old: int, of_topic: Counter[int]) -> int | str:
+    """Return the broker that takes a replica, or why there is none."""
+    staying = tuple(id for id in placed.planned if id not in layout.vacating)
+    mates = {
+        id: layout.rack_mates(staying, id, without=old)
+        for id in layout.uncordoned
+        if id not in placed.planned
+    }
+    if not mates:
+        factor, brokers = len(placed.planned), len({*staying, *layout.uncordoned})
+        return (
+            f"{factor} replica(s) need as many brokers, and {brokers} can hold them: add or uncordon a broker, or lower "
+            "the replication factor"
+        )
+    # A rebuild takes any rack. A removal waits for a broker that keeps the spread, if the cluster has one.
+    mates_max = max(min(mates.values()), layout.rack_mates(placed.planned, old, without=old))
+    fitting = [id for id, count in mates.items() if count <= mates_max or old in layout.aims.gone]
+    running = [id for id in fitting if id in layout.open]
+    if not running:
+        return f"no broker that could take the replica is running: start broker {_either(fitting)}"
+    roomy = [id for id in running if layout.has_room(placed, id)]
+    if not roomy:
+        return (
+            f"the disk of broker {_either(running)} would be over {layout.aims.disk_percent_max}% full: free some space, "
+            "or raise kbroker.move.disk.percent.max"
+        )
+    return min(roomy, key=lambda id: (mates[id], of_topic[id], layout.counts[id]))
+
+
+def _either(brokers: tuple[int, ...] | list[int]) -> str:
+    return " or ".join(map(str, brokers))
+
+
+# -- balance
+
+
+def _may_balance(layout: Layout, placed: Placed) -> bool:
+    return not (
+        placed.is_manual
+        or placed.view.leader == NO_BROKER
+        or placed.topic.name in layout.aims.excluded_topics
+    )
+
+
+def _spread_over_racks(layout: Layout) -> Work[None]:
+    if len({layout.racks[id] for id in layout.staying}) < 2:
+        return
+    pace = Pace()
+    for placed in layout.partitions:
+        while _may_balance(layout, placed) and (better := _better_rack(layout, placed)):
+            layout.replace(placed, *better)
+        if pace.over(2 + 2 * len(layout.open)):
+            yield None
+
+
+def _better_rack(layout: Layout, placed: Placed) -> tuple[int, int] | None:
+    """Return a replica and a broker whose rack has at least two replicas less; None without such a pair."""
+    racks, counts = layout.racks, layout.counts
+    in_rack = Counter(racks.get(id) for id in placed.planned)
+    if len(in_rack) == len(placed.planned):
+        return None
+    old = max(placed.planned, key=lambda id: (in_rack[racks.get(id)], counts[id]))
+    takers = [
+        id
+        for id in layout.open
+        if in_rack[racks[id]] <= in_rack[racks.get(old)] - 2
+        and id not in placed.planned
+        and layout.has_room(placed, id)
+    ]
+    return (old, min(takers, key=lambda id: (in_rack[racks[id]], counts[id]))) if takers else None
+
+
+class _Replicas:
+    """Replicas as a `Load`. A shift never worsens the spread over racks."""
+
+    def __init__(self, layout: Layout) -> None:
+        self._layout = layout
+
+    def bearers(self, placed: Placed) -> tuple[int, ...]:
+        return placed.planned
+
+    def may_shift(self, placed: Placed, giver: int, taker: int) -> bool:
+        layout, replicas = self._layout, placed.planned
+        if taker in replicas or not _may_balance(layout, placed) or not layout.has_room(placed, taker):
+            return False
+        return layout.racks[giver] == layout.racks[taker] or (
+            layout.rack_mates(replicas, taker, without=giver)
+            <= layout.rack_mates(replicas, giver, without=giver)
+        )
+
+    def shift(self, placed: Placed, giver: int, taker: int) -> None:
+        self._layout.replace(placed, giver, taker)
+
+
+class _Leaders:
+    """Preferred leaders as a `Load`. A shift changes only the order of the replicas."""
+
+    def __init__(self, layout: Layout) -> None:
+        self._layout = layout
+
+    def bearers(self, placed: Placed) -> tuple[int, ...]:
+        return placed.planned[:1]
+
+    def may_shift(self, placed: Placed, giver: int, taker: int) -> bool:
+        return taker in placed.planned and _may_balance(self._layout, placed)
+
+    def shift(self, placed: Placed, giver: int, taker: int) -> None:
+        self._layout.plan(placed, (taker, *[id for id in placed.planned if id != taker]))

@@ -1,0 +1,132 @@
+"""`Policy`: one controller's decisions about moves: what to aim at, and the next command or warning. Pure, in slices."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Mapping
+from uuid import UUID
+
+from kbroker.cluster import commands as c
+from kbroker.cluster.controller import Decision
+from kbroker.cluster.moves.absences import AWAY_SECONDS, Absences
+from kbroker.cluster.moves.layout import Aims, Usage
+from kbroker.cluster.moves.outlook import Outlook, Stalls, outlook_of
+from kbroker.cluster.moves.planner import plan
+from kbroker.cluster.moves.steps import MOVES_PER_COMMAND_MAX, next_steps
+from kbroker.cluster.state import ClusterState
+from kbroker.cluster.weak_topics import some
+from kbroker.config import Settings
+from kbroker.cooperative import Pace, Work
+
+# Returns the partitions that their preferred leaders could lead, and do not.
+Elections = Callable[[], Work[list[tuple[UUID, int]]]]
+
+
+class Policy:
+    """Lives for as long as its broker is the controller. A round is `survey`, and `decide` if that finds work."""
+
+    def __init__(self, state: ClusterState, settings: Settings, elections: Elections) -> None:
+        self._state = state
+        self._settings = settings
+        self._elections = elections
+        self.absences = Absences(state)
+        self.stalls = Stalls()
+        self._holders: set[int] = set()  # brokers with replicas, at the last survey
+        self._has_moves = False  # of the controller, at the last survey
+        self._told: set[str] = set()  # obstacles that a warning has named
+
+    def survey(self, now: float) -> Work[None]:
+        """Find the brokers that hold replicas, and whether the controller's moves are under way."""
+        holders: set[int] = set()
+        has_moves, pace = False, Pace()
+        for topic in list(self._state.topics.values()):
+            for view in topic.partitions:
+                holders.update(view.replicas)
+                has_moves = has_moves or view.is_moved_by_plan
+                if pace.over():
+                    yield None
+        self._holders, self._has_moves = holders, has_moves
+        self.absences.update(holders, now)
+
+    def has_work(self, now: float) -> bool:
+        """Tell whether a plan is needed."""
+        intents = self._state.intents
+        vacating = self._overdue(now).union(intents.leaving)
+        return intents.balancing or self._has_moves or not vacating.isdisjoint(self._holders)
+
+    def aims(self, now: float, *, balance: bool = False, leaving: Iterable[int] = ()) -> Aims:
+        """Return the present aims, with these further ones."""
+        intents, settings = self._state.intents, self._settings
+        return Aims(
+            balance=balance or intents.balancing,
+            leaving=frozenset((*leaving, *intents.leaving)),
+            gone=frozenset() if self.absences.are_too_many else self._overdue(now),
+            away=self.absences.longer_than(AWAY_SECONDS, now),
+            excluded_topics=frozenset(settings.kbroker_balance_excluded_topics),
+            disk_percent_max=settings.kbroker_move_disk_percent_max,
+        )
+
+    def _overdue(self, now: float) -> frozenset[int]:
+        after_ms = self._settings.kbroker_rebuild_after_ms
+        return frozenset() if after_ms < 0 else self.absences.longer_than(after_ms / 1000, now)
+
+    def finished_removal(self, connected: Container[int], now: float) -> Decision | None:
+        """Unregister a leaving broker that is empty and has stopped. One that starts or stops has a link yet."""
+        away = self.absences.longer_than(AWAY_SECONDS, now)
+        for id in self._state.intents.leaving:
+            broker = self._state.brokers[id]
+            if (broker.stopping or id in away) and id not in connected and id not in self._holders:
+                return Decision(c.FinishRemoval(id, broker.epoch), "broker removed", {"broker": id})
+        return None
+
+    def decide(self, usage: Mapping[int, Usage], now: float) -> Work[list[Decision]]:
+        """Plan, and return the new warnings, and then at most one command."""
+        intents, aims = self._state.intents, self.aims(now)
+        planned = yield from plan(self._state, aims, usage)
+        steps = yield from next_steps(planned.layout)
+        yield from self.stalls.observe(planned.layout, now)
+        outlook = yield from outlook_of(planned, self.stalls.names)
+        if intents != self._state.intents:
+            return []
+        decisions = self._warnings(outlook, now)
+        if steps.moves:
+            decisions.append(
+                Decision(
+                    c.MoveReplicas(steps.moves), "replicas are moved", _facts(aims, steps.moves, outlook)
+                )
+            )
+        elif aims.balance and steps.is_done and not planned.awaited:
+            decisions.append((yield from self._end_of_balance(intents.balances_begun)))
+        return decisions
+
+    def _end_of_balance(self, number: int) -> Work[Decision]:
+        if found := (yield from self._elections())[:MOVES_PER_COMMAND_MAX]:
+            return Decision(c.ElectLeaders(found), "preferred leaders elected", {"partitions": len(found)})
+        return Decision(c.EndBalance(number), "cluster balanced", {})
+
+    def obstacles(self, outlook: Outlook, now: float) -> dict[str, list[str]]:
+        """Return an outlook's obstacles, and why no rebuild is planned."""
+        withheld = sorted(self._overdue(now) & self._holders) if self.absences.are_too_many else []
+        reason = "the replicas of broker {} are not rebuilt while half of the brokers are down"
+        return {reason.format(id): [] for id in withheld} | outlook.obstacles
+
+    def _warnings(self, outlook: Outlook, now: float) -> list[Decision]:
+        obstacles, told = self.obstacles(outlook, now), self._told
+        self._told = set(obstacles)
+        return [
+            Decision(
+                None, "replicas cannot be moved", {"why": why, "partitions": some(names) or "-"}, warning=True
+            )
+            for why, names in obstacles.items()
+            if why not in told
+        ]
+
+
+def _facts(aims: Aims, moves: list[c.PlannedMove], outlook: Outlook) -> dict[str, object]:
+    causes = [f"broker {id} is gone" for id in sorted(aims.gone) if outlook.replicas[id]]
+    causes += [f"broker {id} leaves" for id in sorted(aims.leaving) if outlook.replicas[id]]
+    causes += ["balance"] * aims.balance
+    return {
+        "why": ", ".join(causes) or "earlier moves are taken back",
+        "partitions": len(moves),
+        "bytes_left": sum(each.bytes_left for each in outlook.left),
+    }

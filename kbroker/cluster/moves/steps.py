@@ -1,0 +1,100 @@
+"""Choose the moves that begin now, out of a plan: one replica of a partition at a time, and a few for each broker. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import NamedTuple
+
+from kbroker.cluster.commands import PlannedMove
+from kbroker.cluster.moves.layout import Layout, Placed
+from kbroker.cooperative import Pace, Work
+
+# Partitions in one command. Each broker changes its roles for all of them without a pause. The rest waits.
+MOVES_PER_COMMAND_MAX = 200
+# A broker takes a further replica while it copies fewer than the first number, or while all are small. So large
+# partitions end one after the other and free their old disks, and thousands of small ones do not take a round each.
+INCOMING_LARGE_MAX = 2
+INCOMING_SMALL_MAX = 100
+INCOMING_SMALL_BYTES_MAX = 64 << 20
+
+
+class Steps(NamedTuple):
+    """The moves to propose, and whether the plan is carried out."""
+
+    moves: list[PlannedMove]
+    is_done: bool
+
+
+def next_steps(layout: Layout) -> Work[Steps]:
+    """Return the next moves. Preferred leaders change last, when no replica is left to move."""
+    pace, incoming = Pace(), _Incoming()
+    queues: tuple[list[Placed], ...] = ([], [], [], [], [])
+    misdirected, rebuilds, removals, others, reorders = queues
+    under_way = False
+    for placed in layout.partitions:
+        if placed.is_moving:
+            under_way = under_way or not placed.is_manual
+            for id in placed.view.adding:
+                incoming.add(id, layout.bytes_missing(placed, id))
+        elif placed.is_misdirected:
+            misdirected.append(placed)
+        elif placed.planned != placed.start:
+            old = set(placed.start).difference(placed.planned)
+            queue = rebuilds if old & layout.aims.gone else removals if old & layout.aims.leaving else others
+            (queue if old else reorders).append(placed)
+        if pace.over(2):
+            yield None
+    copies = misdirected + rebuilds + removals + others
+    moves: list[PlannedMove] = []
+    for placed in copies if copies or under_way else reorders:
+        target = _step(layout, placed, incoming)
+        move = placed.view.reassignment
+        if target != (placed.start if move is None else move.target):
+            moves.append(PlannedMove(placed.topic.id, placed.index, placed.version, target))
+        if len(moves) == MOVES_PER_COMMAND_MAX:
+            break
+        if pace.over(10):
+            yield None
+    return Steps(moves, is_done=not (under_way or any(queues)))
+
+
+def waits_for_replicas(layout: Layout, placed: Placed) -> bool:
+    """Tell whether a partition's move is only for the balance, and the partition is not healthy enough for that."""
+    view = placed.view
+    is_urgent = any(id in layout.vacating and id not in placed.planned for id in placed.start)
+    in_sync = set(layout.state.shown_isr(view))
+    return not is_urgent and (view.condition is not None or not in_sync.issuperset(placed.start))
+
+
+def _step(layout: Layout, placed: Placed, incoming: _Incoming) -> tuple[int, ...]:
+    """Return a partition's replicas after its next move; `start` if it has to wait."""
+    start = placed.start
+    if waits_for_replicas(layout, placed):
+        return start
+    leaving = [id for id in start if id not in placed.planned]
+    if not leaving:
+        return start if placed.is_misdirected else placed.planned
+    old = min(leaving, key=lambda id: (id not in layout.aims.gone, id not in layout.aims.leaving))
+    mates = {id: layout.rack_mates(start, id, without=old) for id in placed.planned if id not in start}
+    for new, count in mates.items():
+        if count == min(mates.values()) and incoming.admits(new, placed.size_bytes):
+            incoming.add(new, placed.size_bytes)
+            return tuple(new if id == old else id for id in start)
+    return start
+
+
+class _Incoming:
+    """The replicas that each broker is copying."""
+
+    def __init__(self) -> None:
+        self._counts: Counter[int] = Counter()
+        self._bytes: Counter[int] = Counter()
+
+    def admits(self, broker: int, size_bytes: int) -> bool:
+        count = self._counts[broker]
+        is_small = self._bytes[broker] + size_bytes <= INCOMING_SMALL_BYTES_MAX
+        return count < (INCOMING_SMALL_MAX if is_small else INCOMING_LARGE_MAX)
+
+    def add(self, broker: int, size_bytes: int) -> None:
+        self._counts[broker] += 1
+        self._bytes[broker] += size_bytes

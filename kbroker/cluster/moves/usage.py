@@ -1,0 +1,108 @@
+"""`UsageExchange`: the controller asks brokers for their disks and the sizes of their replicas, only while it plans."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from kbroker.cluster.moves.layout import Usage
+from kbroker.cluster.peers import Channel, Peers
+from kbroker.cooperative import RoundRobin, Work
+from kbroker.errors import ProtocolError
+from kbroker.model import BrokerId
+from kbroker.seams import Clock, Timer
+
+# Longest wait for all answers. A broker that is later takes no replicas in that round.
+ANSWER_SECONDS_MAX = 5.0
+
+Collected = Callable[[dict[int, Usage]], None]
+
+
+class UsageQuestion(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """The controller's request."""
+
+    number: int
+
+
+class UsageAnswer(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """A broker's reply; None if it cannot read its disk."""
+
+    number: int
+    usage: Usage | None
+
+
+_decoder: msgspec.msgpack.Decoder[UsageQuestion | UsageAnswer] = msgspec.msgpack.Decoder(
+    UsageQuestion | UsageAnswer
+)
+
+
+class UsageExchange:
+    """Both ends of the USAGE channel. Used from the feature level MOVES on."""
+
+    def __init__(
+        self, peers: Peers, clock: Clock, work: RoundRobin, measure: Callable[[], Work[Usage | None]]
+    ) -> None:
+        self._peers = peers
+        self._clock = clock
+        self._work = work
+        self._measure = measure
+        self._number = 0
+        self._awaited: set[int] = set()
+        self._answers: dict[int, Usage] = {}
+        self._waiting: list[Collected] = []
+        self._timer: Timer | None = None
+        peers.on_message(Channel.USAGE, self._received)
+        peers.on_disconnected(self._settled)
+
+    def collect(self, brokers: Iterable[int], done: Collected) -> None:
+        """Call `done` with the usage of those brokers that answer in time. Joins a collection that is under way."""
+        self._waiting.append(done)
+        if len(self._waiting) > 1:
+            return
+        self._number += 1
+        peers, question = self._peers, msgspec.msgpack.encode(UsageQuestion(self._number))
+        others = [id for id in brokers if id != peers.node_id]
+        self._awaited = {
+            peers.node_id,
+            *(id for id in others if peers.send(BrokerId(id), Channel.USAGE, question)),
+        }
+        self._timer = self._clock.call_at(self._clock.monotonic() + ANSWER_SECONDS_MAX, self._finish)
+        self._work.add_last(self._answer(peers.node_id, self._number))
+
+    def _received(self, sender: BrokerId, payload: bytes) -> None:
+        try:
+            message = _decoder.decode(payload)
+        except msgspec.MsgspecError as error:
+            raise ProtocolError(f"not a message about disk usage: {error}") from None
+        if isinstance(message, UsageQuestion):
+            self._work.add_last(self._answer(sender, message.number))
+        else:
+            self._take(sender, message)
+
+    def _answer(self, to: BrokerId, number: int) -> Work[None]:
+        answer = UsageAnswer(number, (yield from self._measure()))
+        if to == self._peers.node_id:
+            self._take(to, answer)
+        else:
+            self._peers.send(to, Channel.USAGE, msgspec.msgpack.encode(answer))
+
+    def _take(self, sender: BrokerId, answer: UsageAnswer) -> None:
+        if answer.number == self._number and sender in self._awaited:
+            if answer.usage is not None:
+                self._answers[sender] = answer.usage
+            self._settled(sender)
+
+    def _settled(self, broker: BrokerId) -> None:
+        if broker in self._awaited:
+            self._awaited.remove(broker)
+            if not self._awaited:
+                self._finish()
+
+    def _finish(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        waiting, answers = self._waiting, self._answers
+        self._waiting, self._answers, self._awaited = [], {}, set()
+        for done in waiting:
+            done(answers)

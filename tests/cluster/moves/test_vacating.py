@@ -1,0 +1,233 @@
+"""Removals of brokers and rebuilds of gone ones, on the cluster's state alone."""
+
+import pytest
+
+from kbroker.cluster import commands as c
+from kbroker.cluster.moves.absences import AWAY_SECONDS
+from kbroker.cluster.moves.outlook import STALLED_SECONDS
+from kbroker.cluster.placement import place_in
+from kbroker.cluster.upkeep import Upkeep
+from kbroker.cluster.voters import Voters
+from kbroker.config.alter import SET, ConfigOp
+from kbroker.config.options import ResourceType
+from kbroker.errors import ErrorCode, KafkaError
+from tests.support.moves import DISK_BYTES, Stage
+
+REBUILD_SECONDS = 15 * 60
+
+
+def leaving(*brokers, replicas=((3, 0, 1),), **options):
+    stage = Stage(**options)
+    stage.create("t", replicas)
+    stage.apply(c.SetLeaving(brokers, leaving=True))
+    return stage
+
+
+def after(stage, seconds):
+    stage.round()
+    stage.now += seconds
+    return stage.round()
+
+
+def test_two_leaving_brokers_are_emptied_one_replica_of_a_partition_at_a_time():
+    stage = leaving(3, 4, replicas=[(3, 4, 0), (1, 2, 3)])
+
+    stage.round()
+    assert [1, 1] == [len(each.adding) for _, _, each in stage.moving()]
+    stage.settle()
+
+    assert ({0: 2, 1: 2, 2: 2}, 3) == (stage.counts(), stage.copies)
+
+
+def test_a_removal_keeps_the_spread_over_racks_and_waits_for_the_broker_that_does():
+    stage = leaving(3, racks="abbcc")
+    stage.fence(4)
+
+    assert not stage.round()
+    assert ["no broker that could take the replica is running: start broker 4"] == stage.warnings
+    stage.unfence(4)
+    stage.settle()
+    assert [(4, 0, 1)] == stage.replicas()
+
+
+def test_the_last_broker_of_a_rack_can_be_removed():
+    stage = leaving(3, racks="abbc")
+
+    stage.settle()
+
+    assert [(2, 0, 1)] == stage.replicas()
+
+
+@pytest.mark.parametrize(
+    "replicas, fault, words",
+    [
+        ((0, 1, 2, 3, 4), lambda stage: None, "5 replica(s) need as many brokers, and 4 can hold them"),
+        ((3,), lambda stage: stage.fence(3), "no leader to copy from: start broker 3"),
+        ((0, 1, 2, 3), lambda stage: stage.restart(4, cordoned=True), "uncordon a broker"),
+        ((0, 1, 2, 3), lambda stage: stage.free_bytes.update({4: DISK_BYTES // 5 + 999}), "over 80% full"),
+    ],
+)
+def test_a_replica_that_has_nowhere_to_go_stays_and_is_warned_of_once(replicas, fault, words):
+    stage = leaving(3, replicas=[replicas])
+    stage.size_bytes = 1000
+    fault(stage)
+
+    assert not after(stage, 1)
+
+    assert [True] == [words in each for each in stage.warnings]
+
+
+def test_a_move_to_a_broker_that_stays_away_gets_another_target():
+    stage = leaving(3)
+    stage.round()
+    [(_, _, partition)] = stage.moving()
+    [first] = partition.adding
+    stage.fence(first)
+
+    assert not after(stage, AWAY_SECONDS - 1)
+    assert f"broker {first}, which takes the replica, is down" in stage.warnings
+    assert after(stage, 1)
+    stage.settle()
+
+    assert [(6 - first, 0, 1)] == stage.replicas()
+
+
+def test_a_move_that_copies_nothing_says_so():
+    stage = leaving(3)
+    stage.size_bytes = 1000
+    stage.round()
+
+    after(stage, STALLED_SECONDS - 1)
+    assert [] == stage.warnings
+    after(stage, 1)
+
+    assert [True] == ["has copied nothing for 60 s" in each for each in stage.warnings]
+
+
+def test_a_cancelled_removal_takes_its_moves_back():
+    stage = leaving(3)
+    stage.round()
+
+    stage.apply(c.SetLeaving([3], leaving=False))
+    stage.round()
+
+    assert [(3, 0, 1)] == stage.replicas()
+
+
+def test_a_move_is_not_taken_back_after_its_only_source_has_lost_its_disk():
+    """Found by a random run: the new replica was deleted, although it had the last copy of the records."""
+    stage = leaving(3, replicas=[(3,)])
+    stage.round()
+    stage.restart(3, directory=7)
+
+    stage.apply(c.SetLeaving([3], leaving=False))
+
+    assert not stage.round()
+    assert [(0, 3)] == stage.replicas()
+
+
+def test_a_leaving_broker_is_unregistered_only_when_it_is_empty_and_has_stopped():
+    stage = leaving(3)
+    stage.fence(3, stopping=True)
+    stage.round()
+    assert None is stage.policy.finished_removal([], stage.now)
+    assert False is stage.apply(c.FinishRemoval(3, stage.epoch(3)))
+
+    stage.restart(3)
+    stage.settle()
+    assert None is stage.policy.finished_removal([], stage.now)
+    stage.fence(3, stopping=True)
+    assert None is stage.policy.finished_removal([3], stage.now)
+    stage.apply(stage.policy.finished_removal([], stage.now).command)
+
+    assert ([0, 1, 2, 4], ()) == (list(stage.state.brokers), stage.state.intents.leaving)
+
+
+def test_a_move_that_was_planned_on_an_older_state_is_refused():
+    stage = leaving(3)
+    topic = stage.state.topics["t"]
+    moves = [c.PlannedMove(topic.id, 0, stage.partition.version, (2, 0, 1))]
+    stage.apply(c.Reassign([c.NewReplicas(topic.id, 0, (4, 0, 1))]))
+
+    [error] = stage.apply(c.MoveReplicas(moves))
+
+    assert (ErrorCode.INVALID_UPDATE_VERSION, (4,)) == (error.code, stage.partition.adding)
+
+
+def test_new_topics_avoid_cordoned_and_leaving_brokers_until_the_cordon_is_lifted():
+    stage = leaving(3)
+    stage.restart(4, cordoned=True)
+
+    assert {0, 1, 2} == set().union(*place_in(stage.state, partitions=9, replication_factor=2, start=0))
+    with pytest.raises(KafkaError, match="only 3 broker"):
+        place_in(stage.state, partitions=1, replication_factor=4, start=0)
+    stage.apply(
+        c.AlterConfigs([c.ConfigChange(ResourceType.BROKER, "4", [ConfigOp("cordoned.log.dirs", SET, "")])])
+    )
+    assert [(0, 1, 2, 4)] == place_in(stage.state, partitions=1, replication_factor=4, start=0)
+
+
+def test_an_internal_topic_gets_its_further_replicas_on_brokers_that_take_them():
+    stage = leaving(1, 2)
+    stage.create("__consumer_offsets", [(0,)])
+
+    stage.apply(Upkeep(stage.state, stage.settings, voters=Voters([0]), now=0).decide(0).command)
+
+    assert {0, 3, 4} == set(stage.replicas("__consumer_offsets")[0])
+
+
+# -- rebuilds
+
+
+def test_replicas_of_a_gone_broker_are_rebuilt_after_fifteen_minutes_of_one_controller():
+    stage = leaving()
+    stage.fence(3)
+
+    assert not after(stage, REBUILD_SECONDS - 1)
+    stage.replace_controller()
+    assert not after(stage, REBUILD_SECONDS - 1)
+    assert after(stage, 1)
+    stage.replace_controller()
+    stage.settle()
+
+    assert [(2, 0, 1)] == stage.replicas()
+    assert 3 in stage.state.brokers
+
+
+def test_a_rebuild_ends_when_the_broker_returns():
+    stage = leaving()
+    stage.fence(3)
+    assert after(stage, REBUILD_SECONDS)
+
+    stage.restart(3)
+    stage.round()
+
+    assert [(3, 0, 1)] == stage.replicas()
+
+
+def test_replicas_of_unregistered_brokers_are_rebuilt():
+    stage = leaving(replicas=[(0, 3, 4)])
+    stage.fence(3, 4)
+    for id in 3, 4:
+        stage.apply(c.UnregisterBroker(id))
+
+    assert after(stage, REBUILD_SECONDS)
+    stage.settle()
+
+    assert {0, 1, 2} == set(stage.partition.replicas)
+
+
+def test_an_option_ends_rebuilds():
+    stage = leaving(options={"kbroker.rebuild.after.ms": "-1"})
+    stage.fence(3)
+
+    assert not after(stage, 100 * REBUILD_SECONDS)
+
+
+def test_nothing_is_rebuilt_while_half_of_the_brokers_are_down():
+    stage = leaving(racks=[None] * 6)
+    stage.fence(3, 4, 5)
+
+    assert not after(stage, REBUILD_SECONDS)
+
+    assert ["the replicas of broker 3 are not rebuilt while half of the brokers are down"] == stage.warnings
