@@ -42,7 +42,9 @@ VERBS = {
         "List, describe and abort transactions, and find those that hang.",
     ),
     "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics and brokers."),
-    "cluster": Verb("kbroker.cli.cluster", "cluster", "Show a cluster's state, and elect leaders."),
+    "cluster": Verb(
+        "kbroker.cli.cluster", "cluster", "Show a cluster's state, balance it, remove brokers, elect leaders."
+    ),
     "user": Verb(
         "kbroker.cli.user", "user", "Create, list and delete SCRAM users, and change their passwords."
     ),

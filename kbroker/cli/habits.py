@@ -90,6 +90,8 @@ _SUBVERBS = {
     **dict.fromkeys(("show", "info", "get"), ("describe", "get", "status")),
     **dict.fromkeys(("health", "describe", "list", "brokers", "partitions"), ("status",)),
     **dict.fromkeys(("trim", "trim-prefix", "truncate", "purge"), ("delete-records",)),
+    **dict.fromkeys(("decommission", "drain", "unregister", "delete"), ("remove",)),
+    **dict.fromkeys(("rebalance", "reassign"), ("balance",)),
     **dict.fromkeys(("du", "logdirs"), ("size", "status")),
     **dict.fromkeys(("add-partitions", "alter-config"), ("alter",)),
     **dict.fromkeys(("rm", "remove", "drop"), ("delete",)),

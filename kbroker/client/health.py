@@ -48,7 +48,7 @@ class BrokerHealth(NamedTuple):
     id: int
     address: str | None
     rack: str | None
-    state: str  # serving, cordoned, silent or down
+    state: str  # serving, cordoned, leaving, silent or down
     voter: bool | None
     replicas: int
     leaders: int
@@ -118,6 +118,8 @@ class Health:
     def _state(self, id: int) -> str:
         if id not in self._up:
             return "silent" if id in self._survey.silent else "down"
+        if id in self._survey.plan.leaving:
+            return "leaving"
         disk = self._survey.disks.get(id)
         return "cordoned" if disk is not None and disk.cordoned else "serving"
 

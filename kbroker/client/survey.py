@@ -27,7 +27,12 @@ from kbroker.protocol.messages.cluster import (
 )
 from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
-from kbroker.protocol.messages.own import DescribeRefusalsRequest, Refusal
+from kbroker.protocol.messages.own import (
+    DescribeMovesRequest,
+    DescribeMovesResponse,
+    DescribeRefusalsRequest,
+    Refusal,
+)
 
 # A broker that knows no controller is asked again after this time: an election may be under way.
 ELECTION_SECONDS = 3.0
@@ -70,10 +75,11 @@ class Survey:
     refusals: Mapping[Place, Refusal] = field(default_factory=dict)
     disks: Mapping[int, DiskUse] = field(default_factory=dict)
     moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
+    plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)  # the controller's
 
 
-async def survey(cluster: Cluster) -> Survey:
-    """Ask all brokers."""
+async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
+    """Ask all brokers. `with_plan`: also the controller, for the moves that it has yet to make."""
     await cluster.metadata([])
     # at the same time, so that a silent broker and a missing controller cost one wait
     quorum, disks = await asyncio.gather(_quorum(cluster), disk_use(cluster, or_nothing=True))
@@ -82,6 +88,9 @@ async def survey(cluster: Cluster) -> Survey:
         each.node_id: Member(Address(each.host, each.port), each.rack, False) for each in answer.brokers
     }
     refusals = await cluster.ask_each(members, lambda node: _refusals(cluster, node))
+    can_catch_up = quorum.has_majority and quorum.leader not in cluster.silent
+    moves = await _moves(cluster) if can_catch_up else None
+    plan = await _plan(cluster, quorum.leader) if with_plan and moves is not None else None
     return Survey(
         members=dict(sorted((await _fenced(cluster) | members).items())),
         topics=sorted(answer.topics, key=lambda topic: topic.name or ""),
@@ -90,7 +99,8 @@ async def survey(cluster: Cluster) -> Survey:
         min_in_sync=await _min_in_sync(cluster, [topic.name or "" for topic in answer.topics]),
         refusals={(each.topic, each.partition): each for some in refusals.values() for each in some},
         disks=disks,
-        moves=await _moves(cluster) if _can_catch_up(quorum, cluster) else {},
+        moves=moves or {},
+        plan=plan or DescribeMovesResponse(),
     )
 
 
@@ -147,17 +157,24 @@ async def _min_in_sync(cluster: Cluster, topics: list[str]) -> dict[str, MinInSy
     }
 
 
-def _can_catch_up(quorum: Quorum, cluster: Cluster) -> bool:
-    """Tell whether a request that needs the controller would be answered without a wait."""
-    return quorum.has_majority and quorum.leader not in cluster.silent
-
-
-async def _moves(cluster: Cluster) -> dict[Place, OngoingPartitionReassignment]:
+async def _moves(cluster: Cluster) -> dict[Place, OngoingPartitionReassignment] | None:
     connection = await cluster.any()
     if not connection.offers(ListPartitionReassignmentsRequest):
         return {}
     try:
         answer = await connection.ask(ListPartitionReassignmentsRequest(), within=cluster.short_wait_seconds)
     except Silent:  # the majority was lost a moment ago
-        return {}
+        return None
     return {(topic.name, each.partition_index): each for topic in answer.topics for each in topic.partitions}
+
+
+async def _plan(cluster: Cluster, controller: int | None) -> DescribeMovesResponse | None:
+    async def ask(node: int) -> DescribeMovesResponse | None:
+        connection = await cluster.broker(node)
+        if not connection.offers(DescribeMovesRequest):
+            return None
+        answer: DescribeMovesResponse = await connection.ask(DescribeMovesRequest())
+        return None if answer.error_code else answer
+
+    answers = await cluster.ask_each([node for node in cluster.brokers if node == controller], ask)
+    return next(iter(answers.values()), None)

@@ -212,6 +212,8 @@ APIS: dict[int, Api] = {
 # APIs that Kafka does not have. ApiVersions names them only to kbroker's command line.
 OWN_APIS: dict[int, Api] = {
     27500: _api("handlers.refusals.handle_describe_refusals", 0, 0, on_cluster(Op.DESCRIBE)),
+    27501: _api("handlers.moves.handle_describe_moves", 0, 0, on_cluster(Op.DESCRIBE)),
+    27502: _api("handlers.moves.handle_alter_moves", 0, 0, on_cluster(Op.ALTER, audited=True)),
 }
 
 

@@ -11,7 +11,7 @@ from kbroker.protocol.messages import configs, groups, quotas, security
 from kbroker.protocol.messages.fetch import FetchRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.security.acls import ANY, MATCH, Pattern
-from kbroker.server.apis import APIS
+from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.authorization import authorizer
 from kbroker.server.authorization.changes import CHANGES
 from kbroker.server.handlers.acls import ACLS_PER_REQUEST_MAX
@@ -238,7 +238,7 @@ def test_a_request_creates_and_deletes_ten_thousand_acls_at_most(stage):
 
 
 def test_every_api_that_is_declared_as_audited_lists_its_changes():
-    assert {key for key, api in APIS.items() if api.needs.audited} == set(CHANGES)
+    assert {key for key, api in (APIS | OWN_APIS).items() if api.needs.audited} == set(CHANGES)
 
 
 def test_a_denial_is_one_line_and_is_counted_but_a_listing_is_none(stage):

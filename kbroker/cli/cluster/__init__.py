@@ -5,9 +5,10 @@ from __future__ import annotations
 import click
 
 from kbroker.cli.cluster.leaders import elect_leaders
+from kbroker.cli.cluster.moves import balance, remove
 from kbroker.cli.cluster.status import status
 
 
-@click.group(commands=[status, elect_leaders])
+@click.group(commands=[status, balance, remove, elect_leaders])
 def cluster() -> None:
-    """Show a cluster's state, and elect leaders."""
+    """Show a cluster's state, balance it, remove brokers, elect leaders."""

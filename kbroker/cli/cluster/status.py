@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kbroker.cli.cluster.plans import summary
 from kbroker.cli.common import Failure, Session, name_silent_brokers, remote
 from kbroker.cli.output import heading, on_terminal, size_cell, table
 
@@ -28,7 +29,7 @@ async def status(session: Session) -> None:
     from kbroker.client.survey import survey
 
     async with session.cluster() as cluster:
-        found = await survey(cluster)
+        found = await survey(cluster, with_plan=True)
     name_silent_brokers(cluster)
     health, quorum = Health(found), found.quorum
     suffering = [each for each in health.partitions if each.condition != Condition.HEALTHY]
@@ -45,6 +46,7 @@ async def status(session: Session) -> None:
         "partitions": [each._asdict() for each in suffering],
         "fragile_topics": health.fragile_topics,
         "moves": _moves(found),
+        "plan": summary(found.plan),
     }
     if session.json:
         session.document(document)
@@ -118,6 +120,15 @@ def _show(document: dict[str, Any], brokers: Sequence[BrokerHealth]) -> None:
         ],
         rows_max=ROWS_MAX,
     )
+    plan = document["plan"]
+    if plan["balancing"] or plan["leaving"] or plan["partitions_left"]:
+        row = (plan["balancing"], plan["leaving"], plan["partitions_left"], size_cell(plan["bytes_left"]))
+        _section("plan", ["balancing", "leaving", ">partitions to move", ">left"], [row])
+    _section(
+        "stuck",
+        ["reason", ">partitions stuck", "such as"],
+        [tuple(each.values()) for each in plan["obstacles"]],
+    )
 
 
 def _section(
@@ -127,7 +138,7 @@ def _section(
     if not on_terminal():
         table(["kind", *columns], [(kind, *row) for row in rows])
     elif rows:
-        table(columns, rows[:rows_max], folding=("reason",))
+        table(columns, rows[:rows_max], folding=("reason", "such as"))
         if rows_max is not None and len(rows) > rows_max:
             heading(f"and {len(rows) - rows_max} more; a pipe or -o json gets all")
         click.echo()

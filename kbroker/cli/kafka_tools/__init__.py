@@ -58,7 +58,9 @@ REPLACEMENTS = {
     "kafka-metadata-shell": "use `kafka-topics --describe` and `kafka-configs --describe`",
     "kafka-mirror-maker": _FROM_KAFKA,
     "kafka-producer-perf-test": _FROM_KAFKA,
-    "kafka-reassign-partitions": f"use `kbroker topic alter --replication-factor`, or {_FROM_KAFKA}",
+    "kafka-reassign-partitions": (
+        f"use `kbroker cluster balance`, `cluster remove` or `topic alter --replication-factor`, or {_FROM_KAFKA}"
+    ),
     "kafka-replica-verification": _FROM_KAFKA,
     "kafka-run-class": _FROM_KAFKA,
     "kafka-server-start": "use `kbroker start --config FILE`",

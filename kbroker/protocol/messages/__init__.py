@@ -73,6 +73,8 @@ APIS: dict[int, tuple[str, str]] = {
     74: ("configs", "ListConfigResources"),
     75: ("metadata", "DescribeTopicPartitions"),
     27500: ("own", "DescribeRefusals"),
+    27501: ("own", "DescribeMoves"),
+    27502: ("own", "AlterMoves"),
 }
 
 

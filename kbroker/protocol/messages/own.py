@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.protocol.wire import Message, Struct, array, boolean, int16, int32, string
+from kbroker.protocol.wire import INT32, STRING, Message, Struct, array, boolean, int16, int32, int64, string
 
 
 class DescribeRefusalsRequest(Message, key=27500, valid="0", flexible=0):
@@ -22,3 +22,64 @@ class DescribeRefusalsResponse(Message, key=27500, valid="0", flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()
     refusals: list[Refusal] = array(Refusal)
+
+
+class DescribeMovesRequest(Message, key=27501, valid="0", flexible=0):
+    """The controller's plan: the present one, or the one that it would have with a balance or these removals."""
+
+    balance: bool = boolean()
+    remove: list[int] = array(INT32)
+    include_moves: bool = boolean()
+
+
+class BrokerLoad(Struct):
+    broker_id: int = int32()
+    replicas: int = int32()
+    replicas_after: int = int32()
+    preferred_leaders: int = int32()
+    preferred_leaders_after: int = int32()
+
+
+class Move(Struct):
+    topic: str = string()
+    partition: int = int32()
+    replicas: list[int] = array(INT32)
+    target: list[int] = array(INT32)
+    bytes_left: int = int64()
+
+
+class Obstacle(Struct):
+    reason: str = string()
+    partition_count: int = int32()
+    partitions: list[str] = array(STRING)  # the first ones
+
+
+class DescribeMovesResponse(Message, key=27501, valid="0", flexible=0):
+    """The work that is asked for, what is left of it, and what holds it up."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)
+    balancing: bool = boolean()
+    leaving: list[int] = array(INT32)
+    partitions_left: int = int32()
+    bytes_left: int = int64()
+    brokers: list[BrokerLoad] = array(BrokerLoad)
+    moves: list[Move] = array(Move)
+    obstacles: list[Obstacle] = array(Obstacle)
+
+
+class AlterMovesRequest(Message, key=27502, valid="0", flexible=0):
+    """A balance and removals of brokers to begin, or to cancel."""
+
+    balance: bool = boolean()
+    remove: list[int] = array(INT32)
+    cancel: bool = boolean()
+
+
+class AlterMovesResponse(Message, key=27502, valid="0", flexible=0):
+    """Whether the cluster has taken the request."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)

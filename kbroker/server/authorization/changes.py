@@ -13,7 +13,7 @@ from uuid import UUID
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode
 from kbroker.model import uuid_text
-from kbroker.protocol.messages import cluster, groups, offsets, quotas, security, topics, transactions
+from kbroker.protocol.messages import cluster, groups, offsets, own, quotas, security, topics, transactions
 from kbroker.security.acl_messages import acl_of, filter_of
 
 # the type of the resource, its name, the error code, details
@@ -173,6 +173,14 @@ def _write_markers(
                 yield "TOPIC", topic.name, each.error_code, {"partition": each.partition_index, **written}
 
 
+def _alter_moves(request: own.AlterMovesRequest, response: own.AlterMovesResponse) -> Changes:
+    action = "cancel" if request.cancel else "begin"
+    if request.balance:
+        yield "CLUSTER", None, response.error_code, {"balance": action}
+    for broker in request.remove:
+        yield "BROKER", str(broker), response.error_code, {"removal": action}
+
+
 # By api key, for each API that is declared as `audited`.
 CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     19: _create_topics,
@@ -192,4 +200,5 @@ CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     51: _alter_users,
     57: _update_features,
     64: _unregister_broker,
+    27502: _alter_moves,
 }

@@ -1,0 +1,133 @@
+"""`kbroker cluster balance` and `kbroker cluster remove`: tell the controller what is wanted, and watch it work."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from kbroker.cli.cluster import plans
+from kbroker.cli.common import Failure, Session, remote
+
+if TYPE_CHECKING:
+    from kbroker.protocol.messages.own import DescribeMovesResponse
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_OPTIONS = (
+    click.option("--dry-run", is_flag=True, help="Only show the moves."),
+    click.option(
+        "--cancel", is_flag=True, help="Stop it. Moves under way are taken back; finished ones stay."
+    ),
+    click.option(
+        "--no-wait", is_flag=True, help="Return at once; kbroker cluster status shows the progress."
+    ),
+    click.option(
+        "--timeout",
+        type=click.IntRange(1, 10**9),
+        metavar="SECONDS",
+        help="End with 1 if it takes longer. The cluster goes on.",
+    ),
+)
+
+
+def _options(command: F) -> F:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@click.command()
+@_options
+@remote
+async def balance(session: Session, dry_run: bool, cancel: bool, no_wait: bool, timeout: int | None) -> None:
+    """Even out replicas and leaders over brokers and racks.
+
+    The controller does the work, throttled by kbroker.move.bytes.per.second, and goes on after Ctrl-C.
+    """
+    from kbroker.cli.cluster.waiting import wait_for_moves
+    from kbroker.client.moves import alter_moves, describe_moves
+
+    _check_options(dry_run=dry_run, cancel=cancel, no_wait=no_wait, timeout=timeout)
+    async with session.cluster() as cluster:
+        if dry_run:
+            return _show_dry_run(session, await describe_moves(cluster, balance=True, include_moves=True))
+        await alter_moves(cluster, balance=True, cancel=cancel)
+        if cancel or no_wait:
+            words = "the balance is cancelled" if cancel else "the balance has begun"
+            return session.done(words, plans.document(await describe_moves(cluster)))
+        await wait_for_moves(cluster, lambda plan: not plan.balancing, timeout)
+        # as a further balance would see it: with the disks that were too full, and what a cancellation has left
+        plan = await describe_moves(cluster, balance=True)
+    for each in plan.obstacles:
+        click.echo(plans.obstacle_line(each), err=True)
+    counts = ", ".join(f"{each.replicas} on broker {each.broker_id}" for each in plan.brokers)
+    return session.done(f"the balance has ended; replicas: {counts}", plans.document(plan))
+
+
+@click.command()
+@click.argument("brokers", nargs=-1, required=True, metavar="ID...", type=click.IntRange(0, (1 << 31) - 1))
+@_options
+@click.option("--if-exists", is_flag=True, help="It is no failure when a broker is not registered.")
+@remote
+async def remove(
+    session: Session,
+    brokers: Sequence[int],
+    dry_run: bool,
+    cancel: bool,
+    no_wait: bool,
+    timeout: int | None,
+    if_exists: bool,
+) -> None:
+    """Move all replicas off brokers, so that they can be stopped for good.
+
+    The controller does the work, and goes on after Ctrl-C. It unregisters each broker once that is empty and has stopped.
+    """
+    from kbroker.cli.cluster.waiting import wait_for_moves
+    from kbroker.client.moves import alter_moves, describe_moves
+
+    _check_options(dry_run=dry_run, cancel=cancel, no_wait=no_wait, timeout=timeout)
+    brokers = sorted(set(brokers))
+    async with session.cluster() as cluster:
+        if if_exists:
+            plan = await describe_moves(cluster)
+            brokers = [each.broker_id for each in plan.brokers if each.broker_id in brokers]
+            if not brokers:
+                return session.done("none of these brokers is registered", plans.document(plan))
+        if dry_run:
+            return _show_dry_run(session, await describe_moves(cluster, remove=brokers, include_moves=True))
+        await alter_moves(cluster, remove=brokers, cancel=cancel)
+        if cancel or no_wait:
+            plan = await describe_moves(cluster)
+            words = "stays in the cluster" if cancel else "is being emptied"
+        else:
+            plan = await wait_for_moves(cluster, partial(_are_empty, brokers), timeout)
+            words = "is empty, and is unregistered once it has stopped"
+    return session.done("\n".join(f"broker {id} {words}" for id in brokers), plans.document(plan))
+
+
+def _are_empty(brokers: Sequence[int], plan: DescribeMovesResponse) -> bool:
+    """Tell whether all are empty or unregistered. Failure if one is no longer leaving: it would get replicas again."""
+    loads = [each for each in plan.brokers if each.broker_id in brokers]
+    for each in loads:
+        if each.broker_id not in plan.leaving:
+            raise Failure(
+                f"broker {each.broker_id} stays: its removal was cancelled, or it was started again"
+            )
+    return not any(each.replicas for each in loads)
+
+
+def _check_options(*, dry_run: bool, cancel: bool, no_wait: bool, timeout: int | None) -> None:
+    if dry_run and cancel:
+        raise click.UsageError("give --dry-run or --cancel, not both")
+    if no_wait and timeout:
+        raise click.UsageError("give --no-wait or --timeout, not both")
+
+
+def _show_dry_run(session: Session, plan: DescribeMovesResponse) -> None:
+    if session.json:
+        session.document(plans.document(plan))
+    else:
+        plans.show_dry_run(plan)

@@ -1,0 +1,85 @@
+"""The controller's plan as JSON, as tables and as lines of progress. Sends no requests."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kbroker.cli.output import on_terminal, size_cell, size_text, table
+
+if TYPE_CHECKING:
+    from kbroker.protocol.messages.own import DescribeMovesResponse, Obstacle
+
+
+def summary(plan: DescribeMovesResponse) -> dict[str, Any]:
+    """Return what is asked for, what is left, and what holds it up."""
+    return {
+        "balancing": plan.balancing,
+        "leaving": plan.leaving,
+        "partitions_left": plan.partitions_left,
+        "bytes_left": plan.bytes_left,
+        "obstacles": [
+            {"reason": each.reason, "partition_count": each.partition_count, "partitions": each.partitions}
+            for each in plan.obstacles
+        ],
+    }
+
+
+def document(plan: DescribeMovesResponse) -> dict[str, Any]:
+    """Return the summary with the brokers' loads and the moves."""
+    return summary(plan) | {
+        "brokers": [
+            {
+                "id": each.broker_id,
+                "replicas": each.replicas,
+                "replicas_after": each.replicas_after,
+                "preferred_leaders": each.preferred_leaders,
+                "preferred_leaders_after": each.preferred_leaders_after,
+            }
+            for each in plan.brokers
+        ],
+        "moves": [
+            {
+                "topic": each.topic,
+                "partition": each.partition,
+                "replicas": each.replicas,
+                "target": each.target,
+                "bytes_left": each.bytes_left,
+            }
+            for each in plan.moves
+        ],
+    }
+
+
+def show_dry_run(plan: DescribeMovesResponse) -> None:
+    """Print a row for each move; for a person also the brokers' loads. Totals and obstacles go to stderr."""
+    if plan.moves:
+        table(
+            ["topic", ">partition", "from", "to", ">copies"],
+            [
+                (each.topic, each.partition, each.replicas, each.target, size_cell(each.bytes_left))
+                for each in plan.moves
+            ],
+        )
+    if on_terminal():
+        click.echo()
+        table(
+            [">broker", ">replicas", ">then", ">preferred leaders", ">then"],
+            [tuple(each.values()) for each in document(plan)["brokers"]],
+        )
+    for each in plan.obstacles:
+        click.echo(obstacle_line(each), err=True)
+    click.echo(f"nothing is changed yet; to move: {amount(plan)}", err=True)
+
+
+def amount(plan: DescribeMovesResponse) -> str:
+    """Return what is left to move."""
+    return f"{size_text(plan.bytes_left)} in {plan.partitions_left} partition(s)"
+
+
+def obstacle_line(obstacle: Obstacle) -> str:
+    """Return an obstacle with its first partitions."""
+    more = obstacle.partition_count - len(obstacle.partitions)
+    names = ", ".join(obstacle.partitions) + (f" and {more} more" if more else "")
+    return f"{names}: {obstacle.reason}" if names else obstacle.reason

@@ -1,0 +1,89 @@
+"""Wait for the controller's moves, with progress and obstacles on stderr. The moves do not depend on this wait."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Callable
+from math import inf
+
+import click
+
+from kbroker.cli.cluster.plans import amount, obstacle_line
+from kbroker.cli.common import Failure
+from kbroker.cli.fixes import say
+from kbroker.cli.output import printable
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import Disconnected, Unreachable
+from kbroker.client.moves import describe_moves
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages.own import DescribeMovesResponse
+
+POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.2, 2.0
+# Each question makes the controller plan. The pause is so many times as long as its answer took.
+PAUSE_TIMES = 4
+LOG_LINE_SECONDS = 10.0  # between two lines of progress where stderr is no terminal
+
+
+async def wait_for_moves(
+    cluster: Cluster, is_done: Callable[[DescribeMovesResponse], bool], seconds_max: float | None
+) -> DescribeMovesResponse:
+    """Return the first plan that `is_done`. Failure after `seconds_max`; None waits until Ctrl-C."""
+    report, pause = _Report(), POLL_SECONDS_MIN
+    try:
+        async with asyncio.timeout(seconds_max):
+            while True:
+                asked_at = time.monotonic()
+                plan = await _ask(cluster, report)
+                if plan is not None and is_done(plan):
+                    return plan
+                if plan is not None:
+                    report.show(plan)
+                await asyncio.sleep(
+                    max(pause, min(PAUSE_TIMES * (time.monotonic() - asked_at), LOG_LINE_SECONDS))
+                )
+                pause = min(1.5 * pause, POLL_SECONDS_MAX)
+    except TimeoutError:
+        raise Failure(f"not done after {seconds_max:g} s, and the cluster goes on: {report.last}") from None
+
+
+async def _ask(cluster: Cluster, report: _Report) -> DescribeMovesResponse | None:
+    """Return the plan; None while no controller answers."""
+    try:
+        return await describe_moves(cluster)
+    except (KafkaError, Unreachable, Disconnected) as error:
+        if isinstance(error, KafkaError) and not error.code.retriable:
+            raise
+        report.no_answer(error)
+        return None
+
+
+class _Report:
+    """The lines on stderr: progress when it has changed, and each obstacle once."""
+
+    def __init__(self) -> None:
+        self.last = "the controller has not answered yet"
+        self._progress = ""
+        self._next_line_at = -inf
+        self._told: set[str] = set()
+
+    def show(self, plan: DescribeMovesResponse) -> None:
+        progress, now = f"left to move: {amount(plan)}", time.monotonic()
+        if progress != self._progress and now >= self._next_line_at:
+            self._progress = progress
+            self._next_line_at = now + (POLL_SECONDS_MAX if sys.stderr.isatty() else LOG_LINE_SECONDS)
+            click.echo(progress, err=True)
+        obstacles = {each.reason: obstacle_line(each) for each in plan.obstacles}
+        self._tell(obstacles)
+        self.last = printable("; ".join([progress, *obstacles.values()]))
+
+    def no_answer(self, error: Exception) -> None:
+        self.last = printable(f"no controller answers: {say(error)}")
+        self._tell({"no answer": self.last})
+
+    def _tell(self, obstacles: dict[str, str]) -> None:
+        for reason, line in obstacles.items():
+            if reason not in self._told:
+                click.echo(printable(line), err=True)
+        self._told = set(obstacles)

@@ -1,0 +1,42 @@
+"""Ask a kbroker controller for a balance or for removals of brokers, and for its plan."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import TooOld, raise_error
+from kbroker.protocol.messages.own import AlterMovesRequest, DescribeMovesRequest, DescribeMovesResponse
+from kbroker.protocol.wire import Message
+
+
+async def describe_moves(
+    cluster: Cluster, *, balance: bool = False, remove: Sequence[int] = (), include_moves: bool = False
+) -> DescribeMovesResponse:
+    """Return the controller's plan, as it would be with a balance or with these removals."""
+    request = DescribeMovesRequest(balance=balance, remove=list(remove), include_moves=include_moves)
+    answer: DescribeMovesResponse = await _ask_controller(cluster, request)
+    return answer
+
+
+async def alter_moves(
+    cluster: Cluster, *, balance: bool = False, remove: Sequence[int] = (), cancel: bool = False
+) -> None:
+    """Begin or cancel a balance, or the removal of brokers."""
+    await _ask_controller(cluster, AlterMovesRequest(balance=balance, remove=list(remove), cancel=cancel))
+
+
+async def _ask_controller(cluster: Cluster, request: Message) -> Any:
+    async def ask() -> Any:
+        controller = await cluster.controller()
+        if not controller.offers(type(request)):
+            raise TooOld(
+                f"the controller at {controller.address} moves no replicas by itself: that needs kbroker 0.4 or later on "
+                "all brokers"
+            )
+        answer = await controller.ask(request)
+        raise_error(answer)
+        return answer
+
+    return await cluster.retry(ask)

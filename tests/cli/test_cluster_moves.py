@@ -1,0 +1,58 @@
+"""`kbroker cluster balance` and `kbroker cluster remove`, and cordons, on real brokers."""
+
+import pytest
+
+from kbroker.testing import Cluster
+from tests.cli.conftest import LIMIT_S
+from tests.cli.test_cluster import status_when
+
+WITHIN_LIMIT = ("--timeout", LIMIT_S)
+
+
+def test_a_single_broker_is_balanced_and_cannot_be_removed(cli):
+    assert [] == cli("cluster", "balance", "--dry-run").rows
+    assert "the balance has ended" in cli("cluster", "balance").out
+    assert "runs alone" in cli("cluster", "remove", 0, code=1).err
+
+
+@pytest.mark.parametrize("words", ["balance --dry-run --cancel", "remove 3 --no-wait --timeout 5", "remove"])
+def test_options_that_contradict_each_other_are_refused(cli, words):
+    cli("cluster", *words.split(), code=2)
+
+
+def test_a_cordon_must_name_the_log_directory(cli):
+    assert "must be * or" in cli("config", "set", "broker", 0, "cordoned.log.dirs=/elsewhere", code=1).err
+
+
+def test_a_fourth_broker_is_filled_emptied_and_unregistered(cli, monkeypatch):
+    with Cluster(3, config={"kbroker.move.disk.percent.max": 100}) as cluster:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster.bootstrap_servers)
+        cluster.create_topic("t", 4, replication_factor=3)
+        cli("produce", "t", "-K", ":", stdin=b"".join(b"%d:kept\n" % key for key in range(20)))
+        cluster.add_broker({"cordoned.log.dirs": "*"})
+        status_when(cli, lambda found: found["brokers"][-1]["state"] == "cordoned")
+        assert 0 == cli("cluster", "balance", "--dry-run", "-o", "json").json["brokers"][3]["replicas_after"]
+        assert "not cordoned" in cli("topic", "alter", "t", "-r", 4, code=1).err
+        cli("config", "set", "broker", 3, "cordoned.log.dirs=")
+
+        assert 3 == sum("3" in row[3] for row in cli("cluster", "balance", "--dry-run").rows)
+        balanced = cli("cluster", "balance", *WITHIN_LIMIT, "-o", "json").json
+        assert [(3, 1)] * 4 == [(each["replicas"], each["preferred_leaders"]) for each in balanced["brokers"]]
+        assert [] == cli("cluster", "balance", "--dry-run").rows
+
+        assert "is a voter" in cli("cluster", "remove", 2, 3, code=1).err
+        assert "is being emptied" in cli("cluster", "remove", 3, "--no-wait").out
+        status_when(cli, lambda found: found["brokers"][3]["state"] == "leaving")
+        assert [] == cli("cluster", "remove", 3, "--cancel", "-o", "json").json["leaving"]
+        assert "broker 3 is empty" in cli("cluster", "remove", 3, *WITHIN_LIMIT).out
+        cluster.stop(3)
+        status_when(cli, lambda found: len(found["brokers"]) == 3)
+
+        assert "There is no broker 3" in cli("cluster", "remove", 3, code=1).err
+        cli("cluster", "remove", 3, "--if-exists")
+        assert "kept\n" * 20 == cli("consume", "t", "--stop-at-end").out
+
+        cluster.stop(next(id for id in range(3) if id != cluster.controller()))
+        status_when(cli, lambda found: "down" in [each["state"] for each in found["brokers"]])
+        assert "the cluster goes on" in cli("cluster", "balance", "--timeout", 1, code=1).err
+        assert "stuck\tthe balance waits for broker" in cli("cluster", "status").out
