@@ -26,7 +26,7 @@ from kbroker.protocol.messages import (
 )
 from kbroker.protocol.records import Record, build_batch, decode_records, record, split_batches
 from kbroker.protocol.wire import Message
-from kbroker.server.apis import APIS
+from kbroker.server.apis import APIS, OWN_APIS
 from tests.sim.broker import SimBroker
 from tests.sim.connection import ClientConnection
 from tests.sim.world.network import SimNet
@@ -98,7 +98,7 @@ class SimClient:
                 self._net, (broker.ip, broker.port), self.name
             )
         if version is None:
-            version = VERSIONS.get(type(request)) or APIS[request.API_KEY].served[1]
+            version = VERSIONS.get(type(request)) or (APIS | OWN_APIS)[request.API_KEY].served[1]
         return await connection.send(request, version, self.timeout_seconds)
 
     async def call(
@@ -115,6 +115,14 @@ class SimClient:
             return checked(result_of(await self.ask(broker, request)))
 
         return await (attempt() if at else self.retry(attempt))
+
+    async def ask_controller(self, request: Message) -> Any:
+        """Send a request to the broker that Metadata names as the controller, and return its checked response."""
+
+        async def controller() -> SimBroker:
+            return self.brokers[(await self.metadata()).controller_id]
+
+        return await self.call(request, route=controller)
 
     async def retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Repeat `attempt`, with fresh metadata, while it raises a retriable error."""

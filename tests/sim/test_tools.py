@@ -24,7 +24,7 @@ def test_a_leader_names_the_partitions_that_its_full_disk_refuses(sim):
     sim.wait(sim.client.produce("t", 0, b"one"))
 
     def refusals():
-        return sim.wait(sim.client.ask(sim[0], DescribeRefusalsRequest(), 0)).refusals
+        return sim.wait(sim.client.ask(sim[0], DescribeRefusalsRequest())).refusals
 
     assert [] == refusals()
     sim[0].fill_disk(stays=True)

@@ -1,0 +1,119 @@
+"""The controller's moves of replicas on simulated brokers: balance, removal, rebuild, and their throttle."""
+
+import asyncio
+from uuid import UUID
+
+import pytest
+
+from kbroker.cluster import features
+from kbroker.cluster.commands import RegisterBroker
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.own import AlterMovesRequest, DescribeMovesRequest
+from tests.sim.cluster import SimCluster
+from tests.sim.runs.resizing import run_resizing
+
+RATE = 100_000
+
+
+@pytest.fixture
+def four():
+    """Three voters and a fourth broker, which has one of the three replicas of t."""
+    options = {"kbroker.move.bytes.per.second": str(RATE), "kbroker.rebuild.after.ms": "20000"}
+    with SimCluster(4, voters=3, options=options) as sim:
+        sim.start()
+        sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 3]]))
+        yield sim
+
+
+def ask(sim, request):
+    return sim.wait(sim.client.ask_controller(request))
+
+
+def replicas(sim):
+    return sim[0].state.topics["t"].partitions[0].replicas
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_three_five_and_three_brokers_lose_nothing_while_controller_source_and_target_are_killed(seed):
+    counts = run_resizing(seed)
+
+    assert all(counts[f"{role} killed"] for role in ("controller", "source", "target")), counts
+
+
+@pytest.mark.parametrize("produced_per_second", [0, 3 * RATE])
+def test_a_move_gains_on_its_producers_at_the_rate_of_the_throttle(four, produced_per_second):
+    async def produce(batches, pause):
+        for _ in range(batches):
+            await four.client.produce("t", 0, bytes(50_000))
+            await asyncio.sleep(pause)
+
+    four.wait(produce(20, 0))  # ten seconds of the rate
+    if produced_per_second:
+        four.spawn(produce(200, 50_000 / produced_per_second))
+    ask(four, AlterMovesRequest(remove=[3]))
+
+    four.run(5)
+    assert 100_000 < ask(four, DescribeMovesRequest()).bytes_left < 700_000
+    four.until(lambda: (0, 1, 2) == replicas(four), 8)
+
+
+def test_the_replicas_of_a_broker_that_stays_down_are_rebuilt_with_their_records(four):
+    four.wait(four.client.produce("t", 0, b"kept"))
+
+    four[3].power_cut()
+    four.run(25)
+    assert (0, 1, 3) == replicas(four)
+    four.until(lambda: (0, 1, 2) == replicas(four))
+    four.start(four[3])
+    four.wait(four.client.reassign("t", 0, [2]))
+    four.until(lambda: (2,) == replicas(four))
+
+    assert [b"kept"] == four.wait(four.client.values("t"))
+    assert [] == four[3].files("t-0/*.log")
+
+
+def test_a_balance_is_refused_while_a_broker_of_an_older_version_is_registered(four):
+    older = RegisterBroker(7, UUID(int=7), UUID(int=7), [], feature_level=features.MOVES - 1, fenced=True)
+    four.propose(four[0], older)
+
+    with pytest.raises(KafkaError, match="upgrade or unregister broker 7"):
+        ask(four, AlterMovesRequest(balance=True))
+
+
+def test_a_dead_broker_is_emptied_and_unregistered(four):
+    four[3].kill()
+
+    ask(four, AlterMovesRequest(remove=[3]))
+    four.until(lambda: 3 not in four[0].state.brokers, 90)
+
+    assert (0, 1, 2) == replicas(four)
+
+
+def test_a_leaving_broker_stops_cleanly_and_takes_no_replica_meanwhile(four):
+    ask(four, AlterMovesRequest(remove=[3]))
+    four.until(lambda: 3 not in replicas(four))
+
+    with pytest.raises(KafkaError, match="being removed"):
+        four.wait(four.client.reassign("t", 0, [0, 1, 3]))
+    four.stop(four[3])
+    four.until(lambda: 3 not in four[0].state.brokers, 5)
+
+    assert None is four[3].error
+
+
+@pytest.mark.parametrize(
+    "broker, code, words",
+    [
+        (1, ErrorCode.INVALID_REQUEST, "Broker 1 is a voter"),
+        (9, ErrorCode.BROKER_ID_NOT_REGISTERED, "the cluster has 0, 1, 2, 3"),
+        (3, ErrorCode.INVALID_REQUEST, "wide-0: 4 replica(s) need as many brokers, and 3 can hold them"),
+    ],
+)
+def test_a_removal_that_cannot_end_is_refused_at_once(four, broker, code, words):
+    four.wait(four.client.create_topic("wide", replicas=[[0, 1, 2, 3]]))
+
+    with pytest.raises(KafkaError) as refused:
+        ask(four, AlterMovesRequest(remove=[broker]))
+
+    assert (code, True) == (refused.value.code, words in refused.value.message)
+    assert () == four.controller().state.intents.leaving
