@@ -29,7 +29,7 @@ def test_folders_of_one_id_are_a_topic_with_the_epochs_that_they_note():
     "name, configs",
     [
         ("__consumer_offsets", {"cleanup.policy": "compact"}),
-        ("__transaction_state", {"cleanup.policy": "compact"}),
+        ("__transaction_state", {"cleanup.policy": "compact", "unclean.leader.election.enable": "false"}),
         ("__share_group_state", {"retention.ms": "-1"}),
         ("orders", {"retention.ms": "-1", "retention.bytes": "-1"}),
     ],
