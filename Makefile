@@ -121,7 +121,7 @@ seeds: $(DEV_STAMP)
 fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication (ROUNDS=200000; SEED=N repeats a run)
 	KBROKER_FUZZ_SEED=$(or $(SEED),$(shell date +%s)) KBROKER_FUZZ_ROUNDS=$(or $(ROUNDS),200000) \
 		KBROKER_FUZZ_EXAMPLES=$$(($(or $(ROUNDS),200000) / 10)) \
-		$(PYTEST) tests/security/test_fuzz.py tests/peers/test_hello.py --timeout 0 --show-capture=no $(PYTEST_ARGS)
+		$(PYTEST) tests/security/test_fuzz.py tests/peers/test_hello.py tests/peers/test_calls.py --timeout 0 --show-capture=no $(PYTEST_ARGS)
 
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
 

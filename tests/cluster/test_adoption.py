@@ -52,3 +52,12 @@ def test_a_name_with_two_ids_or_an_id_with_two_names_is_refused(stored):
 
     with pytest.raises(StartError, match=f"/data holds the folders {first} and {second}"):
         adopted_topics(stored, lambda tp: 0, path="/data")
+
+
+@pytest.mark.parametrize("held, count", [([0], 1), ([0, 1, 2], 3), ([1, 47], 50), ([0, 60], 61)])
+def test_a_state_topic_of_which_only_some_partitions_are_here_gets_its_configured_count(held, count):
+    stored = {TopicPartition("__transaction_state", index): UUID(int=1) for index in held}
+
+    [topic] = adopted_topics(stored, lambda _: 0, path="/data", transaction_partitions=50)
+
+    assert count == len(topic.epochs)
