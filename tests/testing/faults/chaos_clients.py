@@ -77,6 +77,8 @@ def confluent_consume(servers: str, count: int) -> list[bytes]:
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
             "heartbeat.interval.ms": HEARTBEAT_MS,
+            # A rebalance waits so long for a member id that the client has dropped with its coordinator.
+            "session.timeout.ms": 6000,
             "fetch.wait.max.ms": FETCH_WAIT_MS,
             "fetch.error.backoff.ms": BACKOFF_MS,
             # librdkafka 2.16 waits for this to join, if it has lost the join's Metadata request with its only broker.
