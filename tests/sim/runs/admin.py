@@ -8,6 +8,7 @@ from __future__ import annotations
 import itertools
 
 from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.own import AlterMovesRequest
 from tests.sim.broker import DATA_DIR
 from tests.sim.runs.stage import Stage, Workload
 from tests.sim.world.scheduler import require
@@ -105,3 +106,19 @@ class Moves(Workload):
         replicas = self.random.sample(range(size), self.random.choice((2, 3, 3, size)))
         await self.client.reassign(*tp, replicas, at=self.client.any_broker())
         self.stage.counts["reassignments"] += 1
+
+
+class Balances(Workload):
+    """Begins and cancels balances, where there are more brokers than replicas."""
+
+    rest_seconds_max = 6.0
+
+    def __init__(self, stage: Stage) -> None:
+        super().__init__(stage, "balances")
+
+    async def run(self) -> None:
+        if len(self.stage.sim.brokers) > 3:
+            await super().run()
+
+    async def step(self) -> None:
+        await self.client.ask_controller(AlterMovesRequest(balance=True, cancel=self.random.random() < 0.25))

@@ -19,7 +19,7 @@ from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL, STAYING
 from tests.sim.faults.schedule import overlapping_faults, staying_fault
-from tests.sim.runs.admin import Moves, Quotas, Topics
+from tests.sim.runs.admin import Balances, Moves, Quotas, Topics
 from tests.sim.runs.groups import Commits, Member
 from tests.sim.runs.liveness import SESSION_SECONDS
 from tests.sim.runs.records import CarelessProducer, IdempotentProducer, Reader
@@ -47,6 +47,8 @@ OPTIONS = {
     "kbroker.scrub.bytes.per.second": "100000000",
     "log.segment.delete.delay.ms": "500",
     "log.index.interval.bytes": "200",
+    # An only replica that loses its disk while it moves needs an unclean election, and random runs have none.
+    "kbroker.balance.excluded.topics": ",".join(["single", *(f"passing{number}" for number in range(500))]),
 }
 COMPACTED = {
     "cleanup.policy": "compact",
@@ -68,6 +70,7 @@ LOGGED = {
     "brokers fenced": "broker fenced",
     "diverged logs truncated": "log truncated",
     "slow followers taken out": "slow follower",
+    "moves planned": "replicas are moved",
     "replicas moved away": "replica removed",
     "absent replicas copied anew": "replica is copied anew",
     "replicas repaired": "replica repaired",
@@ -212,6 +215,7 @@ def _workloads(stage: Stage) -> list[Workload]:
         Topics(stage),
         Quotas(stage),
         Moves(stage, [*REPLICATED, LEDGER, ACCOUNTS, *product((GROUPS_TOPIC, TRANSACTIONS_TOPIC), (0, 1))]),
+        Balances(stage),
     ]
 
 
@@ -258,7 +262,7 @@ def _is_settled(stage: Stage) -> bool:
             replica = stage.sim[id].node.partitions.if_open(topic.name, index)
             if replica is None or not history.end == replica.high_watermark == replica.log.end:
                 return False
-    return not stage.repairs.unfinished()
+    return not (stage.repairs.unfinished() or state.intents.balancing)
 
 
 def _described(stage: Stage) -> list[str]:
