@@ -50,7 +50,7 @@ endif
 # The unit tests that `make integration` runs on the build too: the tenth that drives compiled modules hardest,
 # and those of the pytest plug-in, of which one needs Kafka's jars.
 TENTH := tests/test_pytest_plugin.py tests/testing/faults/test_requests.py tests/testing/faults/test_events.py \
-	tests/test_slow_logs.py tests/test_cold_reads.py tests/net tests/replication tests/coordination tests/server/test_large_requests.py
+	tests/test_slow_logs.py tests/test_cold_reads.py tests/net tests/replication tests/coordination tests/transactions tests/server/test_large_requests.py
 # The tenth of the compat scenarios that `make integration` runs on three brokers too: those that meet several brokers.
 CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
 COMPAT_TESTS ?= tests/compat

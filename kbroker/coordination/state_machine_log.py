@@ -283,6 +283,8 @@ class StateMachineLog:
     ) -> None:
         if self.state is not LogState.SERVING:
             return  # a batch before broke it off: all are answered
+        if not changes and not parts:
+            return
         now = self._clock.monotonic()
         sent = SentChanges(self, changes, parts, now + self._timeout_ms() * 0.001)
         if not records and transaction is None:

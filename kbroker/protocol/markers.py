@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from struct import Struct, error
 from typing import NamedTuple
 
@@ -36,6 +37,7 @@ def marker_in(batch: memoryview) -> Marker | None:
         return None
 
 
+@lru_cache(maxsize=1)  # the partitions of a transaction mostly get the same bytes
 def build_marker(marker: Marker, *, producer_id: int, producer_epoch: int, now_ms: int) -> bytes:
     """Build the batch that ends a producer's transaction, as Kafka writes it. The log assigns its offset."""
     return build_batch(

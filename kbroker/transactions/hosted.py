@@ -75,6 +75,7 @@ class HostedId:
         "_advancing",
         "_delivery",
         "_host",
+        "_key",
         "_proposed",
         "_retry_at",
         "_save_at",
@@ -92,6 +93,7 @@ class HostedId:
         )
         self.armed_at = inf  # the alarm's
         self._host = host
+        self._key = b""  # of its records, from the first one on
         self._writes = 0  # records that are not committed yet
         self._proposed: Transaction | None = None  # the newest of these
         self._waiting: deque[_Waiting] | None = None
@@ -252,7 +254,8 @@ class HostedId:
     def _append(
         self, state: Transaction | None, done: Callable[[ErrorCode], None], committed: Callable[[], None]
     ) -> None:
-        record = (state_key(self.transactional_id), None if state is None else state_value(state))
+        self._key = self._key or state_key(self.transactional_id)
+        record = (self._key, None if state is None else state_value(state))
         self._host.log.append([record], done, committed)
 
     # -- the end of a transaction
