@@ -21,7 +21,7 @@ from kbroker.storage.checkpoints import replace_file
 from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
 from kbroker.storage.derived.transactions import Transactions
 from kbroker.storage.scan import SLICE_BYTES
-from kbroker.storage.segment import ABORTED, ABORTED_CHECKSUMS, Segment, segment_name
+from kbroker.storage.segment import ABORTED, ABORTED_CHECKSUMS, OFFSET_MAX, Segment, segment_name
 
 if TYPE_CHECKING:
     from kbroker.seams import File
@@ -74,7 +74,7 @@ class TransactionFiles:
                 index.merge(each)
         stale = index.last_marker >= trusted
         index.truncate(trusted)
-        index.delete_before(self._segments.all[0].base)
+        index.delete_before(self._segments.all[0].base if self._segments.all else OFFSET_MAX)
         if compacted:
             yield from self._confirm(index)
         for number, segment in enumerate(self._segments.all):
