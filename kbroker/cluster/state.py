@@ -450,9 +450,8 @@ class ClusterState:
         if topic is None:
             return KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         try:
-            features.check(
-                command, self.brokers.values()
-            )  # an older broker may have registered since the proposal
+            # an older broker may have registered since the proposal
+            features.check(command, self.brokers.values())
         except KafkaError as refusal:
             return refusal.with_traceback(None)
         self.shard_counts.setdefault(TRANSACTIONS_TOPIC, len(topic.partitions))

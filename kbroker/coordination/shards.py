@@ -45,9 +45,8 @@ class Shards(Generic[S]):
         *,
         state: ClusterState,
         partitions: Replicas,
-        leased: Callable[
-            [], bool
-        ],  # False while the controller may have given the partitions to another broker
+        # False while the controller may have given the partitions to another broker
+        leased: Callable[[], bool],
     ) -> None:
         self._topic = topic
         self._new_shard = new_shard
@@ -159,6 +158,11 @@ def coordinator_of(state: ClusterState, topic: str, key: str) -> BrokerId:
     """Return the broker that leads a key's partition of an internal topic; NO_BROKER if none does now."""
     count = state.shard_counts.get(topic)
     return state.topics[topic].partitions[spread(key) % count].leader if count else NO_BROKER
+
+
+def hashing_items(key: str) -> int:
+    """Return what finding a key's shard costs, in items of work in slices. A key may have 32 KB."""
+    return 1 + len(key) // REMEMBERED_CHARACTERS_MAX
 
 
 def spread(key: str) -> int:

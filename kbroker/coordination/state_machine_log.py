@@ -91,6 +91,12 @@ class StateMachineLog:
         """The partition that is the log."""
         return self.partition.tp
 
+    @property
+    def room(self) -> int:
+        """The bytes of records that fit one batch."""
+        config = self.partition.config
+        return min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
+
     # -- loading
 
     def load(self) -> None:
@@ -230,8 +236,7 @@ class StateMachineLog:
 
     def _write_in_slices(self, waiting: list[PendingChange]) -> Iterator[None]:
         written = 0
-        config = self.partition.config
-        room = min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
+        room = self.room
         records: list[Record] = []
         changes: list[PendingChange] = []
         parts: list[PendingChange] = []

@@ -45,9 +45,8 @@ class Further(NamedTuple):
     """A further connection that is being opened."""
 
     purpose: int
-    take: Callable[
-        [Wire, Hello, bytes], None
-    ]  # takes over the wire. The bytes must be the first that it sends
+    # takes over the wire. The bytes must be the first that it sends
+    take: Callable[[Wire, Hello, bytes], None]
 
 
 class Host(Protocol):

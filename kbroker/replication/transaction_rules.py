@@ -106,3 +106,10 @@ def check_marker(log: PartitionLog, marker: EndMarker) -> None:
     if marker.coordinator_epoch < known.coordinator_epoch:
         why = f"coordinator epoch {marker.coordinator_epoch} is fenced by epoch {known.coordinator_epoch}"
         raise KafkaError(ErrorCode.TRANSACTION_COORDINATOR_FENCED, why)
+
+
+def without_older_records(log: PartitionLog, marker: EndMarker) -> EndMarker:
+    """Return an abort in place of a commit that would publish an earlier transaction, whose own marker was lost."""
+    known = producer_in(log, marker.producer_id) if marker.commit and marker.raises_epoch else None
+    is_older = known is not None and known.transaction_start >= 0 and known.epoch < marker.producer_epoch - 1
+    return marker._replace(commit=False) if is_older else marker

@@ -17,6 +17,7 @@ from kbroker.config import Settings
 from kbroker.cooperative import Pace, RoundRobin
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
+from kbroker.coordination.catch_up import CatchUp
 from kbroker.coordination.shards import Shards
 from kbroker.coordination.state_machine_log import LogState
 from kbroker.errors import ErrorCode, KafkaError
@@ -61,7 +62,7 @@ class TransactionCoordinator:
     ) -> None:
         self._settings = settings
         self._state = state = cluster.state
-        self._catch_up = cluster.barrier
+        self._catch_up = CatchUp(cluster, clock)
         self._new_producer_id = new_producer_id
         self._turn = turn
         self._clock = clock

@@ -44,6 +44,8 @@ RETRY_SECONDS = 1.0
 # A completed state is written after this time, unless the next transaction has replaced it. Without its record the next
 # coordinator sends the markers again, which is harmless.
 COMPLETE_SECONDS = 0.05
+# The record of an ongoing transaction leaves so much of a batch free, since that of its end is longer.
+SPARE_BYTES = 64
 
 
 class Host(NamedTuple):
@@ -57,9 +59,8 @@ class Host(NamedTuple):
     new_id: NewId
     outcomes: Counter[str]  # of the transactions that were decided here
     forget: Callable[[str], None]
-    confirm: Callable[
-        [Callable[[Answer], None], Answer], None
-    ]  # gives an answer if this shard is still current
+    # gives an answer if this shard is still current
+    confirm: Callable[[Callable[[Answer], None], Answer], None]
 
 
 class _Waiting(NamedTuple):
@@ -234,9 +235,11 @@ class HostedId:
             self.advance()
 
         def done(error: ErrorCode) -> None:
-            if waiting is not None:
+            nonlocal waiting
+            asked, waiting = waiting, None
+            if asked is not None:
                 _reply(
-                    waiting.to, answer if answer is not None and not error else Answer(client_error_of(error))
+                    asked.to, answer if answer is not None and not error else Answer(client_error_of(error))
                 )
             if error and error != ErrorCode.REQUEST_TIMED_OUT:  # after a time-out it may still be committed
                 self._writes -= 1
@@ -255,8 +258,11 @@ class HostedId:
         self, state: Transaction | None, done: Callable[[ErrorCode], None], committed: Callable[[], None]
     ) -> None:
         self._key = self._key or state_key(self.transactional_id)
-        record = (self._key, None if state is None else state_value(state))
-        self._host.log.append([record], done, committed)
+        value = None if state is None else state_value(state)
+        is_ongoing = state is not None and state.status is Status.ONGOING
+        if is_ongoing and len(self._key) + len(value or b"") + SPARE_BYTES > self._host.log.room:
+            return done(ErrorCode.MESSAGE_TOO_LARGE)
+        self._host.log.append([(self._key, value)], done, committed)
 
     # -- the end of a transaction
 

@@ -30,12 +30,13 @@ logger = logs.get_logger("transactions")
 
 # The time between two looks at the partitions. The shards are asked about a transaction that two looks have found open.
 LOOK_SECONDS = 5.0
+# They are asked again about a live transaction after this time: an unclean election may have lost its marker.
+LISTED_SECONDS = 60.0
 # A shard that is being loaded is asked again after this time.
 LOADING_SECONDS = 0.02
 
-_Key = tuple[
-    Partition, int, int, int
-]  # with the leader epoch, the producer id and the transaction's first offset
+# with the leader epoch, the producer id and the transaction's first offset
+_Key = tuple[Partition, int, int, int]
 
 
 class _Suspect(NamedTuple):
@@ -63,7 +64,7 @@ class LeftOpen:
         self._writer = writer
         self._clock = clock
         self._open_since: dict[_Key, float] = {}
-        self._listed: set[_Key] = set()  # a coordinator will end these
+        self._listed_until: dict[_Key, float] = {}  # a coordinator will end these
         self._timer: Timer | None = None
         self._asking = False
         self._writing = 0  # markers that are not committed yet
@@ -93,10 +94,10 @@ class LeftOpen:
         """Ask about the transactions that were open at the last look too."""
         before, now = self._open_since, self._clock.monotonic()
         self._open_since = {key: before.get(key, now) for key in self._open()}
-        self._listed &= self._open_since.keys()
+        self._listed_until = {key: until for key, until in self._listed_until.items() if until > now}
         if self._asking or self._cluster.state.feature_level < features.TRANSACTIONS:
             return
-        keys = (key for key in self._open_since if key in before and key not in self._listed)
+        keys = (key for key in self._open_since if key in before and key not in self._listed_until)
         if suspects := [suspect for key in keys if (suspect := _suspect(key)) is not None]:
             self._asking = True
             # The state must name every coordinator that has let one of these transactions begin, or a later one.
@@ -158,7 +159,7 @@ class LeftOpen:
         for suspect, fate in zip(suspects, fates, strict=True):
             partition, leader_epoch, producer_id, _ = suspect.key
             if fate is Fate.LISTED:
-                self._listed.add(suspect.key)
+                self._listed_until[suspect.key] = self._clock.monotonic() + LISTED_SECONDS
             elif partition.is_leader and suspect.guard.holds(partition.log, partition.leader_epoch):
                 commit = fate is Fate.COMMITTED
                 # An abort raises the epoch, as Kafka's does: whoever still sends with the old one is refused.

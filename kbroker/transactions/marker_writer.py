@@ -10,7 +10,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.replication.partition import COMMITTED
 from kbroker.replication.replicas import Replicas
-from kbroker.replication.transaction_rules import EndMarker
+from kbroker.replication.transaction_rules import EndMarker, without_older_records
 
 # A marker that is not committed by then is answered REQUEST_TIMED_OUT, and sent again.
 COMMIT_MS = 5000
@@ -52,6 +52,7 @@ class MarkerWriter:
     def _write(self, marker: EndMarker, tp: TopicPartition, leader_epoch: int, done: Done) -> None:
         partition = self._partitions.hosted(tp.topic, tp.partition)
         partition.check_epoch(leader_epoch)
+        marker = without_older_records(partition.log, marker)
         if tp.topic == GROUPS_TOPIC:
             return self._write_to_groups(tp.partition, marker, done)
         if partition.internal:

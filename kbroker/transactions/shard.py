@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from kbroker.cluster.log import Done
 from kbroker.cooperative import RoundRobin
 from kbroker.coordination.alarms import Alarms
+from kbroker.coordination.catch_up import CatchUp
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.model import TopicPartition
@@ -39,7 +39,7 @@ class ShardContext(NamedTuple):
     markers: MarkerSender
     new_id: NewId
     outcomes: Counter[str]
-    catch_up: Callable[[Done], None]  # with the cluster's log
+    catch_up: CatchUp
 
 
 class TransactionShard:
@@ -98,8 +98,8 @@ class TransactionShard:
         take the commit of a later transaction for a repeated one.
         """
 
-        def caught_up(_: object, error: BaseException | None) -> None:
-            is_current = error is None and self.state_log.state is LogState.SERVING
+        def caught_up(succeeded: bool) -> None:
+            is_current = succeeded and self.state_log.state is LogState.SERVING
             to(answer if is_current else Answer(ErrorCode.NOT_COORDINATOR))
 
         if self.state_log.partition.is_replicated:

@@ -152,6 +152,16 @@ def test_a_replaced_coordinator_confirms_no_commit_and_fences_nobody(scene):
     assert [True, True] == [scene.error_of(each).retriable for each in calls]
 
 
+def test_many_refusals_share_few_entries_of_the_clusters_log(scene):
+    sim, index = scene.sim, scene.sim[0].node.cluster.status.index
+    unknown = EndTxnRequest(transactional_id="unknown", producer_id=1)
+
+    asked = [sim.spawn(sim.new_client("zombie").call(unknown, at=sim[0])) for _ in range(50)]
+
+    assert {E.INVALID_PRODUCER_ID_MAPPING} == {scene.error_of(each) for each in asked}
+    assert sim[0].node.cluster.status.index - index <= 2
+
+
 def test_a_request_is_answered_51_while_a_marker_cannot_be_written(scene):
     sim, producer = scene.sim, begin(scene, version=1)
     scene.wait(sim.client.create_topic("single", replicas=[[2]]))
@@ -227,6 +237,22 @@ def test_a_replica_that_was_away_during_compaction_hides_aborted_records(scene):
     assert {b"later"} == set(scene.committed(at=sim[2]))
 
 
+def test_a_replica_that_has_lost_all_segments_and_kept_their_txnindex_is_repaired(scene):
+    sim = scene.sim
+    scene.wait(begin(scene, b"aborted").end(commit=False))
+    scene.wait(begin(scene, b"kept").end(commit=True))
+    sim.run(0.05)
+    sim.stop(sim[2])
+    for name in sim[2].files("t-0/*.log"):
+        sim[2].remove(name)
+    assert sim[2].files("t-0/*.txnindex")
+
+    sim.start()
+    sim.run(5)
+
+    assert [b"kept"] == scene.committed(at=sim[2])
+
+
 # -- transactions that no coordinator knows
 
 
@@ -245,12 +271,14 @@ def test_a_leader_ends_an_unknown_transaction_and_keeps_a_live_one(scene):
 
 
 @BOTH
-def test_a_leader_commits_a_transaction_whose_marker_was_lost(scene, version):
+@pytest.mark.parametrize("open_seconds, wait_seconds", [(0, 15), (15, 65)])
+def test_a_leader_commits_a_transaction_whose_marker_was_lost(scene, version, open_seconds, wait_seconds):
     producer = begin(scene, version=version)
+    scene.sim.run(open_seconds)
     with patch.object(MarkerSender, "start", lambda _, delivery: delivery.done()):
         scene.wait(producer.end(commit=True))
 
-    scene.sim.run(15)
+    scene.sim.run(wait_seconds)
 
     assert ([b"x"], 7) == (scene.committed(), scene.offset())
 
@@ -266,6 +294,17 @@ def test_the_next_transaction_does_not_publish_records_whose_abort_marker_was_lo
     scene.wait(producer.end(commit=True))
 
     assert [b"kept"] == scene.committed()
+
+
+def test_a_commit_without_a_batch_does_not_publish_records_whose_abort_marker_was_lost(scene):
+    producer = begin(scene, b"aborted")
+    with patch.object(MarkerSender, "start", lambda _, delivery: delivery.done()):
+        scene.wait(producer.end(commit=False))
+
+    scene.wait(producer.add("t"))
+    scene.wait(producer.end(commit=True))
+
+    assert (2, []) == (scene.end_of(), scene.committed())
 
 
 def test_a_leader_ends_nothing_while_one_shard_does_not_answer(scene):

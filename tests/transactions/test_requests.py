@@ -216,6 +216,19 @@ def test_a_producer_goes_on_under_a_new_id_when_its_epochs_are_used_up(scene):
     assert [b"last", b"first"] == scene.committed()
 
 
+def test_no_transaction_begins_whose_abort_would_not_fit_a_record(scene):
+    scene.producer()
+    scene.wait(scene.sim.client.set_config("__transaction_state", "max.message.bytes", "2000"))
+    outcomes = set()
+
+    for length in range(1790, 1872):
+        producer = scene.producer("x" * length, version=1)
+        outcomes.add(scene.error_of(producer.add("t")))
+        scene.producer("x" * length)  # aborts it
+
+    assert {E.NONE, E.UNKNOWN_SERVER_ERROR} == outcomes
+
+
 # -- partitions
 
 
@@ -412,6 +425,8 @@ def test_describe_producers_names_the_open_transaction(scene):
                 "a?" * 40,
                 "[[:alpha:]]",
                 "a" * 1001,
+                "(?i)" + "[ -\uffff]" * 199,
+                ".*" * 6 + "a" * 900,
             )
         ),
     ],

@@ -68,9 +68,8 @@ class Layout:
         self.vacating = aims.leaving | aims.gone
         self.staying = [id for id in state.brokers if id not in self.vacating]
         self.uncordoned = [id for id in self.staying if not state.is_cordoned(id)]
-        self.open = [
-            id for id in self.uncordoned if id in state.unfenced and id in usage
-        ]  # take replicas now
+        # take replicas now
+        self.open = [id for id in self.uncordoned if id in state.unfenced and id in usage]
         self.racks = {id: broker.rack for id, broker in state.brokers.items()}
         self.room_bytes = {
             id: each.free_bytes - each.total_bytes * (100 - aims.disk_percent_max) // 100

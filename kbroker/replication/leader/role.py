@@ -61,9 +61,8 @@ class Feed:
         self.next_offset = offset  # all below was sent, or was there
         self._sent_watermark = self._sent_start = 0
         self._has_readers = False
-        self._backlog = (
-            leading.partition.log.written - offset
-        )  # offsets that the throttle of moves has yet to pay
+        # offsets that the throttle of moves has yet to pay
+        self._backlog = leading.partition.log.written - offset
 
     @property
     def is_counted(self) -> bool:

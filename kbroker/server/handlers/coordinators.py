@@ -12,7 +12,7 @@ from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.placement import place_in, replicas_max
 from kbroker.config.checks import check_topic
 from kbroker.cooperative import Pace, Work, breathe
-from kbroker.coordination.shards import coordinator_of
+from kbroker.coordination.shards import coordinator_of, hashing_items
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, new_uuid
 from kbroker.protocol.messages.groups import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
@@ -129,7 +129,7 @@ def _answer_many(
     pace = Pace()
     for key in request.coordinator_keys:
         found.append(_coordinator(services, call, request.key_type, key))
-        if pace.over():
+        if pace.over(hashing_items(key)):
             yield None
     return FindCoordinatorResponse(coordinators=found)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kbroker.cooperative import Pace, Work
+from kbroker.coordination.shards import hashing_items
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.transactions import (
     DescribeProducersRequest,
@@ -106,7 +107,9 @@ def _describe_transactions(
         except KafkaError as error:
             described = TransactionState(error_code=error.code, transactional_id=transactional_id)
         response.transaction_states.append(described)
-        if pace.over(1 + sum(len(topic.partitions) for topic in described.topics)):
+        if pace.over(
+            hashing_items(transactional_id) + sum(len(topic.partitions) for topic in described.topics)
+        ):
             yield None
     return response
 

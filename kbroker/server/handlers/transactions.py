@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS
 from kbroker.cooperative import Pace, Work
+from kbroker.coordination.shards import hashing_items
 from kbroker.errors import ErrorCode
 from kbroker.model import TopicPartition
 from kbroker.net.responses import Slot
@@ -101,7 +102,7 @@ def _add_for_broker(
             AddPartitionsToTxnResult(transactional_id=asked.transactional_id, topic_results=plan.topics)
         )
         yield from plan.carry_out(pace)
-        if pace.over():
+        if pace.over(hashing_items(asked.transactional_id)):
             yield None
     return response
 
