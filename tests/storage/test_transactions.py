@@ -198,6 +198,20 @@ def test_damage_that_leaves_a_valid_index_is_found_by_its_checksum(damage, clean
     assert MIXED == start.again(clean=clean).known()
 
 
+def test_a_log_without_segments_opens_beside_the_checksums_of_an_index():
+    """A power cut can take the name of the first segment and leave theirs."""
+    start = Start()
+    start.writer.plain()
+    start.settle()
+    for name in start.disk.list(FOLDER):
+        if name[0].isdigit():
+            start.disk.remove(f"{FOLDER}/{name}")
+    replace_file(start.disk, f"{FOLDER}/aborted-checksums", b"", fsync=True)
+    start.disk.sync_dir(FOLDER)
+
+    assert [] == start.again(clean=False).known()[2]
+
+
 def test_of_a_large_log_only_the_newest_segments_are_read_for_lost_indexes(monkeypatch):
     start = Start(segment_bytes=160)
     mixed(start.writer)
