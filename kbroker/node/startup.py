@@ -59,10 +59,14 @@ class Storage:
     def release(self) -> None:
         """Close the files after a start that failed. The next start finds unrecovered and damaged logs again.
 
-        A clean stop would lower a damaged log's recovery point, which is the only sign of its loss.
+        A clean stop would lower a damaged log's recovery point, which is the only sign of its loss. Its first
+        checksums would vouch for gaps of compaction that were not listed, since their log was not opened.
         """
         directory = self.directory
-        if directory.unchecked or any(map(directory.lacks_records, directory.logs)):
+        unlisted = (
+            directory.checkpoints.adds_checksums and self.opened.partitions.keys() - directory.logs.keys()
+        )
+        if unlisted or directory.unchecked or any(map(directory.lacks_records, directory.logs)):
             self.abandon()
         else:
             self.close()

@@ -1,7 +1,11 @@
 """A broker reports each loss to the cluster: also if its start is interrupted, and only once."""
 
+from unittest.mock import patch
+
 import pytest
 
+from kbroker.errors import StartError
+from kbroker.node.membership import Membership
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 
@@ -118,3 +122,22 @@ def test_the_lost_folder_of_a_deleted_topic_leaves_no_offset_to_a_new_topic_of_i
     sim.start()
 
     assert 0 == write(sim, b"new")
+
+
+def test_a_first_start_in_a_cluster_that_fails_before_the_logs_are_open_adds_no_checksums():
+    with SimCluster(3) as sim:
+        voters = sim[0].options.pop("kbroker.cluster.voters")
+        sim.start(sim[0])
+        sim.wait(sim.client.create_topic("t"))
+        sim.wait(sim.client.produce("t", 0, b"x"))
+        sim.stop(sim[0])
+        before = sim[0].read("recovery-point-offset-checkpoint")
+        sim[0].options["kbroker.cluster.voters"] = voters
+
+        with patch.object(Membership, "_report_logs", side_effect=StartError("interrupted")):
+            for broker in sim.brokers:
+                broker.start()
+            sim.until(lambda: not sim[0].running)
+
+        assert "interrupted" == str(sim[0].error)
+        assert before == sim[0].read("recovery-point-offset-checkpoint")
