@@ -230,7 +230,8 @@ class Leadership:
             raise KafkaError(ErrorCode.INVALID_UPDATE_VERSION)
         original = partition.replicas if partition.reassignment is None else partition.reassignment.original
         for added in set(wanted.replicas).difference(original):
-            if added not in self._state.unfenced or not self._state.takes_replicas(added):
+            # Not by cordons: a broker that stored a registration before its upgrade does not know the static one.
+            if added not in self._state.unfenced or added in self._state.intents.leaving:
                 raise KafkaError(ErrorCode.INELIGIBLE_REPLICA)
         self._begin_reassignment(
             topic, wanted.partition, Reassignment(original, wanted.replicas, planned=True)

@@ -11,13 +11,22 @@ from kbroker.errors import ErrorCode, KafkaError
 
 
 def place_in(
-    state: StateView, *, partitions: int, replication_factor: int, start: int, first: int = 0
+    state: StateView,
+    *,
+    partitions: int,
+    replication_factor: int,
+    start: int,
+    first: int = 0,
+    internal: bool = False,
 ) -> list[tuple[int, ...]]:
     """Place partitions as `place` does, on the unfenced brokers. Fenced ones fill up where those are too few.
 
-    Cordoned and leaving brokers get none.
+    Cordoned and leaving brokers get none, unless an `internal` topic needs them: no group or transaction works without it.
     """
     takers = [broker for broker in state.brokers.values() if state.takes_replicas(broker.id)]
+    if internal:
+        others = [broker for broker in state.brokers.values() if not state.takes_replicas(broker.id)]
+        takers += others[: max(0, replication_factor - len(takers))]
     if len(takers) < replication_factor <= len(state.brokers):
         raise KafkaError(
             ErrorCode.INVALID_REPLICATION_FACTOR,

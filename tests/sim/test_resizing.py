@@ -117,3 +117,22 @@ def test_a_removal_that_cannot_end_is_refused_at_once(four, broker, code, words)
 
     assert (code, True) == (refused.value.code, words in refused.value.message)
     assert () == four.controller().state.intents.leaving
+
+
+@pytest.mark.parametrize("dies_first", [True, False], ids=["before the removal", "during it"])
+def test_both_holders_of_a_partition_are_removed_although_one_is_dead(dies_first):
+    with SimCluster(5, voters=3) as sim:
+        sim.start()
+        sim.wait(sim.client.create_topic("t", replicas=[[3, 4]]))
+        sim.wait(sim.client.produce("t", 0, b"kept"))
+        if dies_first:
+            sim[4].kill()
+            sim.run(5)
+
+        sim.wait(sim.client.ask_controller(AlterMovesRequest(remove=[3, 4])))
+        if not dies_first:
+            sim.until(lambda: sim.newest.state.topics["t"].partitions[0].reassignment)
+            sim[4].kill()
+        sim.until(lambda: set(sim.newest.state.topics["t"].partitions[0].replicas) <= {0, 1, 2})
+
+        assert [b"kept"] == sim.wait(sim.client.values("t"))

@@ -47,9 +47,8 @@ class Placed:
     planned: tuple[int, ...]
     size_bytes: int
     is_moving: bool = False  # a move is under way and goes on
-    is_misdirected: bool = (
-        False  # a move of the controller is under way, and must be redirected or taken back
-    )
+    # a move of the controller is under way, and must be redirected or taken back
+    is_misdirected: bool = False
     is_manual: bool = False  # a user has begun the move
 
     @property
@@ -114,6 +113,9 @@ class Layout:
             return False
         if view.reassignment is not None and view.reassignment.target == view.reassignment.original:
             return False  # it is being taken back, and may get a new target meanwhile
+        target = () if view.reassignment is None else view.reassignment.target
+        if 2 * sum(id in self.vacating and id not in state.unfenced for id in target) >= len(target) > 0:
+            return False  # it keeps a replica that will not come back, and cannot end without it
         return aims.balance or any(id in aims.leaving or id not in state.unfenced for id in view.removing)
 
     def _size_on(self, broker: int, topic: str, index: int) -> int:

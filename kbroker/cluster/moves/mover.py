@@ -134,7 +134,9 @@ class Mover:
         self._carry_out(policy, (yield from policy.decide(usage, self._clock.monotonic())))
 
     def _carry_out(self, policy: Policy, decisions: list[Decision]) -> None:
-        for decision in decisions if policy is self.policy else ():
+        # An older broker may have registered while the plan was made.
+        is_current = policy is self.policy and self._log.state.feature_level >= features.MOVES
+        for decision in decisions if is_current else ():
             if decision.command is not None:
                 return self._log.propose_as_leader(decision.command, partial(self._decided, decision))
             logger.warning(decision.event, **decision.facts)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from kbroker.cluster.commands import PlannedMove
 from kbroker.cluster.moves.layout import Layout, Placed
 from kbroker.cooperative import Pace, Work
+from kbroker.model import NO_BROKER
 
 # Partitions in one command. Each broker changes its roles for all of them without a pause. The rest waits.
 MOVES_PER_COMMAND_MAX = 200
@@ -34,7 +35,7 @@ def next_steps(layout: Layout) -> Work[Steps]:
     for placed in layout.partitions:
         if placed.is_moving:
             under_way = under_way or not placed.is_manual
-            for id in placed.view.adding:
+            for id in placed.view.adding if placed.view.leader != NO_BROKER else ():  # else nothing is copied
                 incoming.add(id, layout.bytes_missing(placed, id))
         elif placed.is_misdirected:
             misdirected.append(placed)
@@ -74,7 +75,9 @@ def _step(layout: Layout, placed: Placed, incoming: _Incoming) -> tuple[int, ...
     leaving = [id for id in start if id not in placed.planned]
     if not leaving:
         return start if placed.is_misdirected else placed.planned
-    old = min(leaving, key=lambda id: (id not in layout.aims.gone, id not in layout.aims.leaving))
+    # A replica that is down goes first: a target that keeps it may never have enough members in sync.
+    aims, running = layout.aims, layout.state.unfenced
+    old = min(leaving, key=lambda id: (id not in aims.gone, id in running, id not in aims.leaving))
     mates = {id: layout.rack_mates(start, id, without=old) for id in placed.planned if id not in start}
     for new, count in mates.items():
         if count == min(mates.values()) and incoming.admits(new, placed.size_bytes):

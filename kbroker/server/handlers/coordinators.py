@@ -102,7 +102,9 @@ def _new_topic(services: Services, name: str) -> NewTopic:
     brokers = max(len(state.brokers), len(settings.cluster.voters) if settings.cluster else 1)
     factor = min(wanted.replication_factor, replicas_max(state, brokers))
     start = services.random.randrange(0, brokers)
-    replicas = place_in(state, partitions=wanted.partitions, replication_factor=factor, start=start)
+    replicas = place_in(
+        state, partitions=wanted.partitions, replication_factor=factor, start=start, internal=True
+    )
     configs = check_topic(settings, wanted.configs_for(factor))
     return NewTopic(name, new_uuid(services.random), replicas, configs)
 

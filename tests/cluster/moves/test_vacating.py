@@ -231,3 +231,44 @@ def test_nothing_is_rebuilt_while_half_of_the_brokers_are_down():
     assert not after(stage, REBUILD_SECONDS)
 
     assert ["the replicas of broker 3 are not rebuilt while half of the brokers are down"] == stage.warnings
+
+
+def test_moves_without_a_leader_do_not_hold_up_a_rebuild():
+    stage = Stage(racks=(None,) * 4)
+    stage.size_bytes = 1 << 30
+    for name, replicas in (("a", [(3,)]), ("b", [(3,)]), ("t", [(0, 1, 3)]), ("others", [(0, 1)] * 5)):
+        stage.create(name, replicas)
+    stage.apply(c.SetLeaving([3], leaving=True))
+    stage.round()
+    stage.fence(3)
+
+    for _ in range(3):
+        stage.round()
+        stage.copy([move for move in stage.moving() if move[2].leader >= 0])
+
+    assert [(0, 1, 2)] == stage.replicas("t")
+
+
+def test_a_planned_move_applies_alike_whether_or_not_a_broker_knows_a_static_cordon():
+    """A broker that stored the registration before its upgrade has dropped that field."""
+    replicas = []
+    for cordoned in (False, True):
+        stage = Stage(racks=(None,) * 4)
+        stage.create("t", [(0, 1, 3)])
+        stage.restart(2, cordoned=cordoned)
+        topic = stage.state.topics["t"]
+        stage.apply(c.MoveReplicas([c.PlannedMove(topic.id, 0, topic.partitions[0].version, (0, 1, 2))]))
+        replicas += stage.replicas("t")
+
+    assert [(0, 1, 2, 3)] * 2 == replicas
+
+
+def test_an_internal_topic_takes_a_cordoned_broker_only_if_it_needs_it():
+    stage = Stage(racks=(None,) * 3)
+    stage.restart(2, cordoned=True)
+
+    placed = [
+        place_in(stage.state, partitions=1, replication_factor=n, start=0, internal=True) for n in (2, 3)
+    ]
+
+    assert [{0, 1}, {0, 1, 2}] == [set(replicas) for [replicas] in placed]
