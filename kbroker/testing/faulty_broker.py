@@ -93,6 +93,7 @@ class FaultyBroker(Broker):
         self._timeline = Timeline()
         self._reading = _thread.RLock()  # held while the timeline is extended or read
         self._unchecked: dict[int, Plan] = {}  # faults since the last `check_faults`, by their index
+        self._ended: list[Plan] = []  # likewise, with their last counts: the broker was stopped
 
     # -- faults of requests
 
@@ -178,20 +179,24 @@ class FaultyBroker(Broker):
 
     def check_faults(self) -> None:
         """Cancel all faults, and raise AssertionError if one has hit nothing. pytest calls this at the end of a test."""
-        unchecked, self._unchecked = self._unchecked, {}
-        if not unchecked:
-            return
-        for index in unchecked:
-            self._ask("cancel", index)
-        plans: list[Plan] = self._ask("plans", result=list[Plan])
-        if missed := [plans[index] for index in unchecked if misses.is_missed(plans[index])]:
+        self._end_faults()
+        ended, self._ended = self._ended, []
+        if missed := [plan for plan in ended if misses.is_missed(plan)]:
             self._read()
             with self._reading:
                 raise AssertionError("\n".join(misses.of_fault(plan, self._timeline) for plan in missed))
 
+    def _end_faults(self) -> None:
+        unchecked, self._unchecked = self._unchecked, {}
+        if unchecked:
+            for index in unchecked:
+                self._ask("cancel", index)
+            plans: list[Plan] = self._ask("plans", result=list[Plan])
+            self._ended += [plans[index] for index in unchecked]
+
     def seeds_played(self) -> list[str]:
         """Return the seed and the rate of each chaos since the last `check_faults`, for the report of a failure."""
-        return [str(plan) for plan in self._unchecked.values() if isinstance(plan, Chaos)]
+        return [str(plan) for plan in (*self._ended, *self._unchecked.values()) if isinstance(plan, Chaos)]
 
     # -- events
 
@@ -292,14 +297,14 @@ class FaultyBroker(Broker):
     # -- start and stop
 
     def stop(self) -> None:
-        """Stop as a `Broker` does, and drop the faults. The timeline stays until the next start."""
+        """Stop as a `Broker` does, and end the faults. `check_faults` and the timeline still tell of them."""
         if self._is_anothers:
             return
         try:
             super().stop()
         finally:
-            self._unchecked = {}
             with suppress(Gone):
+                self._end_faults()
                 self._read()
                 if isinstance(self._script, BrokerProcess):
                     self._script.ask("drop_script", self._name)

@@ -31,7 +31,8 @@ def of_wait(chosen: Filter, nth: int, seconds: float, timeline: Timeline) -> str
     import asyncio  # only now: a test of blocking clients need not pay for it
 
     count = len(timeline.requests(chosen))
-    why = f"{count} arrived" if count else _what_came(chosen, timeline)
+    why = f"{count} arrived" + (", and `where` has rejected too many" if count >= nth else "")
+    why = why if count else _what_came(chosen, timeline)
     sentence = f"waited {seconds:g} s in vain for {f'number {nth} of ' if nth > 1 else ''}{chosen}: {why}"
     try:
         asyncio.get_running_loop()

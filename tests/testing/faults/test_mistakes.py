@@ -69,6 +69,15 @@ def test_a_fault_that_hit_nothing_is_told_with_what_came_instead(kafka_faults, c
         kafka_faults.check_faults()
 
 
+def test_a_stop_does_not_hide_a_fault_that_hit_nothing(kafka_faults):
+    kafka_faults.lose_response("OffsetCommit", group="biling")
+
+    kafka_faults.stop()
+
+    with pytest.raises(AssertionError, match="hit no request"):
+        kafka_faults.check_faults()
+
+
 def test_the_check_ends_all_faults_and_spares_an_optional_one(kafka_faults, client):
     kafka_faults.error("Produce", "CORRUPT_MESSAGE", optional=True)
 
