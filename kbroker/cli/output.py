@@ -112,7 +112,7 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, folding: Seq
     for row in cells:
         shown.add_row(*map(Text, row))  # Text: no markup is read out of what others wrote
     console = Console()
-    console.width = max(console.width, width)
+    console.size = (max(console.width, width), console.height)  # with TERM=dumb a width alone is ignored
     console.print(shown)
 
 

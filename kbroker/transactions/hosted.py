@@ -89,9 +89,8 @@ class HostedId:
 
     def __init__(self, transactional_id: str, state: Transaction | None, host: Host) -> None:
         self.transactional_id = transactional_id
-        self.state = (
-            state  # committed, or completed from a committed one. None: the id has none yet, or any more
-        )
+        # committed, or completed from a committed one. None: the id has none yet, or any more
+        self.state = state
         self.armed_at = inf  # the alarm's
         self._host = host
         self._key = b""  # of its records, from the first one on

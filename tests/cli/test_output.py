@@ -71,3 +71,13 @@ def test_json_is_the_same_json_without_what_a_terminal_would_obey():
 
     assert '{\n "a": "\\u009b2J\\u202e Grüße"\n}' == safe
     assert json.loads(text) == json.loads(safe)
+
+
+def test_a_wide_table_is_not_cut_on_a_dumb_terminal(capsys, monkeypatch):
+    monkeypatch.setattr(output, "on_terminal", lambda: True)
+    monkeypatch.setenv("TERM", "dumb")
+    monkeypatch.setenv("FORCE_COLOR", "1")  # the captured output passes for a terminal
+
+    output.table(["first", "last"], [("x" * 90, "the end")])
+
+    assert "the end" in capsys.readouterr().out

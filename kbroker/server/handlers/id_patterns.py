@@ -40,9 +40,8 @@ class IdPattern:
         if _UNBOUNDED.search(form):
             raise _refusal("use a pattern without repeated groups, look-arounds and back-references")
         try:
-            with warnings.catch_warnings(
-                action="error"
-            ):  # such as [[:alpha:]], which Python reads in another way
+            # Python warns of what it reads in another way, such as [[:alpha:]].
+            with warnings.catch_warnings(action="error"):
                 self._compiled = re.compile(pattern)
         except (re.error, Warning, OverflowError, RecursionError) as error:
             raise _refusal(f"correct the pattern: {error}") from None
