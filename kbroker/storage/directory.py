@@ -370,12 +370,14 @@ class LogDirectory:
     def _open_log(self, opened: PartitionLog, *, replaceable: bool) -> Work[None]:
         point = self.checkpoints.recovery.get(opened.tp, 0)
         start = self.checkpoints.starts.get(opened.tp, 0)
+        stopped_at = 0  # where the log ended at a clean stop
         if self._clean:
             found = recovery.open_clean(self.disk, opened.folder, opened.config)
             # A clean stop saves the end as the recovery point. The last batch alone may have a wrong offset.
             if found is not None and not (replaceable and found.end > point):
                 yield from self._found(opened, found, start, found.end, replaceable=replaceable)
                 return
+            stopped_at = self.checkpoints.recovery.get(opened.tp, OFFSET_MAX) if found is None else found.end
         found = yield from recovery.recover(
             self.disk,
             opened.folder,
@@ -387,6 +389,8 @@ class LogDirectory:
             gaps=opened.may_have_gaps,
             compacted_to=self._compacted_to(opened),
         )
+        # A clean stop leaves no torn tail: what was cut had been flushed, even if the recovery point is lost.
+        found.lost |= replaceable and found.end < stopped_at
         yield from self._found(opened, found, start, point, replaceable=replaceable)
 
     def lacks_records(self, tp: TopicPartition) -> bool:

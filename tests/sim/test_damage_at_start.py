@@ -6,12 +6,14 @@ import pytest
 
 from kbroker.errors import StartError
 from kbroker.model import NO_BROKER
-from kbroker.storage.offset_checkpoints import STARTS_FILE
+from kbroker.storage.offset_checkpoints import RECOVERY_FILE, STARTS_FILE
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 from tests.sim.damaged import (
     EPOCH,
+    LENGTH,
     OFFSET,
+    VALUE,
     VALUES,
     assert_all_serve,
     fill,
@@ -171,3 +173,19 @@ def test_a_lost_segment_is_told_from_the_gaps_of_compaction(loss):
 
         assert (loss in ("missing", "shortened")) == bool(sim[0].lines("replica repaired"))
         assert_all_serve(sim, VALUES[:5] + VALUES[19:])
+
+
+@pytest.mark.parametrize("field", [VALUE, LENGTH])
+@pytest.mark.parametrize("offset", [3, 23, 29])
+def test_damage_after_a_clean_stop_is_no_torn_tail_when_the_recovery_point_is_lost_too(sim, offset, field):
+    """Found by seed 1041."""
+    fill(sim)
+    for broker in reversed(sim.brokers):
+        sim.stop(broker)
+    flip(sim[0], offset, field)
+    sim[0].rewrite(RECOVERY_FILE, bytes(len(sim[0].read(RECOVERY_FILE))))
+
+    sim.start(sim[0], sim[2])
+    sim.run(10)
+
+    assert_all_serve(sim)
