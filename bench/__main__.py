@@ -16,15 +16,17 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
-from bench import common, comparison, machine, report
+from bench import common, comparison, keyed, keyed_rows, machine, report
 from bench.brokers import COMPILED, ROOT, alive, make_certificate
 from bench.builds import build_of
 from bench.cases import BY_ROUNDS, FRESH, KBROKER_ONLY, LOADED
 from bench.common import Bench
+from bench.metrics import BEFORE
 from tools import kafka
 
 # Others' share of the machine from which on the figures are not to be trusted.
@@ -35,6 +37,8 @@ QUICK = {"seconds": 1.0, "rounds": 1, "warm_kafka": 8.0, "warm_kbroker": 1.0}
 # Two builds of one broker differ by little: many short pairs show it.
 COMPARED = {"seconds": 1.5, "rounds": 12, "warm_kafka": 0.0, "warm_kbroker": 3.0}
 COMPARED_CASES = ("produce", "sync", "small", "fetch")
+
+Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup)
 
 
 def options(argv: list[str]) -> argparse.Namespace:
@@ -50,8 +54,17 @@ def options(argv: list[str]) -> argparse.Namespace:
     parser.add_argument(
         "--quick", action="store_true", help="one short round of each: to see that all of it runs"
     )
-    parser.add_argument("--seconds", type=float, help="length of a round (3)")
-    parser.add_argument("--rounds", type=int, help="rounds of each case; the median counts (3)")
+    parser.add_argument(
+        "--seconds", type=float, help="length of a round (3; keyed: as long as its bytes take)"
+    )
+    parser.add_argument("--rounds", type=int, help="rounds of each case; the median counts (3; keyed: 1)")
+    for flag, known in (("--rows", keyed_rows.ROWS), ("--setups", keyed_rows.SETUPS)):
+        parser.add_argument(
+            flag,
+            type=partial(_chosen, known),
+            default=known,
+            help=f"for keyed, of {', '.join(each.name for each in known)}",
+        )
     parser.add_argument("--kbroker-python", default=sys.executable, metavar="PATH")
     parser.add_argument(
         "--source",
@@ -64,6 +77,8 @@ def options(argv: list[str]) -> argparse.Namespace:
     )
     parser.add_argument("--out", type=Path, help="where the results go (the folder of --data)")
     asked = parser.parse_args(argv)
+    seconds = asked.seconds or (QUICK["seconds"] if asked.quick else None)
+    asked.keyed = keyed_rows.Choice(asked.rows, asked.setups, asked.rounds or 1, seconds)
     for name, value in (QUICK if asked.quick else COMPARED if asked.before else FULL).items():
         if getattr(asked, name, None) is None:
             setattr(asked, name, value)
@@ -71,11 +86,18 @@ def options(argv: list[str]) -> argparse.Namespace:
         asked.only = list(COMPARED_CASES if asked.before else names)
     else:
         asked.only = asked.only.split(",")
-    if asked.before and (single := set(asked.only) - BY_ROUNDS):
+    if asked.before and (single := set(asked.only) - BY_ROUNDS - {"keyed"}):
         parser.error(f"--before takes turns by rounds, which {', '.join(sorted(single))} cannot")
     if unknown := set(asked.only) - set(names):
         parser.error(f"unknown cases {', '.join(sorted(unknown))}; there are {', '.join(names)}")
     return asked
+
+
+def _chosen(known: Sequence[Named], text: str) -> tuple[Named, ...]:
+    by_name = {each.name: each for each in known}
+    if unknown := [name for name in text.split(",") if name not in by_name]:
+        raise argparse.ArgumentTypeError(f"unknown {', '.join(unknown)}; there are {', '.join(by_name)}")
+    return tuple(by_name[name] for name in text.split(","))
 
 
 def main(argv: list[str]) -> int:
@@ -92,11 +114,11 @@ def main(argv: list[str]) -> int:
     builds = {"kbroker": code}
     if asked.before:
         try:
-            builds[comparison.BEFORE] = build_of(asked.before, root=ROOT, compiled=not asked.source)
+            builds[BEFORE] = build_of(asked.before, root=ROOT, compiled=not asked.source)
         except ValueError as error:
             print(error, file=sys.stderr)
             return 1
-        names = [comparison.BEFORE, "kbroker"]
+        names = [BEFORE, "kbroker"]
     else:
         names = ["kafka", "kbroker"] if asked.peer == "both" else [asked.peer]
     began = time.monotonic()
@@ -113,6 +135,13 @@ def main(argv: list[str]) -> int:
     facts["kbroker's Python"] = machine.python_facts(asked.kbroker_python)
     facts["kbroker"] = "from its sources" if asked.source else "compiled"
     facts["rounds"] = f"{asked.rounds} of {asked.seconds:g} s, medians"
+    if "keyed" in asked.only:
+        length = (
+            f"{asked.keyed.seconds:g} s"
+            if asked.keyed.seconds
+            else f"at least {keyed.ROW_BYTES_MIN >> 20} MiB"
+        )
+        facts["rounds of keyed"] = f"{asked.keyed.rounds} of {length}"
     if not asked.no_touch:
         say("touching all free memory")
         facts["memory touched first"] = f"{machine.touch_memory() / 1e9:.1f} GB"
@@ -126,6 +155,7 @@ def main(argv: list[str]) -> int:
             builds=builds,
             certificate=make_certificate(folder),
             say=say,
+            keyed=asked.keyed,
         )
         failed = run(bench, names, asked)
     finally:
@@ -192,13 +222,16 @@ def write(bench: Bench, facts: dict[str, str], folder: Path) -> None:
     stem = time.strftime("bench-%Y%m%d-%H%M%S", time.gmtime())
     as_json, as_markdown = folder / f"{stem}.json", folder / f"{stem}.md"
     as_json.write_text(report.as_json(bench.values, bench.client_busy, facts))
-    if comparison.BEFORE in bench.builds:
-        headings, found = comparison.HEADINGS, list(comparison.rows(bench.values))
-    else:
-        headings, found = report.HEADINGS, list(report.rows(bench.values, bench.client_busy))
-    as_markdown.write_text(report.markdown(headings, found, facts, bench.notes))
-    print()
-    print(report.plain(headings, found))
+    tables = [(report.HEADINGS, list(report.rows(bench.values, bench.client_busy)))]
+    if BEFORE in bench.builds:
+        # Only keyed has targets for two builds.
+        judged = {key: of for key, of in bench.values.items() if key.startswith("keyed")}
+        tables = [(comparison.HEADINGS, list(comparison.rows(bench.values)))]
+        tables += [(report.HEADINGS, list(report.rows(judged, {})))] if judged else []
+    as_markdown.write_text("\n".join(report.markdown(*table, facts, bench.notes) for table in tables))
+    for table in tables:
+        print()
+        print(report.plain(*table))
     for note in bench.notes:
         print(note)
     print(f"\n{as_markdown}\n{as_json}")

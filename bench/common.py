@@ -15,6 +15,7 @@ from bench import client, frames, generator, machine
 from bench.brokers import ROOT, ApacheKafka, Certificate, Kbroker, Meter, Peer, start
 from bench.client import Address
 from bench.generator import Run
+from bench.keyed_rows import Choice
 
 MB, GB = 1e6, 1e9
 
@@ -43,6 +44,7 @@ class Bench:
     builds: Mapping[str, Path]  # of kbroker, by the name of the broker that runs them
     certificate: Certificate | None
     say: Callable[[str], None]
+    keyed: Choice = field(default_factory=Choice)
     values: dict[str, dict[str, list[float]]] = field(default_factory=dict)  # metric -> broker -> rounds
     client_busy: dict[str, dict[str, float]] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
@@ -59,7 +61,7 @@ class Bench:
         """Print the medians of what has just been measured."""
         for key in keys:
             if figures := self.values.get(key, {}).get(peer):
-                self.say(f"  {peer:8} {key:20} {statistics.median(figures):>12,.3f}")
+                self.say(f"  {peer:8} {key:24} {statistics.median(figures):>12,.3f}")
 
     def requests_max(self, size: int) -> int:
         """How many requests of `size` bytes one round may write."""

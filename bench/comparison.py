@@ -7,10 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from math import comb
 from typing import NamedTuple
 
-from bench.metrics import METRICS, Metric
-
-# The name of the older build among the brokers; the newer one is "kbroker".
-BEFORE = "before"
+from bench.metrics import BEFORE, METRICS, Metric
 
 # How likely the spread holds the true median of the ratios, at least.
 CONFIDENCE = 0.95
@@ -63,5 +60,5 @@ def rows(values: Mapping[str, Mapping[str, Sequence[float]]]) -> Iterator[tuple[
             f"{statistics.median(now):,.{metric.digits}f}",
             f"{spread.median:.3f}",
             f"{spread.low:.3f} to {spread.high:.3f}",
-            verdict(metric, spread),
+            verdict(metric, spread) if len(pairs) > 1 else "",  # one pair has no spread
         )

@@ -35,6 +35,16 @@ def busy_s() -> float:
     return (user + nice + system + irq + softirq + steal) / TICKS
 
 
+def disk_writes(folder: Path) -> int | None:
+    """Return the writes that the block device of `folder` has completed, or None if it is on no such device."""
+    device = folder.stat().st_dev
+    try:
+        counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text()
+    except FileNotFoundError:
+        return None
+    return int(counters.split()[4])
+
+
 class Others:
     """What everything but us and some processes did with the machine since this was made."""
 

@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+
+from bench.keyed_rows import ROWS, SETUPS, Row, Setup
+
+# The name of the older build among the brokers; the newer one is "kbroker".
+BEFORE = "before"
+# Disk writes per second that a small cloud disk gives a broker.
+DISK_WRITES_MAX = 2_500.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,7 +25,11 @@ class Metric:
     limit: float | None = None
     digits: int = 0
     against: str | None = None  # another metric's key: its Kafka figure (else kbroker's) is compared with
-    margin: float | None = None  # by how much kbroker's figure may exceed the one that it is compared with
+    margin: float | None = (
+        None  # by how much kbroker's figure may exceed the one that it is compared with, times `ratio`
+    )
+    peer: str | None = None  # the only broker whose figure is compared with
+    repeats: str | None = None  # another metric's key: this line holds its figure against a further target
 
 
 def _more(key: str, title: str, unit: str, ratio: float | None = None, **more: object) -> Metric:
@@ -91,6 +102,42 @@ def _replicated(*, fsync: bool) -> Iterator[Metric]:
         yield kind(
             prefix + key, title, unit, 1.0 if ratio and fsync else ratio, digits=digits, against=against
         )
+
+
+def _keyed(setup: Setup, row: Row) -> Iterator[Metric]:
+    """Yield the lines of one keyed load. Those against an older build are meant for c7b9579, which syncs each log."""
+    key, unsynced = setup.key(row), replace(setup, fsync=False).key(row)
+    title = f"keyed, {'one broker' if setup.brokers == 1 else 'three brokers'}{' with fsync' * setup.fsync}"
+    title += f", {row.partitions:,} partitions, " + (f"{row.rate:,} records/s" if row.rate else "full speed")
+    # Three brokers on one machine have CPU to spare only at the lowest rate.
+    bounded = setup.fsync and row.rate > 0 and (setup.brokers == 1 or row == ROWS[0])
+
+    def further(figure: str, words: str, unit: str, ratio: float, peer: str, **more: object) -> Metric:
+        against = (key if peer == BEFORE else unsynced) + figure
+        more |= {"digits": 1, "against": against, "peer": peer, "repeats": key + figure}
+        return (_less if figure else _more)(f"{key}{figure}_to_{peer}", f"  {words}", unit, ratio, **more)
+
+    if row.rate:
+        yield _less(f"{key}_p50", f"{title}: median", "ms", digits=1)
+        if bounded:
+            yield further("_p50", "must: against itself without fsync", "ms", 1.5, "kbroker", margin=2.0)
+        elif setup.fsync:
+            yield further("_p50", "must: against the older build", "ms", 0.5, BEFORE)
+        if setup.fsync:
+            yield further("_p50", "aim: against Kafka without fsync", "ms", 1.0, "kafka")
+        yield _less(f"{key}_p99", "the same: 99th percentile", "ms", digits=1)
+        if setup.fsync:
+            yield further("_p99", "must: against the older build", "ms", 1.0, BEFORE)
+            yield further("_p99", "aim: against Kafka without fsync", "ms", 1.0, "kafka")
+    else:
+        yield _more(key, title, "MB/s")
+        if setup.fsync:
+            yield further("", "aim: against Kafka without fsync", "MB/s", 1.0, "kafka")
+    yield _less(f"{key}_cpu", "the same: CPU of the busiest broker", "% of a core")
+    if row.rate and not setup.fsync:
+        yield further("_cpu", "aim: against the older build", "% of a core", 0.5, BEFORE)
+    limit = DISK_WRITES_MAX if bounded else None
+    yield _less(f"{key}_writes", "the same: disk writes of each broker", "writes/s", limit=limit)
 
 
 METRICS = (
@@ -170,6 +217,7 @@ METRICS = (
     _less("compaction_100_p99_without", "the same without compaction", "ms", digits=2),
     *_transactions(fsync=False),
     *_transactions(fsync=True),
+    *(metric for setup in SETUPS for row in ROWS for metric in _keyed(setup, row)),
     *_neighbours(fsync=False),
     *_neighbours(fsync=True),
     _less(

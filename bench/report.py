@@ -40,13 +40,15 @@ def rows(values: Values, client_busy: Mapping[str, Mapping[str, float]]) -> Iter
     """(what, unit, Kafka, kbroker, ratio, target, verdict) per metric that was measured."""
     found = medians(values)
     for metric in METRICS:
-        if metric.key not in found:
+        if (figures := found.get(metric.repeats or metric.key)) is None:
             continue
-        ours, theirs = found[metric.key].get("kbroker"), found[metric.key].get("kafka")
+        ours, theirs = figures.get("kbroker"), figures.get("kafka")
         reference = theirs
         if metric.against is not None:
             other = found.get(metric.against, {})
-            reference = other.get("kafka", other.get("kbroker"))
+            reference = other.get(metric.peer) if metric.peer else other.get("kafka", other.get("kbroker"))
+        if metric.repeats and (ours is None or reference is None):
+            continue
         ratio = ours / reference if ours is not None and reference else None
         busy = max(client_busy.get(metric.key, {}).values(), default=0.0)
         yield (
@@ -95,6 +97,8 @@ def _number(metric: Metric, value: float | None) -> str:
 def _target(metric: Metric) -> str:
     parts = []
     sign = ">=" if metric.more_is_better else "<="
+    if metric.ratio is not None and metric.margin is not None:
+        return f"<= {metric.ratio:g}x + {metric.margin:g} {metric.unit}"
     if metric.ratio is not None:
         parts.append(f"{sign} {metric.ratio:g}x")
     if metric.limit is not None:
@@ -106,12 +110,12 @@ def _target(metric: Metric) -> str:
 
 def _verdict(metric: Metric, ratio: float | None, ours: float | None, reference: float | None) -> str:
     checks = []
-    if metric.ratio is not None and ratio is not None:
+    if metric.ratio is not None and ratio is not None and metric.margin is None:
         checks.append(ratio >= metric.ratio if metric.more_is_better else ratio <= metric.ratio)
     if metric.limit is not None and ours is not None:
         checks.append(ours >= metric.limit if metric.more_is_better else ours <= metric.limit)
     if metric.margin is not None and ours is not None and reference is not None:
-        checks.append(ours <= reference + metric.margin)
+        checks.append(ours <= reference * (metric.ratio or 1) + metric.margin)
     if not checks:
         return ""
     return "reached" if all(checks) else "missed"

@@ -10,8 +10,8 @@ import pytest
 
 from bench import comparison
 from bench.builds import build_of
-from bench.comparison import BEFORE, spread_of
-from bench.metrics import BY_KEY
+from bench.comparison import spread_of
+from bench.metrics import BEFORE, BY_KEY
 from tests.support.clients import require
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from bench import report
 from bench.cases import FRESH, KBROKER_ONLY, LOADED
-from bench.metrics import BY_KEY, METRICS
+from bench.metrics import BEFORE, BY_KEY, METRICS
 
 
 def row(key: str, values: dict[str, dict[str, list[float]]], busy: dict[str, dict[str, float]] | None = None):
@@ -43,6 +43,29 @@ def test_fsync_round_trips_are_compared_with_the_bare_loop():
     assert ("0.70x", "missed") == (row("fsync_sync16", values)[4], row("fsync_sync16", values)[-1])
 
 
+def verdicts(values: dict[str, dict[str, list[float]]]) -> list[tuple[str, ...]]:
+    return [(found[0].strip(), *found[-2:]) for found in report.rows(values, {}) if found[-1]]
+
+
+@pytest.mark.parametrize(("ours", "verdict"), [(17.0, "reached"), (17.1, "missed")])
+def test_a_keyed_median_with_fsync_is_held_against_kbroker_without_it_and_against_kafka(ours, verdict):
+    values = {
+        "keyed1_10k_p50": {"kafka": [20.0], "kbroker": [10.0]},
+        "keyed1_fsync_10k_p50": {"kbroker": [ours]},
+    }
+
+    assert [
+        ("must: against itself without fsync", "<= 1.5x + 2 ms", verdict),
+        ("aim: against Kafka without fsync", "<= 1x", "reached"),
+    ] == verdicts(values)
+
+
+def test_a_keyed_median_of_three_busy_brokers_is_held_against_the_older_build():
+    values = {"keyed3_fsync_wide_p50": {BEFORE: [100.0], "kbroker": [51.0]}}
+
+    assert [("must: against the older build", "<= 0.5x", "missed")] == verdicts(values)
+
+
 def test_one_broker_alone_gives_figures_without_a_ratio():
     assert ("", "200", "") == row("produce", {"produce": {"kbroker": [200.0]}})[2:5]
 
@@ -54,7 +77,7 @@ def test_a_client_that_uses_all_its_cpu_is_marked_as_busy():
 
 
 def test_every_page_holds_every_metric_that_was_measured():
-    values = {metric.key: {"kafka": [1.0], "kbroker": [1.0]} for metric in METRICS}
+    values = {metric.key: {"kafka": [1.0], "kbroker": [1.0], BEFORE: [1.0]} for metric in METRICS}
 
     page = report.markdown(report.HEADINGS, list(report.rows(values, {})), {"date": "today"}, ["a note"])
 

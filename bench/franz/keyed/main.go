@@ -1,0 +1,160 @@
+// An idempotent franz-go producer with acks=all that gives each record of 1 KiB a new key, and a consumer of its topic.
+//
+// The program prints "begin" and "end" around the measured time. It then waits until it has read every record that it
+// wrote, and prints the result as JSON.
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+const (
+	valueBytes = 1024
+	batchBytes = 16 << 10 // the default of Java's producer, as is the linger
+	linger     = 5 * time.Millisecond
+	warmUp     = time.Second
+	// The time for the first record of each partition, and for the records that are under way at the end.
+	waitMax = 2 * time.Minute
+	// At a fixed rate Produce must not block: a stall counts for every record that meets it.
+	bufferedMax = 1 << 20
+)
+
+type result struct {
+	Written int64     `json:"written"` // bytes that were acknowledged in the measured time
+	Seconds float64   `json:"seconds"`
+	Delays  []float64 `json:"delays"` // seconds from Produce to PollFetches, of each record sent in that time
+}
+
+var (
+	broker     = flag.String("broker", "", "host:port")
+	topic      = flag.String("topic", "", "an empty topic")
+	partitions = flag.Int("partitions", 1, "the number of its partitions")
+	rate       = flag.Float64("rate", 0, "records per second; 0: as many as the broker takes, without delays")
+	seconds    = flag.Float64("seconds", 1, "the least measured time")
+	bytesMin   = flag.Int64("bytes", 0, "the least bytes that are acknowledged in it")
+
+	began        = time.Now()
+	acknowledged atomic.Int64
+	read         atomic.Int64
+	timing       atomic.Bool
+	over         atomic.Bool
+)
+
+func main() {
+	flag.Parse()
+	var measured result
+	consumer := open(kgo.ConsumeTopics(*topic))
+	go consume(consumer, &measured.Delays)
+	touchPartitions()
+	awaitRead(int64(*partitions))
+
+	sent := make(chan int64)
+	go func() { sent <- produce() }()
+	time.Sleep(warmUp)
+	fmt.Println("begin")
+	timing.Store(*rate > 0)
+	start, before := time.Now(), acknowledged.Load()
+	for time.Since(start).Seconds() < *seconds || measured.Written < *bytesMin {
+		time.Sleep(20 * time.Millisecond)
+		measured.Written = (acknowledged.Load() - before) * valueBytes
+	}
+	measured.Seconds = time.Since(start).Seconds()
+	over.Store(true)
+	fmt.Println("end")
+	awaitRead(int64(*partitions) + <-sent)
+	check(json.NewEncoder(os.Stdout).Encode(measured))
+}
+
+func open(options ...kgo.Opt) *kgo.Client {
+	client, err := kgo.NewClient(append(options,
+		kgo.SeedBrokers(*broker),
+		kgo.DefaultProduceTopic(*topic),
+		kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.ProducerBatchMaxBytes(batchBytes),
+		kgo.ProducerLinger(linger),
+	)...)
+	check(err)
+	return client
+}
+
+// touchPartitions writes a record to each partition, so that the making of its files is not measured.
+func touchPartitions() {
+	client := open(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	defer client.Close()
+	records := make([]*kgo.Record, *partitions)
+	for number := range records {
+		records[number] = &kgo.Record{Partition: int32(number)}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), waitMax)
+	defer cancel()
+	check(client.ProduceSync(ctx, records...).FirstErr())
+}
+
+// produce returns the number of records that it has sent. A key is the record's number and, if it is timed, its time.
+func produce() int64 {
+	var options []kgo.Opt
+	if *rate > 0 {
+		options = append(options, kgo.MaxBufferedRecords(bufferedMax))
+	}
+	client := open(options...)
+	value := make([]byte, valueBytes)
+	rand.Read(value)
+	start := time.Now()
+	var sent int64
+	for ; !over.Load(); sent++ {
+		if *rate > 0 {
+			time.Sleep(time.Duration(float64(sent) / *rate * float64(time.Second)) - time.Since(start))
+		}
+		key := binary.BigEndian.AppendUint64(make([]byte, 0, 16), uint64(sent))
+		if timing.Load() {
+			key = binary.BigEndian.AppendUint64(key, uint64(time.Since(began)))
+		}
+		client.Produce(context.Background(), &kgo.Record{Key: key, Value: value}, count)
+	}
+	return sent
+}
+
+func count(_ *kgo.Record, err error) {
+	check(err)
+	acknowledged.Add(1)
+}
+
+func consume(client *kgo.Client, delays *[]float64) {
+	for {
+		fetches := client.PollFetches(context.Background())
+		now := time.Since(began)
+		check(fetches.Err())
+		fetches.EachRecord(func(record *kgo.Record) {
+			if len(record.Key) == 16 {
+				sent := time.Duration(binary.BigEndian.Uint64(record.Key[8:]))
+				*delays = append(*delays, (now - sent).Seconds())
+			}
+		})
+		read.Add(int64(fetches.NumRecords()))
+	}
+}
+
+func awaitRead(records int64) {
+	for deadline := time.Now().Add(waitMax); read.Load() != records; time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			log.Fatalf("%d records written, %d read", records, read.Load())
+		}
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
