@@ -10,21 +10,12 @@ import click
 from kbroker.cli.arguments import complete_topics
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote
 from kbroker.cli.output import did_you_mean, on_terminal, table
+from kbroker.client.config_sources import SOURCES
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
     from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 
-SOURCES = {
-    1: "topic",
-    2: "broker",
-    3: "all brokers",
-    4: "start",  # from what it was started with: a file, --set, --port
-    5: "default",
-    6: "broker logger",
-    7: "client metrics",
-    8: "group",
-}
 DEFAULT = 5
 OF_A_LISTENER = (
     "listener.name."  # such configs of a broker are known by their ends, and described where they are set
@@ -131,8 +122,8 @@ async def change(
     cluster: Cluster, resource: int, name: str, setting: Mapping[str, str], unset: Iterable[str]
 ) -> None:
     """Set and unset them; a refusal names what helps."""
-    from kbroker.cli.hints import with_cure
     from kbroker.client import admin
+    from kbroker.client.config_hints import with_cure
     from kbroker.errors import KafkaError
 
     try:

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kbroker.client.sizes import size_text
+
 if TYPE_CHECKING:
     from rich.console import JustifyMethod
 
@@ -22,7 +24,6 @@ _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u
 _UNPRINTABLE_JSON = re.compile("[\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]")
 # What folds is at least so wide, and what stands between two columns.
 FOLDED_MIN, PADDING = 20, 3
-_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 _NAMED = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
@@ -64,12 +65,6 @@ def text_of(value: Any) -> str:
     if isinstance(value, list | tuple):
         return ",".join(map(str, value)) or "-"
     return printable(str(value))
-
-
-def size_text(size_bytes: int) -> str:
-    """A number of bytes for a person: 12 B, 3.4 MiB."""
-    power = min(max(size_bytes.bit_length() - 1, 0) // 10, len(_UNITS) - 1)
-    return f"{size_bytes / 1024**power:.{min(power, 1)}f} {_UNITS[power]}"
 
 
 def size_cell(size_bytes: int | None) -> str | int | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -11,14 +11,13 @@ from kbroker.cli.arguments import complete_topics, topic_argument
 from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers, refuse_dashes, remote
 from kbroker.cli.config import change, must_be_known, pairs, refuse_set_and_unset
 from kbroker.cli.output import heading, on_terminal, table
+from kbroker.client.config_sources import OF_THE_TOPIC
 
 if TYPE_CHECKING:
-    from kbroker.client.cluster import Cluster
-    from kbroker.protocol.messages.metadata import MetadataResponseTopic
+    pass
 
 # What requests have room for.
 PARTITIONS, REPLICAS = click.IntRange(1, (1 << 31) - 1), click.IntRange(1, (1 << 15) - 1)
-OF_THE_TOPIC = 1  # a config's source: it was set for this topic
 
 
 config_option = click.option(
@@ -53,8 +52,9 @@ async def create(
     if_not_exists: bool,
 ) -> None:
     """Create a topic."""
-    from kbroker.cli.hints import with_cure
     from kbroker.client import admin
+    from kbroker.client.config_hints import with_cure
+    from kbroker.client.topics import id_of
     from kbroker.errors import ErrorCode, KafkaError
 
     async with session.cluster() as cluster:
@@ -114,11 +114,12 @@ async def list_(session: Session, internal: bool) -> None:
 async def describe(session: Session, topic: str, all_configs: bool) -> None:
     """Show a topic's partitions, offsets and configs."""
     from kbroker.client import admin
+    from kbroker.client.topics import id_of, partitions_of
     from kbroker.errors import ErrorCode, KafkaError
 
     async with session.cluster() as cluster:
         there = await cluster.retry(lambda: cluster.topic(topic))
-        partitions = await _partitions(cluster, there)
+        partitions = await partitions_of(cluster, there)
         name_silent_brokers(cluster)
         try:
             configs = await admin.describe_configs(cluster, admin.TOPIC, topic)
@@ -151,26 +152,6 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
         click.echo()
         table(["config", "value"], [(config.name, config.value) for config in shown], folding=("value",))
     return None
-
-
-async def _partitions(cluster: Cluster, topic: MetadataResponseTopic) -> list[dict[str, Any]]:
-    from kbroker.client import admin
-
-    name = topic.name or ""
-    places = [(name, part.partition_index) for part in topic.partitions]
-    first = await admin.known_offsets(cluster, places, admin.EARLIEST)
-    last = await admin.known_offsets(cluster, first, admin.LATEST)
-    return [
-        {
-            "partition": part.partition_index,
-            "leader": part.leader_id if part.leader_id >= 0 else None,
-            "replicas": part.replica_nodes,
-            "in_sync": part.isr_nodes,
-            "earliest": first.get((name, part.partition_index)),
-            "latest": last.get((name, part.partition_index)),
-        }
-        for part in sorted(topic.partitions, key=lambda part: part.partition_index)
-    ]
 
 
 @topic.command()
@@ -260,10 +241,3 @@ async def alter(
             words += f"; {left} partition(s) are being copied" if left else ""
             result |= {"replication_factor": replicas, "moving": left}
     session.done(words, result)
-
-
-def id_of(topic: MetadataResponseTopic) -> str:
-    """The topic's id as Kafka prints it: base64 for URLs, without padding."""
-    from base64 import urlsafe_b64encode
-
-    return urlsafe_b64encode(topic.topic_id).decode().rstrip("=")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from kbroker.client.survey import MinInSync, Survey
 from kbroker.protocol.messages.metadata import MetadataResponsePartition
@@ -76,6 +76,20 @@ class Health:
     def ok(self) -> bool:
         """Whether there is a controller, and every partition takes reads and writes."""
         return self._survey.quorum.has_majority and not any(each.refuses for each in self.partitions)
+
+    @property
+    def verdict(self) -> str:
+        """The reason why the cluster is not `ok`."""
+        refusing = [each.name for each in self.partitions if each.refuses]
+        if refusing:
+            return f"reads or writes are refused by {some(refusing)}"
+        return "there is no controller: start the missing voters"
+
+    @property
+    def suffering(self) -> list[PartitionHealth]:
+        """The partitions that are not healthy, the worst first."""
+        found = [each for each in self.partitions if each.condition != Condition.HEALTHY]
+        return sorted(found, key=lambda each: list(Condition).index(each.condition))
 
     @property
     def fragile_topics(self) -> list[str]:
@@ -170,6 +184,27 @@ class Health:
         if partitions:
             return f"{some(partitions)} would refuse writes"
         return None
+
+
+def moves_under_way(found: Survey) -> list[dict[str, Any]]:
+    """Return each reassignment, with the bytes that its new replicas still lack."""
+    moves = []
+    for place, move in sorted(found.moves.items()):
+        sizes = {node: disk.sizes.get(place, 0) for node, disk in found.disks.items()}
+        size = max(sizes.values(), default=None)
+        left = (
+            None if size is None else sum(max(size - sizes.get(each, 0), 0) for each in move.adding_replicas)
+        )
+        moves.append(
+            {
+                "topic": place[0],
+                "partition": place[1],
+                "adding": move.adding_replicas,
+                "removing": move.removing_replicas,
+                "bytes_left": left,
+            }
+        )
+    return moves
 
 
 def some(names: list[str], shown: int = 3) -> str:

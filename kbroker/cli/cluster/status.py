@@ -12,8 +12,7 @@ from kbroker.cli.common import Failure, Session, name_silent_brokers, remote
 from kbroker.cli.output import heading, on_terminal, size_cell, table
 
 if TYPE_CHECKING:
-    from kbroker.client.health import BrokerHealth, Health
-    from kbroker.client.survey import Survey
+    from kbroker.client.health import BrokerHealth
 
 ROWS_MAX = 20  # of partitions and of moves, on a terminal
 
@@ -25,15 +24,13 @@ async def status(session: Session) -> None:
 
     Changes nothing. The exit code is 1 if a partition refuses reads or writes, or if there is no controller.
     """
-    from kbroker.client.health import Condition, Health
+    from kbroker.client.health import Health, moves_under_way
     from kbroker.client.survey import survey
 
     async with session.cluster() as cluster:
         found = await survey(cluster, with_plan=True)
     name_silent_brokers(cluster)
     health, quorum = Health(found), found.quorum
-    suffering = [each for each in health.partitions if each.condition != Condition.HEALTHY]
-    suffering.sort(key=lambda each: list(Condition).index(each.condition))
     document = {
         "ok": health.ok,
         "cluster_id": cluster.cluster_id,
@@ -43,9 +40,9 @@ async def status(session: Session) -> None:
         "voters": None if quorum.voters is None else sorted(quorum.voters),
         "partition_count": len(health.partitions),
         "brokers": [each._asdict() for each in health.brokers],
-        "partitions": [each._asdict() for each in suffering],
+        "partitions": [each._asdict() for each in health.suffering],
         "fragile_topics": health.fragile_topics,
-        "moves": _moves(found),
+        "moves": moves_under_way(found),
         "plan": summary(found.plan),
     }
     if session.json:
@@ -53,27 +50,7 @@ async def status(session: Session) -> None:
     else:
         _show(document, health.brokers)
     if not health.ok:
-        raise Failure(_verdict(health))
-
-
-def _moves(found: Survey) -> list[dict[str, Any]]:
-    moves = []
-    for place, move in sorted(found.moves.items()):
-        sizes = {node: disk.sizes.get(place, 0) for node, disk in found.disks.items()}
-        size = max(sizes.values(), default=None)
-        left = (
-            None if size is None else sum(max(size - sizes.get(each, 0), 0) for each in move.adding_replicas)
-        )
-        moves.append(
-            {
-                "topic": place[0],
-                "partition": place[1],
-                "adding": move.adding_replicas,
-                "removing": move.removing_replicas,
-                "bytes_left": left,
-            }
-        )
-    return moves
+        raise Failure(health.verdict)
 
 
 def _show(document: dict[str, Any], brokers: Sequence[BrokerHealth]) -> None:
@@ -148,12 +125,3 @@ def _share_used(broker: BrokerHealth) -> str | None:
     if not broker.disk_bytes or broker.disk_free_bytes is None:
         return None
     return f"{1 - broker.disk_free_bytes / broker.disk_bytes:.0%}"
-
-
-def _verdict(health: Health) -> str:
-    from kbroker.client.health import some
-
-    refusing = [each.name for each in health.partitions if each.refuses]
-    if refusing:
-        return f"reads or writes are refused by {some(refusing)}"
-    return "there is no controller: start the missing voters"

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure, check_text
-from kbroker.cli.hints import with_cure
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import Parser, given, one_of, pair
 from kbroker.cli.output import printable
 from kbroker.client import admin, quotas, users
 from kbroker.client.cluster import Cluster
+from kbroker.client.config_hints import with_cure
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 from kbroker.security.sasl import scram

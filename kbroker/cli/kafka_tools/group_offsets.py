@@ -9,7 +9,6 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from kbroker.cli import positions
 from kbroker.cli.client_settings import read_file
 from kbroker.cli.common import Failure
 from kbroker.cli.fixes import say
@@ -18,7 +17,7 @@ from kbroker.cli.kafka_tools.flags import INT64_MAX, Parser, number, one_of, war
 from kbroker.cli.kafka_tools.tables import print_table
 from kbroker.cli.output import printable
 from kbroker.cli.records.sources import now_ms
-from kbroker.client import groups
+from kbroker.client import groups, position_text
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.positions import BEGINNING, END, Position, offsets_of, within_logs
@@ -71,7 +70,7 @@ def _datetime(text: str) -> Position:
 def _duration(text: str) -> Position:
     if text.upper().startswith("P"):
         with suppress(ValueError):
-            return positions.parse(text, now_ms())
+            return position_text.parse(text, now_ms())
     raise ArgumentTypeError(f"{text!r} is not a duration such as PT1H30M")
 
 

@@ -12,10 +12,10 @@ from kbroker.cli.fixes import say
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import INT16_MAX, Parser, given, number, one_of, topic_pattern
 from kbroker.cli.output import printable, text_of
-from kbroker.cli.topic import id_of
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import raise_error
+from kbroker.client.topics import id_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.metadata import (
     Cursor,
@@ -112,7 +112,7 @@ def _check(flags: Namespace, action: str) -> None:
 
 
 async def _create(cluster: Cluster, flags: Namespace) -> None:
-    from kbroker.cli.hints import with_cure
+    from kbroker.client.config_hints import with_cure
 
     configs = {name: value.strip() for name, value in flags.config}
     try:

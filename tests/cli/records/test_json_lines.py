@@ -10,8 +10,8 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from kbroker.cli.records.json_lines import JsonSource
-from kbroker.cli.records.sinks import document
 from kbroker.client.batches import ConsumedRecord
+from kbroker.client.record_json import document
 
 
 def test_json_lines_go_in_and_come_out_the_same(cli, broker, topic):

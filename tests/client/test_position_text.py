@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from kbroker.cli.positions import parse
+from kbroker.client.position_text import parse
 from kbroker.client.positions import BEGINNING, END, Position
 
 NOW = 1_700_000_000_000

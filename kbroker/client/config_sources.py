@@ -1,0 +1,15 @@
+"""The sources of a config's value, as DescribeConfigs numbers them."""
+
+from __future__ import annotations
+
+OF_THE_TOPIC = 1
+SOURCES = {
+    1: "topic",
+    2: "broker",
+    3: "all brokers",
+    4: "start",  # from what it was started with: a file, --set, --port
+    5: "default",
+    6: "broker logger",
+    7: "client metrics",
+    8: "group",
+}

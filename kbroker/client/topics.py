@@ -1,0 +1,34 @@
+"""A topic as people look at it: its id, and its partitions with their offsets."""
+
+from __future__ import annotations
+
+from base64 import urlsafe_b64encode
+from typing import Any
+
+from kbroker.client import admin
+from kbroker.client.cluster import Cluster
+from kbroker.protocol.messages.metadata import MetadataResponseTopic
+
+
+async def partitions_of(cluster: Cluster, topic: MetadataResponseTopic) -> list[dict[str, Any]]:
+    """Return each partition's replicas and offsets. An offset is None where the leader does not tell it."""
+    name = topic.name or ""
+    places = [(name, part.partition_index) for part in topic.partitions]
+    first = await admin.known_offsets(cluster, places, admin.EARLIEST)
+    last = await admin.known_offsets(cluster, first, admin.LATEST)
+    return [
+        {
+            "partition": part.partition_index,
+            "leader": part.leader_id if part.leader_id >= 0 else None,
+            "replicas": part.replica_nodes,
+            "in_sync": part.isr_nodes,
+            "earliest": first.get((name, part.partition_index)),
+            "latest": last.get((name, part.partition_index)),
+        }
+        for part in sorted(topic.partitions, key=lambda part: part.partition_index)
+    ]
+
+
+def id_of(topic: MetadataResponseTopic) -> str:
+    """The topic's id as Kafka prints it: base64 for URLs, without padding."""
+    return urlsafe_b64encode(topic.topic_id).decode().rstrip("=")
