@@ -7,9 +7,10 @@ kept and checked, so that what is set is there when they come. Knows the options
 from __future__ import annotations
 
 import re
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, Protocol
 
-from kbroker.config.options import BOOLEAN, INT, STRING, Option, option, options_of
+from kbroker.config.options import BOOLEAN, INT, STRING, BadValue, Option, option, options_of
 
 _DURATION = re.compile(
     r"[-+]?P(?=.)(?:[-+]?\d+D)?(?:T(?=.)(?:[-+]?\d+H)?(?:[-+]?\d+M)?(?:[-+]?\d+(?:[.,]\d{0,9})?S)?)?",
@@ -98,6 +99,38 @@ class GroupOptions:
 
 
 GROUP_OPTIONS: dict[str, Option] = options_of(GroupOptions)
+
+
+class BrokerValues(Protocol):
+    """The broker's options by name."""
+
+    def option(self, name: str) -> Option | None: ...
+
+    def value(self, name: str) -> Any: ...
+
+
+class GroupConfig(GroupOptions):
+    """The values of one group's options: its overrides, within the broker's bounds, else the broker's values."""
+
+    def __init__(self, overrides: Mapping[str, str], broker: BrokerValues) -> None:
+        for name, row in GROUP_OPTIONS.items():
+            value = _override(row, overrides.get(name), broker)
+            if value is None:
+                value = broker.value(row.falls_back_to[0][0]) if row.falls_back_to else row.default
+            setattr(self, row.attribute, value)
+
+
+def _override(row: Option, text: str | None, broker: BrokerValues) -> Any:
+    """Return an override's value; None if there is none that parses. The bounds may have changed since it was set."""
+    try:
+        value = None if text is None else row.parse(text)
+    except BadValue:
+        return None
+    if value is not None and row.type is INT:
+        least, most = bounds_of(row.name)
+        value = value if broker.option(least) is None else max(value, broker.value(least))
+        value = value if broker.option(most) is None else min(value, broker.value(most))
+    return value
 
 
 def bounds_of(name: str) -> tuple[str, str]:

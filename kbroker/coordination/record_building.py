@@ -29,6 +29,11 @@ _VARINTS = tuple(_varint(value) for value in range(_TABLE))
 _NULL = _varint(-1)
 
 
+def size_of(records: Sequence[Record]) -> int:
+    """Return the bytes that records take in a batch at most."""
+    return sum([len(key) + len(value or b"") + RECORD_OVERHEAD_MAX for key, value in records])
+
+
 def build(
     records: Sequence[Record],
     timestamp_ms: int,

@@ -13,6 +13,7 @@ from kbroker.groups.events import (
     JoinResult,
     Leave,
     LeaveResult,
+    Request,
     Sync,
     SyncResult,
 )
@@ -29,7 +30,7 @@ def reply(to: Callable[[Answer], None], answer: Answer) -> None:
         logger.exception("an answer could not be given", error, answer=type(answer).__name__)
 
 
-def refusal(event: Join | Sync | Heartbeat | Leave, error: ErrorCode) -> Answer:
+def refusal(event: Request, error: ErrorCode) -> Answer:
     """Return the answer to `event` with this error."""
     match event:
         case Join():
@@ -40,6 +41,7 @@ def refusal(event: Join | Sync | Heartbeat | Leave, error: ErrorCode) -> Answer:
             return HeartbeatResult(error)
         case Leave():
             return LeaveResult(error)
+    return event.refused(error)
 
 
 def unknown_group(event: Join | Sync | Heartbeat | Leave) -> Answer:

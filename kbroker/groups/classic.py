@@ -43,6 +43,7 @@ from kbroker.groups.events import (
     Written,
 )
 from kbroker.groups.join_phase import JoinPhase
+from kbroker.groups.kinds import CLASSIC
 from kbroker.groups.limits import (
     MEMBER_ID_PREFIX_MAX,
     NEW_MEMBER_JOIN_TIMEOUT_S,
@@ -54,6 +55,7 @@ from kbroker.groups.limits import (
     GroupLimits,
 )
 from kbroker.groups.members import NEVER, NOBODY, Member, Roster
+from kbroker.groups.records import Record, group_key
 from kbroker.groups.subscriptions import topics_of
 
 CONSUMER_PROTOCOL_TYPE = "consumer"
@@ -116,7 +118,8 @@ class ClassicGroup:
         "state_timestamp_ms",
     )
 
-    kind = "classic"
+    kind = CLASSIC
+    expires = True
 
     def __init__(
         self, group_id: str, *, limits: GroupLimits, new_member_id: Callable[[str], str], now: Now
@@ -173,6 +176,10 @@ class ClassicGroup:
         return group
 
     # -- events
+
+    def serves(self, kind: str, request: object) -> bool:
+        """Tell whether a request is of the classic protocol."""
+        return kind == CLASSIC
 
     def handle(self, event: Event, now: Now) -> list[Effect]:
         """Handle one event. Returns its effects, in the order in which they must be carried out."""
@@ -236,6 +243,10 @@ class ClassicGroup:
         self._renew_session(self._roster.members[commit.member_id])
         return ErrorCode.NONE
 
+    def check_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
+        """Return NONE: anybody may fetch the offsets of a classic group."""
+        return ErrorCode.NONE
+
     # -- views
 
     @property
@@ -252,11 +263,15 @@ class ClassicGroup:
         """Return the topics that members of the last generation subscribe to; None: not known, or no consumer group."""
         return self._subscribed
 
-    def deletable(self) -> ErrorCode:
+    def deletion_error(self) -> ErrorCode:
         """Return NONE if the group may be deleted, else the error."""
         if self.state in (GroupState.EMPTY, GroupState.DEAD):
             return ErrorCode.NONE
         return ErrorCode.NON_EMPTY_GROUP
+
+    def tombstones(self) -> list[Record]:
+        """Return the record that removes the group from the log."""
+        return [(group_key(self.group_id), None)]
 
     def listed(self) -> Listed:
         """Return the group for ListGroups."""

@@ -15,6 +15,8 @@ from uuid import UUID
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
+from kbroker.config.groups import GroupConfig
+from kbroker.config.options import ResourceType
 from kbroker.cooperative import RoundRobin, Work, run_now
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.shards import Shards, spread
@@ -27,16 +29,17 @@ from kbroker.groups.events import (
     DeleteOffsetsResult,
     Described,
     FetchedOffsets,
-    Heartbeat,
-    Join,
-    Leave,
     Listed,
     Offset,
-    Sync,
+    Request,
 )
+from kbroker.groups.group import Group, GroupEnvironment
 from kbroker.groups.group_shard import GroupContext, GroupShard, HostedGroup, is_other
+from kbroker.groups.kinds import CLASSIC
 from kbroker.groups.limits import GroupLimits
+from kbroker.groups.topic_catalog import TopicCatalog
 from kbroker.observe import logs
+from kbroker.protocol.records import HEADER_BYTES
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.transaction_rules import EndMarker
@@ -80,18 +83,27 @@ class GroupCoordinator:
         self.shards = Shards(GROUPS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased)
         self._to_expire: Iterator[HostedGroup] = iter(())
         self._timer: Timer | None = None
-        self._context = GroupContext(
-            turn=turn,
-            threads=threads,
-            clock=clock,
-            alarms=Alarms(clock, _tick_group),
+        self._configs: dict[str, GroupConfig] = {}  # by group id; "" for all groups without overrides
+        self.env = GroupEnvironment(
+            settings=settings,
             limits=GroupLimits(
                 settings.group_min_session_timeout_ms,
                 settings.group_max_session_timeout_ms,
                 settings.group_initial_rebalance_delay_ms,
                 settings.group_max_size,
             ),
+            topics=TopicCatalog(state),
+            config_of=self.config_of,
             new_member_id=self._new_member_id,
+            batch_bytes=self._batch_bytes,
+        )
+        self._context = GroupContext(
+            turn=turn,
+            threads=threads,
+            clock=clock,
+            alarms=Alarms(clock, _tick_group),
+            env=self.env,
+            feature_level=lambda: state.feature_level,
             commit_timeout_ms=lambda: settings.offsets_commit_timeout_ms,
             loaders=RoundRobin(clock, partial(logger.exception, "reading groups broke")),
             work=RoundRobin(clock, partial(logger.exception, "work on groups ended")),
@@ -109,6 +121,19 @@ class GroupCoordinator:
 
     def _new_member_id(self, prefix: str) -> str:
         return f"{prefix}-{UUID(int=self._random.getrandbits(128), version=4)}"
+
+    def _batch_bytes(self) -> int:
+        config = self._settings.topic_config(self._state.topic_config(GROUPS_TOPIC))
+        return min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
+
+    def config_of(self, group_id: str) -> GroupConfig:
+        """Return the configuration of any group, also of one that another broker coordinates."""
+        overrides = self._state.configs.get((ResourceType.GROUP, group_id))
+        key = group_id if overrides else ""
+        config = self._configs.get(key)
+        if config is None:
+            config = self._configs[key] = GroupConfig(overrides or {}, self._settings)
+        return config
 
     # -- shards
 
@@ -130,6 +155,9 @@ class GroupCoordinator:
 
     def apply(self, change: Change) -> None:
         """Remove offsets and load groups after a change of the cluster state. `Replicas` must have applied it before."""
+        self.env.topics.apply(change)
+        if change.configs_changed:
+            self._configs.clear()
         if change.topics_deleted:
             self.topics_deleted(frozenset(topic.name for topic in change.topics_deleted))
         self.shards.load_led(change)
@@ -145,8 +173,8 @@ class GroupCoordinator:
 
     # -- members
 
-    def handle(self, group_id: str, event: Join | Sync | Heartbeat | Leave) -> None:
-        """Hand a member's request to its group.
+    def handle(self, group_id: str, event: Request, kind: str = CLASSIC) -> None:
+        """Hand a request of a kind's protocol to its group.
 
         `event.to(answer)` is called once, now or when the group has decided.
         """
@@ -156,7 +184,7 @@ class GroupCoordinator:
             shard = self.shards.serving(group_id)
         except KafkaError as error:
             return reply(event.to, refusal(event, error.code))
-        shard.handle(group_id, event)
+        shard.handle(group_id, event, kind)
 
     # -- offsets
 
@@ -278,6 +306,11 @@ class GroupCoordinator:
         if hosted is None:
             return Described(ErrorCode.GROUP_ID_NOT_FOUND, "Dead")
         return hosted.group.described()
+
+    def group(self, group_id: str) -> Group | None:
+        """Return a group of any kind, to be read. KafkaError unless its shard serves here."""
+        hosted = self.shards.serving(group_id).groups.get(group_id)
+        return None if hosted is None else hosted.group
 
     def hosted_groups(self) -> Iterator[HostedGroup]:
         """Yield the groups of all shards that are loaded."""

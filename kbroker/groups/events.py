@@ -5,8 +5,12 @@ Each request carries `to`, where its answer goes. The group never looks at it, a
 
 from __future__ import annotations
 
+import typing
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from kbroker.cooperative import Work
+from kbroker.coordination.record_building import Record
 from kbroker.errors import ErrorCode
 from kbroker.replication.transaction_rules import Permit
 
@@ -92,7 +96,20 @@ class Written(NamedTuple):
     error: ErrorCode
 
 
-Event = Join | Sync | Heartbeat | Leave | Tick | Written
+Event = Join | Sync | Heartbeat | Leave | Tick | Written  # of a classic group
+
+
+class OtherRequest(typing.Protocol):
+    """Event: a request of another protocol than the classic one."""
+
+    @property
+    def to(self) -> Any: ...
+
+    def refused(self, error: ErrorCode) -> Answer:
+        """Return the answer with this error."""
+
+
+Request = Join | Sync | Heartbeat | Leave | OtherRequest
 
 
 # -- effects
@@ -130,13 +147,42 @@ class Reply(NamedTuple):
 
 
 class Write(NamedTuple):
-    """Effect: write the group to the log, in the order asked. The outcome comes back as `Written(token)`."""
+    """Effect: write a classic group to the log, in the order asked. The outcome comes back as `Written(token)`."""
 
     token: int
     record: GroupRecord
 
 
-Effect = Reply | Write
+class Save(NamedTuple):
+    """Effect: write a change that the group's memory has already. Later answers wait until it is committed.
+
+    If the write fails, they are given with the error in their place, and the write is repeated with the next event.
+    Records that fit one batch are committed together. Of more, each beginning must be a safe state.
+    """
+
+    records: Sequence[Record]
+
+
+class Run(NamedTuple):
+    """Effect: do work in slices, and give its result to the group as an event."""
+
+    work: Work[Any]
+
+
+class Become(NamedTuple):
+    """Effect: put a `Group` of another kind in the group's place. The offsets stay."""
+
+    group: Any
+
+
+class Log(NamedTuple):
+    """Effect: write a line about the group to the broker's log."""
+
+    event: str
+    fields: Mapping[str, object]
+
+
+Effect = Reply | Write | Save | Run | Become | Log
 
 
 # -- answers
@@ -263,4 +309,10 @@ class Described(NamedTuple):
     members: tuple[MemberView, ...] = ()
 
 
-Answer = JoinResult | SyncResult | HeartbeatResult | LeaveResult | CommitResult | DeleteOffsetsResult
+class Answer(typing.Protocol):
+    """The answer to any request. Its class makes a refusal from an error alone."""
+
+    def __init__(self, error: ErrorCode, /) -> None: ...
+
+    @property
+    def error(self) -> ErrorCode: ...

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from kbroker.groups.classic import ClassicGroup, GroupState
 from kbroker.groups.events import Event, Join, Leave, Sync, Tick, Written
+from kbroker.groups.group import Group
 from kbroker.observe import logs
 
 logger = logs.get_logger("groups")
@@ -12,8 +15,10 @@ logger = logs.get_logger("groups")
 REASON_LENGTH_MAX = 200
 
 
-def log_state_change(group: ClassicGroup, event: Event) -> None:
-    """Log that `event` has changed the group's state."""
+def log_state_change(group: Group, event: Any) -> None:
+    """Log that `event` has changed the state of a classic group. Other kinds return `Log` effects."""
+    if not isinstance(group, ClassicGroup):
+        return
     state = group.state
     if state == GroupState.PREPARING:
         logger.info("group rebalances", group=group.group_id, generation=group.generation, why=_why(event))

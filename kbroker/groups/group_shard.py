@@ -11,43 +11,45 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 from math import inf
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import RoundRobin, Work
 from kbroker.coordination.alarms import Alarms
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
-from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups import group_logging
-from kbroker.groups.answers import refusal, reply, unknown_group
-from kbroker.groups.classic import ClassicGroup
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.groups import classic_kind, group_logging
+from kbroker.groups.answers import refusal, reply
 from kbroker.groups.events import (
+    Become,
     Commit,
     CommitResult,
     DeleteOffsets,
     DeleteOffsetsResult,
     Effect,
-    Event,
-    GroupRecord,
-    Heartbeat,
     Join,
-    Leave,
+    Log,
     Now,
     Reply,
-    Sync,
+    Request,
+    Run,
+    Save,
     Tick,
     Write,
     Written,
 )
+from kbroker.groups.group import Group, GroupEnvironment, Kind, Opened
 from kbroker.groups.group_offsets import TOMBSTONES_PER_SLICE, GroupOffsets
-from kbroker.groups.limits import GroupLimits
+from kbroker.groups.kinds import CLASSIC, KINDS, module_of
 from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
 from kbroker.groups.records import (
     Entry,
+    Record,
     group_key,
     group_value,
     read_record,
 )
+from kbroker.groups.write_behind import Waiter, WriteBehind
 from kbroker.observe import logs
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.replication.partition import Partition
@@ -74,8 +76,8 @@ class GroupContext(NamedTuple):
     threads: Threads
     clock: Clock
     alarms: Alarms
-    limits: GroupLimits
-    new_member_id: Callable[[str], str]
+    env: GroupEnvironment
+    feature_level: Callable[[], int]
     commit_timeout_ms: Callable[[], int]
     loaders: RoundRobin  # partitions whose groups are being loaded
     work: RoundRobin  # on groups, in slices
@@ -87,9 +89,19 @@ class GroupContext(NamedTuple):
 class HostedGroup:
     """One group of a shard: its state machine, its offsets, and the answers and records that it has yet to send."""
 
-    __slots__ = ("_effects", "_performing", "armed_at", "gone", "group", "in_log", "offsets", "shard")
+    __slots__ = (
+        "_behind",
+        "_effects",
+        "_performing",
+        "armed_at",
+        "gone",
+        "group",
+        "in_log",
+        "offsets",
+        "shard",
+    )
 
-    def __init__(self, shard: GroupShard, group: ClassicGroup, found: LoadedGroup, *, in_log: bool) -> None:
+    def __init__(self, shard: GroupShard, group: Group, found: LoadedGroup, *, in_log: bool) -> None:
         self.shard = shard
         self.group = group
         self.offsets = GroupOffsets(
@@ -105,41 +117,83 @@ class HostedGroup:
         # Both only while effects are left: a rebalance answers thousands of members.
         self._effects: deque[Effect] | None = None
         self._performing: Iterator[None] | None = None  # carries them out in slices
+        self._behind: WriteBehind | None = None  # from the group's first `Save` on
 
-    def handle(self, event: Event) -> None:
+    def handle(self, event: Any) -> None:
         """Give the group an event, and carry out its effects: answers to clients and records to write."""
+        effects = self._decide(event)
+        if len(effects) == 1 and isinstance(effects[0], Reply) and not self.is_behind:  # mostly
+            reply(effects[0].to, effects[0].answer)
+        elif effects:
+            self._carry_out(effects)
+        self.set_alarm()
+
+    def begin(self, opened: Opened, request: Request) -> None:
+        """Give a new group its first request. Members that wait in the group that it replaces must join again."""
+        effects = opened.effects
+        if opened.group is not self.group:
+            self.perform_all()
+            effects += self.group.close(ErrorCode.REBALANCE_IN_PROGRESS, self.shard.now())
+            self.group = opened.group
+        self._carry_out(effects + self._decide(request))
+        self.set_alarm()
+
+    def _decide(self, event: Any) -> list[Effect]:
         group = self.group
         was = group.state
         effects = group.handle(event, self.shard.now())
         if group.state != was:
             group_logging.log_state_change(group, event)
-        if self._effects is None and len(effects) == 1 and isinstance(effects[0], Reply):  # mostly
-            reply(effects[0].to, effects[0].answer)
-        elif effects:
-            self.in_log = self.in_log or any(isinstance(effect, Write) for effect in effects)
-            if self._effects is None:
-                self._effects = deque(effects)
-                self._performing = self._perform(self._effects)
-                self.shard.context.work.add(self._performing)
-            else:
-                self._effects += effects
-        self.set_alarm()
+        return effects
+
+    def _carry_out(self, effects: list[Effect]) -> None:
+        for effect in effects:
+            if isinstance(effect, Become):
+                self.group = effect.group
+            elif isinstance(effect, Write | Save):
+                self.in_log = True
+        if self._effects is None:
+            self._effects = deque(effects)
+            self._performing = self._perform(self._effects)
+            self.shard.context.work.add(self._performing)
+        else:
+            self._effects += effects
 
     def _perform(self, effects: deque[Effect]) -> Iterator[None]:
         """Carry out effects in order, and in slices: a generation of thousands answers each of its members."""
         replies = 0
         while effects:
             effect = effects.popleft()
-            if isinstance(effect, Write):
+            if isinstance(effect, Reply):
+                self._after_saves(effect)
+                replies += 1
+                if replies % REPLIES_PER_SLICE == 0:
+                    yield
+            elif isinstance(effect, Write):
+                group = self.group
                 value = yield from group_value(effect.record)
-                record = (group_key(self.group.group_id), value)
-                self.shard.state_log.append([record], partial(self._written, effect.token), _nothing)
-                continue
-            reply(effect.to, effect.answer)
-            replies += 1
-            if replies % REPLIES_PER_SLICE == 0:
-                yield
+                self._after_saves(partial(self._write, group, effect.token, value))
+            else:
+                self._perform_other(effect)
         self._effects = self._performing = None
+        if self._behind is not None:
+            self._behind.flush()
+
+    def _perform_other(self, effect: Effect) -> None:
+        if isinstance(effect, Save):
+            if self._behind is None:
+                self._behind = WriteBehind(self.shard.state_log, self.shard.context.work)
+            self._behind.add(effect.records)
+        elif isinstance(effect, Run):
+            self.shard.context.work.add_last(self._run(self.group, effect.work))
+        elif isinstance(effect, Log):
+            logger.info(effect.event, group=self.group.group_id, **effect.fields)
+
+    def _run(self, group: Group, work: Work[Any]) -> Iterator[None]:
+        yield  # the group may be in the middle of its effects
+        result = yield from work
+        if group is self.group and not self.gone:
+            self.handle(result)
 
     def perform_all(self) -> None:
         """Carry out all effects that are left, without a pause."""
@@ -147,8 +201,34 @@ class HostedGroup:
             for _ in self._performing:
                 pass
 
-    def _written(self, token: int, error: ErrorCode) -> None:
-        if not self.gone:
+    @property
+    def is_behind(self) -> bool:
+        """Whether the group has changes, or answers before them, that have not reached the log or their clients."""
+        return self._effects is not None or (self._behind is not None and self._behind.is_behind)
+
+    def when_saved(self, call: Callable[[ErrorCode], None]) -> None:
+        """Call `call` once all of the group's changes so far are committed, or with the error of a write."""
+        self.perform_all()
+        self._after_saves(call)
+        if self._behind is not None:
+            self._behind.flush()
+
+    def _after_saves(self, waiter: Waiter) -> None:
+        if self._behind is not None and self._behind.is_behind:
+            self._behind.hold(waiter)
+        elif isinstance(waiter, Reply):
+            reply(waiter.to, waiter.answer)
+        else:
+            waiter(ErrorCode.NONE)
+
+    def _write(self, group: Group, token: int, value: bytes, error: ErrorCode) -> None:
+        if error:
+            return self._written(group, token, error)
+        record = (group_key(group.group_id), value)
+        self.shard.state_log.append([record], partial(self._written, group, token), _nothing)
+
+    def _written(self, group: Group, token: int, error: ErrorCode) -> None:
+        if group is self.group and not self.gone:
             self.handle(Written(token, error))
 
     def set_alarm(self) -> None:
@@ -200,7 +280,7 @@ class HostedGroup:
         if self.gone:
             return ErrorCode.NOT_COORDINATOR
         group = self.group
-        no_consumers = group.deletable() and group.protocol_type != "consumer"
+        no_consumers = group.deletion_error() and group.protocol_type != "consumer"
         return ErrorCode.NON_EMPTY_GROUP if no_consumers else ErrorCode.NONE
 
 
@@ -214,6 +294,7 @@ class GroupShard:
         self._clock = context.clock
         self._loaded = LoadedGroups()
         self._awaiting_marker: dict[int, dict[HostedGroup, None]] = {}  # by producer id
+        self._superseded: list[bytes] = []  # keys that get a tombstone once the log is loaded
         self._deleted_while_loading: set[str] = set()  # names of topics
         # groups with offsets of deleted topics, with the names of these topics
         self._outdated: list[tuple[HostedGroup, set[str]]] = []
@@ -275,10 +356,12 @@ class GroupShard:
         loaded, self._loaded = self._loaded, LoadedGroups()
         for why, count in loaded.unreadable.items():
             logger.warning("records left out", partition=str(self.state_log.tp), why=why, count=count)
+        self._superseded = list(loaded.superseded)
         id_of, was_deleted = self.context.id_of, self.context.was_deleted
         while loaded.groups:
             group_id, found = loaded.groups.popitem()
-            hosted = HostedGroup(self, self._new_group(group_id, found.record), found, in_log=True)
+            group = yield from self._restore(group_id, found)
+            hosted = HostedGroup(self, group, found, in_log=True)
             self.groups[group_id] = hosted
             hosted.set_alarm()
             for producer_id in found.transactional.producers() if found.transactional else ():
@@ -294,6 +377,10 @@ class GroupShard:
 
     def loaded(self) -> None:
         """Remove the offsets of topics that were deleted while the log was read: records can be written now."""
+        if self._superseded:
+            tombstones: list[Record] = [(key, None) for key in self._superseded]
+            self._superseded = []
+            self.state_log.append(tombstones, self._removal_ended, _nothing, divisible=True)
         deleted, self._deleted_while_loading = frozenset(self._deleted_while_loading), set()
         if deleted:
             self.topics_deleted(deleted)
@@ -307,28 +394,35 @@ class GroupShard:
         """Drop what was read. The `StateMachineLog` has logged the error."""
         self.reset()
 
-    def _new_group(self, group_id: str, record: GroupRecord | None) -> ClassicGroup:
-        context = self.context
-        if record is None:
-            return ClassicGroup(
-                group_id, limits=context.limits, new_member_id=context.new_member_id, now=self.now()
-            )
-        return ClassicGroup.restore(
-            group_id, record, limits=context.limits, new_member_id=context.new_member_id, now=self.now()
-        )
+    def _restore(self, group_id: str, found: LoadedGroup) -> Work[Group]:
+        """Create a group from its records. Where that cannot be done, an empty classic group keeps its offsets."""
+        env = self.context.env
+        if found.kind == CLASSIC or KINDS[found.kind].level <= self.context.feature_level():
+            kind: Kind = module_of(found.kind if found.records else CLASSIC)
+            try:
+                return (yield from kind.restore_group(group_id, found.records, env, self.now()))
+            except ProtocolError as error:
+                logger.warning("group left out, its offsets stay", group=group_id, why=str(error))
+                self._superseded += found.records
+        return classic_kind.new_group(group_id, env, self.now())
 
     # -- requests
 
-    def handle(self, group_id: str, event: Join | Sync | Heartbeat | Leave) -> None:
-        """Hand a member's request to its group. The first JoinGroup creates the group."""
-        if type(event) is Join and self._is_too_large(event):
-            return reply(event.to, refusal(event, ErrorCode.MESSAGE_TOO_LARGE))
+    def handle(self, group_id: str, request: Request, kind: str) -> None:
+        """Hand a request of a kind's protocol to its group. The kind creates a group that is missing."""
+        if type(request) is Join and self._is_too_large(request):
+            return reply(request.to, refusal(request, ErrorCode.MESSAGE_TOO_LARGE))
         hosted = self.groups.get(group_id)
-        if hosted is None:
-            if type(event) is not Join or event.member_id:
-                return reply(event.to, unknown_group(event))
-            hosted = self._create(group_id)
-        hosted.handle(event)
+        if hosted is not None and hosted.group.serves(kind, request):
+            hosted.handle(request)
+        else:
+            module: Kind = module_of(kind)
+            found = None if hosted is None else hosted.group
+            opened = module.open_group(group_id, found, request, self.context.env, self.now())
+            if not isinstance(opened, Opened):
+                return reply(request.to, opened)
+            hosted = hosted or self._host(opened.group)
+            hosted.begin(opened, request)
         self._drop_if_unused(hosted)
 
     def commit(self, group_id: str, commit: Commit) -> None:
@@ -337,7 +431,7 @@ class GroupShard:
         if hosted is None:
             if commit.generation >= 0:
                 return reply(commit.to, CommitResult(ErrorCode.GROUP_ID_NOT_FOUND))
-            hosted = self._create(group_id)
+            hosted = self._host(classic_kind.new_group(group_id, self.context.env, self.now()))
         hosted.commit(commit)
         self._drop_if_unused(hosted)
 
@@ -358,9 +452,8 @@ class GroupShard:
             hosted.handle(Tick())
             self._drop_if_unused(hosted)
 
-    def _create(self, group_id: str) -> HostedGroup:
-        hosted = HostedGroup(self, self._new_group(group_id, None), LoadedGroup(), in_log=False)
-        self.groups[group_id] = hosted
+    def _host(self, group: Group) -> HostedGroup:
+        hosted = self.groups[group.group_id] = HostedGroup(self, group, LoadedGroup(), in_log=False)
         return hosted
 
     def _drop_if_unused(self, hosted: HostedGroup) -> None:
@@ -435,10 +528,17 @@ class GroupShard:
         hosted = self.groups.get(group_id)
         if hosted is None or hosted.group.state == "Dead":
             return done(ErrorCode.GROUP_ID_NOT_FOUND)
-        error = hosted.group.deletable()
+        error = hosted.group.deletion_error()
         if error:
             return done(error)
+        if hosted.is_behind:
+            return hosted.when_saved(partial(self._delete_once_saved, group_id, done))
         self._remove(hosted, done)
+
+    def _delete_once_saved(self, group_id: str, done: Callable[[ErrorCode], None], error: ErrorCode) -> None:
+        if error:
+            return done(client_error_of(error))
+        self.delete(group_id, done)
 
     def _remove(self, hosted: HostedGroup, done: Callable[[ErrorCode], None]) -> None:
         """Remove a group at once, so that the next member finds a new one, and write its end to the log.
@@ -449,7 +549,7 @@ class GroupShard:
         hosted.perform_all()  # its own records stand in the log before its end
         group_id, offsets = hosted.group.group_id, hosted.offsets
         records = offsets.tombstones(offsets.partitions(lambda _: True))
-        records.append((group_key(group_id), None))
+        records += hosted.group.tombstones()
         hosted.retire()
         del self.groups[group_id]
 
@@ -471,8 +571,11 @@ class GroupShard:
         offsets = hosted.offsets
         if hosted.gone or self.state_log.state is not LogState.SERVING or offsets.has_pending_commits:
             return
+        if hosted.is_behind:
+            return hosted.when_saved(self._removal_ended)  # repeats a failed write; the next round goes on
         old = offsets.expired(hosted.group, self._clock.wall_ms(), retention_ms)
-        if len(old) == len(offsets.committed) and hosted.group.is_empty and not offsets.awaits_markers:
+        is_unused = hosted.group.is_empty and hosted.group.expires
+        if len(old) == len(offsets.committed) and is_unused and not offsets.awaits_markers:
             return self._remove(hosted, self._removal_ended)
         if old:
             offsets.remove(old, self._removal_ended)

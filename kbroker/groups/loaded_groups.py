@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from kbroker.groups.committed_offsets import CommittedOffsets
-from kbroker.groups.events import GroupRecord
-from kbroker.groups.records import Entry, OffsetEntry, Unreadable
+from kbroker.groups.kinds import CLASSIC
+from kbroker.groups.records import Entry, GroupEntry, KindEntry, OffsetEntry, Unreadable
 from kbroker.groups.transactional_offsets import TransactionalOffsets
 
 # Reasons for which records are left out that the broker's log tells apart: damage may be of as many kinds as records.
@@ -12,12 +14,13 @@ REASONS_MAX = 20
 
 
 class LoadedGroup:
-    """A group's newest record and its offsets so far."""
+    """A group's newest records and its offsets so far."""
 
-    __slots__ = ("offsets", "record", "transactional")
+    __slots__ = ("kind", "offsets", "records", "transactional")
 
     def __init__(self) -> None:
-        self.record: GroupRecord | None = None
+        self.kind = CLASSIC
+        self.records: dict[bytes, Any] = {}  # values by key, all of that kind
         self.offsets = CommittedOffsets()
         self.transactional: TransactionalOffsets | None = None
 
@@ -27,6 +30,8 @@ class LoadedGroups:
 
     def __init__(self) -> None:
         self.groups: dict[str, LoadedGroup] = {}
+        # Keys that have no tombstone though a group of another kind has taken their place: an older version wrote on.
+        self.superseded: dict[bytes, None] = {}
         self.unreadable: dict[str, int] = {}  # reason -> number of records
         self._in_transaction: dict[int, set[str]] = {}  # by producer: the groups that wait for its marker
 
@@ -39,8 +44,11 @@ class LoadedGroups:
             found = self.groups[entry.group_id] = LoadedGroup()
         if producer_id >= 0:
             self._apply_in_transaction(found, entry, producer_id)
-        elif not isinstance(entry, OffsetEntry):
-            found.record = entry.record
+        elif isinstance(entry, GroupEntry):
+            self._change_kind(found, CLASSIC)
+            found.records = {} if entry.record is None else {b"": entry.record}
+        elif isinstance(entry, KindEntry):
+            self._apply_of_kind(found, entry)
         elif entry.offset is None:
             found.offsets.remove(entry.topic, entry.partition)
             if found.transactional is not None:
@@ -59,6 +67,20 @@ class LoadedGroups:
                 found.transactional.end(producer_id, found.offsets if commit else None)
                 self._drop_if_empty(group_id, found)
 
+    def _apply_of_kind(self, found: LoadedGroup, entry: KindEntry) -> None:
+        if entry.value is None:
+            found.records.pop(entry.key, None)
+        else:
+            self._change_kind(found, entry.kind)
+            found.records[entry.key] = entry.value
+        self.superseded.pop(entry.key, None)
+
+    def _change_kind(self, found: LoadedGroup, kind: str) -> None:
+        if found.kind != kind:
+            if found.kind != CLASSIC:  # a classic group's tombstone would remove its successor too
+                self.superseded.update(dict.fromkeys(found.records))
+            found.kind, found.records = kind, {}
+
     def _apply_in_transaction(self, found: LoadedGroup, entry: Entry, producer_id: int) -> None:
         if not isinstance(entry, OffsetEntry) or entry.offset is None:
             return self._leave_out("a transaction holds a record that is no offset")
@@ -68,7 +90,7 @@ class LoadedGroups:
         self._in_transaction.setdefault(producer_id, set()).add(entry.group_id)
 
     def _drop_if_empty(self, group_id: str, found: LoadedGroup) -> None:
-        if found.record is None and not found.offsets and not found.transactional:
+        if not found.records and not found.offsets and not found.transactional:
             del self.groups[group_id]
 
     def _leave_out(self, why: str) -> None:

@@ -8,13 +8,15 @@ share.
 from __future__ import annotations
 
 import sys
+from collections.abc import Mapping
 from functools import lru_cache
 from struct import Struct
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from kbroker.cooperative import Work
 from kbroker.errors import ProtocolError
 from kbroker.groups.events import GroupRecord, MemberRecord, Offset
+from kbroker.groups.kinds import KIND_OF_KEY_TYPE
 from kbroker.protocol.codec import decode, encode_body, encode_in_slices
 from kbroker.protocol.messages.group_records import (
     GROUP_METADATA,
@@ -26,8 +28,9 @@ from kbroker.protocol.messages.group_records import (
     MemberMetadata,
     OffsetCommitKey,
     OffsetCommitValue,
+    RecordType,
 )
-from kbroker.protocol.wire import ZERO_UUID
+from kbroker.protocol.wire import ZERO_UUID, Message
 
 OFFSET_VERSION = 4
 OFFSET_VERSION_THAT_EXPIRES = 1
@@ -62,13 +65,22 @@ class GroupEntry(NamedTuple):
     record: GroupRecord | None
 
 
+class KindEntry(NamedTuple):
+    """A record of a group that is not classic, as bytes: its kind decodes the newest of each key."""
+
+    group_id: str
+    kind: str
+    key: bytes
+    value: bytes | None
+
+
 class Unreadable(NamedTuple):
     """A record that cannot be decoded."""
 
     why: str
 
 
-Entry = OffsetEntry | GroupEntry | Unreadable
+Entry = OffsetEntry | GroupEntry | KindEntry | Unreadable
 
 
 # -- writing
@@ -120,7 +132,7 @@ def offset_value(offset: Offset) -> bytes:
 
 def group_key(group_id: str) -> bytes:
     """Return the key of a group's record."""
-    return bytes(_INT16.pack(GROUP_METADATA) + encode_body(GroupMetadataKey(group=group_id), 0))
+    return key_of(GROUP_METADATA, GroupMetadataKey(group=group_id))
 
 
 def group_value(record: GroupRecord) -> Work[bytes]:
@@ -154,7 +166,23 @@ def group_value(record: GroupRecord) -> Work[bytes]:
     return bytes(_INT16.pack(GROUP_VERSION) + body)
 
 
+def key_of(key_type: int, key: Message) -> bytes:
+    """Return a key of any type."""
+    return bytes(_INT16.pack(key_type) + encode_body(key, 0))
+
+
+def value_of(value: Message) -> bytes:
+    """Return a value in version 0, the only one of the newer kinds of groups."""
+    return bytes(_INT16.pack(0) + encode_body(value, 0))
+
+
 # -- reading
+
+
+def decoded(types: Mapping[int, RecordType], key: bytes, value: bytes) -> tuple[Any, Any]:
+    """Return the key and the value of a `KindEntry` as messages. ProtocolError if they are damaged."""
+    row = types[_INT16.unpack_from(key)[0]]
+    return decode(row.key, 0, key, _INT16.size), decode(row.value, _version(value), value, _INT16.size)
 
 
 def read_record(key: bytes | None, value: bytes | None) -> Entry:
@@ -162,14 +190,21 @@ def read_record(key: bytes | None, value: bytes | None) -> Entry:
     if key is None or len(key) < _INT16.size:
         return Unreadable("no key type")
     (kind,) = _INT16.unpack_from(key)
-    if kind not in TYPES:
+    if kind not in TYPES and kind not in KIND_OF_KEY_TYPE:
         return Unreadable(f"key type {kind} is not known")
     try:
         if kind in (OFFSET_COMMIT, LEGACY_OFFSET_COMMIT):
             return _read_offset(key, value)
-        return _read_group(key, value)
+        if kind == GROUP_METADATA:
+            return _read_group(key, value)
+        return KindEntry(_group_id_in(key), KIND_OF_KEY_TYPE[kind], key, value)
     except ProtocolError as error:
         return Unreadable(f"a record of key type {kind} is damaged: {error}")
+
+
+def _group_id_in(key: bytes) -> str:
+    end = 2 * _INT16.size + int.from_bytes(key[_INT16.size : 2 * _INT16.size], "big")
+    return decode(GroupMetadataKey, 0, key[:end], _INT16.size).group
 
 
 def _version(value: bytes) -> int:

@@ -180,7 +180,7 @@ def test_a_group_that_becomes_empty_is_written_without_members(stage):
     stage.leave("a")
 
     assert GroupRecord("consumer", 2, None, None, START_MS + 6000, ()) == stage.written[-1].record
-    assert (GroupState.EMPTY, NONE) == (stage.state, stage.group.deletable())
+    assert (GroupState.EMPTY, NONE) == (stage.state, stage.group.deletion_error())
 
 
 @pytest.mark.parametrize(

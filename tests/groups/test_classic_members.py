@@ -404,7 +404,7 @@ def test_a_stable_group_is_described_with_its_protocol_and_metadata(stage):
     view = MemberView("a#1", None, "a", "/127.0.0.1", b"said", b"a")
     assert Described(NONE, "Stable", "consumer", "range", (view,)) == stage.group.described()
     assert Listed("g", "consumer", "Stable", "classic") == stage.group.listed()
-    assert (ErrorCode.NON_EMPTY_GROUP, False) == (stage.group.deletable(), stage.group.is_empty)
+    assert (ErrorCode.NON_EMPTY_GROUP, False) == (stage.group.deletion_error(), stage.group.is_empty)
 
     stage.join("a", metadata=b"news")
     stage.join("b", version=3)
@@ -419,7 +419,7 @@ def test_a_stable_group_is_described_with_its_protocol_and_metadata(stage):
 def test_a_group_with_a_member_id_given_out_is_not_empty(stage):
     stage.join("a")
     assert not stage.group.is_empty
-    assert NONE == stage.group.deletable()
+    assert NONE == stage.group.deletion_error()
     stage.pass_time(10.2)
 
     assert stage.group.is_empty

@@ -1,0 +1,41 @@
+"""`Deadlines`: the times by which the members of a group must be heard of. Renewing one costs a store in a dict."""
+
+from __future__ import annotations
+
+from math import inf
+
+from kbroker.groups.limits import SESSION_GRAIN_PER_MEMBER_S, SESSION_GRAIN_S_MAX
+
+
+class Deadlines:
+    """A monotonic time for each member id."""
+
+    __slots__ = ("_at", "alarm_at")
+
+    def __init__(self) -> None:
+        self._at: dict[str, float] = {}
+        self.alarm_at = inf  # the time for `take_due`; may be early
+
+    def __contains__(self, member_id: str) -> bool:
+        return member_id in self._at
+
+    def set(self, member_id: str, at: float) -> None:
+        """Set or move a member's deadline."""
+        self._at[member_id] = at
+        if at < self.alarm_at:
+            self.alarm_at = at
+
+    def drop(self, member_id: str) -> None:
+        """Remove a member's deadline, if it has one."""
+        self._at.pop(member_id, None)
+
+    def take_due(self, now: float) -> list[str]:
+        """Remove the deadlines that have passed, and return their members."""
+        if now < self.alarm_at:
+            return []
+        due = [member_id for member_id, at in self._at.items() if at <= now]
+        for member_id in due:
+            del self._at[member_id]
+        grain = min(len(self._at) * SESSION_GRAIN_PER_MEMBER_S, SESSION_GRAIN_S_MAX)
+        self.alarm_at = max(min(self._at.values(), default=inf), now + grain)
+        return due

@@ -1,0 +1,103 @@
+"""The interface of all kinds of groups: `Group`, the `Kind` that creates and restores one, and what they may read."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, Protocol
+
+from kbroker.config import Settings
+from kbroker.config.groups import GroupConfig
+from kbroker.cooperative import Work
+from kbroker.coordination.record_building import Record
+from kbroker.errors import ErrorCode
+from kbroker.groups.committed_offsets import GroupInUse
+from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Now
+from kbroker.groups.limits import GroupLimits
+from kbroker.groups.topic_catalog import TopicCatalog
+
+
+class GroupEnvironment(NamedTuple):
+    """Everything outside a group that it may read. Values follow the cluster: a group reads them where it uses them."""
+
+    settings: Settings
+    limits: GroupLimits  # of classic groups
+    topics: TopicCatalog
+    config_of: Callable[[str], GroupConfig]  # by group id
+    new_member_id: Callable[[str], str]  # from a prefix, which may be empty
+    batch_bytes: Callable[[], int]  # of records that fit one batch of `__consumer_offsets`
+
+
+class Group(GroupInUse, Protocol):
+    """A pure state machine: events and the time come in, effects go out."""
+
+    @property
+    def kind(self) -> str:
+        """The group's type in ListGroups, and its row in `kinds.KINDS`."""
+
+    @property
+    def group_id(self) -> str: ...
+
+    @property
+    def alarm_at(self) -> float:
+        """The monotonic time at which the group wants a `Tick`. May be early, never late; inf for none."""
+
+    @property
+    def members(self) -> int: ...
+
+    @property
+    def is_empty(self) -> bool: ...
+
+    @property
+    def expires(self) -> bool:
+        """Whether the group is removed once it has neither members nor committed offsets."""
+
+    def serves(self, kind: str, request: Any) -> bool:
+        """Tell whether the group handles a request of this kind's protocol. If not, `Kind.open` decides."""
+
+    def handle(self, event: Any, now: Now) -> list[Effect]:
+        """Handle a request, a `Tick`, or the outcome of an effect. Return the effects in their order."""
+
+    def close(self, error: ErrorCode, now: Now) -> list[Effect]:
+        """End the group here, and answer the requests that wait in it with `error`."""
+
+    def check_commit(self, commit: Commit, now: Now) -> ErrorCode:
+        """Return the error for a commit, or NONE."""
+
+    def check_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
+        """Return the error for an OffsetFetch, or NONE."""
+
+    def deletion_error(self) -> ErrorCode:
+        """Return NONE if the group may be deleted."""
+
+    def tombstones(self) -> list[Record]:
+        """Return the records that remove the group, but not its offsets, from the log."""
+
+    def listed(self) -> Listed:
+        """Return the group for ListGroups."""
+
+    def described(self) -> Described:
+        """Return the group for DescribeGroups, which finds only classic ones."""
+
+
+class Opened(NamedTuple):
+    """A new group, and the effects that precede its first request. The group that it replaces is closed."""
+
+    group: Group
+    effects: list[Effect]
+
+
+class Kind(Protocol):
+    """The module that creates the groups of one kind."""
+
+    def open_group(
+        self, group_id: str, found: Group | None, request: Any, env: GroupEnvironment, now: Now
+    ) -> Opened | Answer:
+        """Create the group for a request that `found` does not serve, or return the refusal."""
+
+    def restore_group(
+        self, group_id: str, records: Mapping[bytes, Any], env: GroupEnvironment, now: Now
+    ) -> Work[Group]:
+        """Create a group from the newest value of each of its keys, of which any may be missing.
+
+        ProtocolError if a record is damaged.
+        """

@@ -1,0 +1,30 @@
+"""The table of the kinds of groups. A kind's module is imported with its first group."""
+
+from __future__ import annotations
+
+import importlib
+from functools import cache
+from typing import Any, NamedTuple
+
+CLASSIC = "classic"
+
+
+class KindRow(NamedTuple):
+    """One kind of group."""
+
+    module: str  # below this package; has the functions of `group.Kind`
+    key_types: tuple[int, ...]  # in `__consumer_offsets`; each key begins with the group id
+    level: int  # below this feature level of the cluster its records are not loaded
+
+
+KINDS: dict[str, KindRow] = {
+    CLASSIC: KindRow("classic_kind", (2,), 0),
+}
+
+KIND_OF_KEY_TYPE = {key_type: name for name, row in KINDS.items() for key_type in row.key_types}
+
+
+@cache
+def module_of(kind: str) -> Any:
+    """Return the `group.Kind` of a name."""
+    return importlib.import_module(f"kbroker.groups.{KINDS[kind].module}")

@@ -1,0 +1,102 @@
+"""`WriteBehind`: writes the changes of a group whose memory runs ahead of the log, and holds its answers until then.
+
+One write is under way at a time, and a failed one is repeated before any later change. So the log always holds a state
+that the group has had, and no client hears of a state that the log lacks. Knows records as bytes.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
+
+from kbroker.cooperative import RoundRobin
+from kbroker.coordination.failures import client_error_of
+from kbroker.coordination.record_building import Record, size_of
+from kbroker.coordination.state_machine_log import LogState, StateMachineLog
+from kbroker.errors import ErrorCode
+from kbroker.groups.answers import reply
+from kbroker.groups.events import Reply
+
+# Changes that may wait, in batches, while writes fail. Beyond it they are dropped, and the log is read again.
+UNWRITTEN_BATCHES_MAX = 8
+# Held answers that are given in one slice: some milliseconds.
+REPLIES_PER_SLICE = 200
+
+Waiter = Reply | Callable[[ErrorCode], None]
+
+
+class _Change(NamedTuple):
+    records: Sequence[Record]
+    size_bytes: int
+    waiters: list[Waiter]
+
+
+class WriteBehind:
+    """The changes of one group that are not committed yet, in their order."""
+
+    __slots__ = ("_changes", "_log", "_work", "_writing")
+
+    def __init__(self, log: StateMachineLog, work: RoundRobin) -> None:
+        self._log = log
+        self._work = work
+        self._changes: deque[_Change] = deque()
+        self._writing = 0  # so many of the first changes are under way
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the log lacks changes."""
+        return bool(self._changes)
+
+    def add(self, records: Sequence[Record]) -> None:
+        """Queue a change for `flush`."""
+        self._changes.append(_Change(records, size_of(records), []))
+
+    def hold(self, waiter: Waiter) -> None:
+        """Give an answer, or call a function, once all changes so far are committed or a write has failed."""
+        self._changes[-1].waiters.append(waiter)
+
+    def flush(self) -> None:
+        """Write as many whole changes as fit one batch, unless a write is under way. A larger change takes several."""
+        if self._writing or not self._changes:
+            return
+        records: list[Record] = []
+        room = self._log.room
+        for change in self._changes:
+            room -= change.size_bytes
+            if room < 0 and self._writing:
+                break
+            records += change.records
+            self._writing += 1
+        self._log.append(records, self._written, _nothing, divisible=True)
+
+    def _written(self, error: ErrorCode) -> None:
+        count, self._writing = self._writing, 0
+        ended = list(self._changes) if error else [self._changes.popleft() for _ in range(count)]
+        waiters: list[Waiter] = []
+        for change in ended:
+            waiters += change.waiters
+            change.waiters.clear()
+        self._work.add(_answer([each for each in waiters if isinstance(each, Reply)], client_error_of(error)))
+        for waiter in waiters:
+            if not isinstance(waiter, Reply):
+                waiter(error)
+        if not error:
+            self.flush()
+        elif self._log.state is LogState.SERVING and self._is_hopeless(error):
+            self._log.read_anew()
+
+    def _is_hopeless(self, error: ErrorCode) -> bool:
+        unwritten = sum(change.size_bytes for change in self._changes)
+        return error is ErrorCode.MESSAGE_TOO_LARGE or unwritten > UNWRITTEN_BATCHES_MAX * self._log.room
+
+
+def _answer(replies: list[Reply], error: ErrorCode) -> Iterator[None]:
+    for number, (to, answer) in enumerate(replies, 1):
+        reply(to, type(answer)(error) if error else answer)
+        if number % REPLIES_PER_SLICE == 0:
+            yield
+
+
+def _nothing() -> None:
+    """Do nothing once records are committed: memory has changed already."""
