@@ -65,6 +65,12 @@ def test_a_member_of_a_cooperative_group_reads_on_while_others_are_waited_for(
     helper.create(at, topic, partitions=4)
     one = Member(client, at, topic, topic, cooperative=True)
     settled(helper, at, topic, 4, [one])
+    # The member must have its positions before the rebalance. librdkafka 2.16 starts a timer for a ListOffsets
+    # response that a rebalance has outdated, and does not stop it when a newer one succeeds: 500 ms later the
+    # partition is read from its beginning again.
+    write(helper, at, topic, 4, 1)
+    until("the first records are read", one.places, places(4, 0, 1), one)
+    one.commit()
     group = Group(connect, topic)
     late = group.member()
     late.join(
@@ -77,9 +83,9 @@ def test_a_member_of_a_cooperative_group_reads_on_while_others_are_waited_for(
     until("two are given up", lambda: (one.look(), len(one.revoked))[1], 2, one)
     until("it joins again", lambda: group.describe().group_state, "PreparingRebalance", one)
 
-    write(helper, at, topic, 4, 5)
+    write(helper, at, topic, 4, 4)
 
-    kept = {place for place in places(4, 0, 5) if place[0] not in one.revoked}
+    kept = {place for place in places(4, 1, 5) if place[0] not in one.revoked} | places(4, 0, 1)
     until("what it kept is read", one.places, kept, one)
     assert "PreparingRebalance" == group.describe().group_state
     assert 0 == late.leave()
