@@ -113,7 +113,7 @@ def kbroker(kafka_broker: Any) -> Any:
 
 @pytest.fixture
 def kafka_topic(kafka_broker: Any, request: pytest.FixtureRequest) -> Iterator[str]:
-    """The name of a new topic, made from the test's name. Every broker of the test has it."""
+    """The name of a new topic, made from the test's name. `kafka_broker` and `kafka_faults` have it already."""
     name = kafka_broker.create_topic(_topic_name(request.node.nodeid))
     _OwnBrokers.of(request).add_topic(name)
     yield name
@@ -189,14 +189,22 @@ class _OwnBrokers:
         """Give a broker or a cluster the topic, now or when there is one."""
         self.brokers.append(broker)
         if self._topic is not None:
-            broker.provided_topics.provide(broker, self._topic)
+            _give_topic(broker, self._topic)
 
     def add_topic(self, name: str) -> None:
-        """Create the topic on the brokers so far, and on those to come."""
+        """Give the topic to the brokers so far, and to those to come."""
         self._topic = name
         for broker in self.brokers:
             with suppress(RuntimeError):  # a fixture of the test has stopped it
-                broker.provided_topics.provide(broker, name)
+                _give_topic(broker, name)
+
+
+def _give_topic(broker: Any, name: str) -> None:
+    """Create the topic on `kafka_faults`. The other brokers only expect it: released tests create it there themselves."""
+    if hasattr(broker, "check_faults"):
+        broker.provided_topics.provide(broker, name)
+    else:
+        broker.provided_topics.expected.add(name)
 
 
 _numbers: dict[str, int] = {}

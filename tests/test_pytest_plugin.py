@@ -271,13 +271,16 @@ def test_tests_with_faults_are_skipped_against_another_kafka(tmp_path):
     assert "KBROKER_TEST_BOOTSTRAP is set: faults on command are kbroker's only" in out
 
 
-def test_the_topic_is_on_brokers_that_are_set_up_before_and_after_it(
+def test_the_topic_is_known_to_brokers_that_are_set_up_before_and_after_it(
     kafka_faults, kafka_topic, kafka_broker_factory, kafka_broker
 ):
     later = kafka_broker_factory(num_partitions=3)
 
-    assert [kafka_topic] == kafka_faults.topics() == later.topics()
-    assert [] == kafka_broker.records(kafka_topic) == later.records(kafka_topic, 2)
+    assert [kafka_topic] == kafka_faults.topics()
+    assert [] == kafka_broker.records(kafka_topic) == later.records(kafka_topic, 2) == later.topics()
+    later.delete_topic(kafka_topic)
+    with pytest.raises(KeyError, match="there is no topic"):
+        later.records(kafka_topic)
 
 
 def test_a_test_may_create_the_topic_itself_once(kafka_topic, kafka_faults):

@@ -225,6 +225,7 @@ class Broker:
 
     def delete_topic(self, name: str) -> None:
         """Delete a topic and its records."""
+        self.provided_topics.create_if_expected(self, name)
         self._serving().delete_topics([name])
 
     def topics(self) -> list[str]:
@@ -238,6 +239,8 @@ class Broker:
 
         `isolation="read_committed"` leaves aborted transactions out, and ends before the first open one.
         """
+        if topic in self.provided_topics.expected and topic not in self.topics():
+            return []
         return [record for page in self._serving().records(topic, partition, isolation) for record in page]
 
     def reset(self) -> None:

@@ -213,6 +213,8 @@ class Cluster:
             by_index = {part.partition_index: part.leader_id for part in view.topics[0].partitions}
             return by_index.get(partition)
 
+        if not any(view.topics[0].partitions for view in self._views([topic])):
+            self.provided_topics.create_if_expected(self, topic)
         if all(leader_in(view) is None for view in self._views([topic])):
             raise KeyError(f"there is no partition {partition} of a topic {topic!r}")
         return self._agreed([topic], f"leader of {topic}-{partition}", leader_in)
@@ -287,6 +289,7 @@ class Cluster:
 
     def delete_topic(self, name: str) -> None:
         """Delete a topic and its records, and wait until every running broker knows that."""
+        self.provided_topics.create_if_expected(self, name)
         with ExternalBroker(self[self.controller()].bootstrap_servers) as client:
             client.delete_topic(name)
         unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -306,6 +309,8 @@ class Cluster:
         """
         count = max(len(view.topics[0].partitions) for view in self._views([topic]))
         found: list[Record] = []
+        if not count and topic in self.provided_topics.expected:
+            return found
         for index in range(count or 1) if partition is None else (partition,):
             with ExternalBroker(self[self.leader_of(topic, index)].bootstrap_servers) as client:
                 found += client.records(topic, index, isolation=isolation)

@@ -15,7 +15,7 @@ import trustme
 from kbroker.testing import Broker, ErrorCode, ExternalBroker, KafkaError, Record, StartError
 from tests.released.wire import LIMIT_S, Wire, batch_of
 
-PRODUCE, DESCRIBE_CONFIGS = 0, 32
+PRODUCE, CREATE_TOPICS, DESCRIBE_CONFIGS = 0, 19, 32
 
 
 def send(broker, topic, *values, partition=0):
@@ -209,3 +209,30 @@ def test_fixtures_are_there_for_whoever_installed_kbroker(tmp_path, embedded, ki
         timeout=LIMIT_S,
     )
     assert f"{counts} in " in done.stdout, done.stdout
+
+
+def create_by_admin_client(servers, topic):
+    """Create a topic with three partitions, and return the error code."""
+    wanted = {"name": topic, "num_partitions": 3, "replication_factor": -1}
+    with Wire(servers) as wire:
+        return wire.ask(CREATE_TOPICS, 5, topics=[wanted], timeout=30_000).topics[0].error_code
+
+
+def test_a_test_creates_kafka_topic_on_its_own_broker_with_an_admin_client(kafka_topic, kafka_broker_factory):
+    broker = kafka_broker_factory()
+    assert [] == broker.topics()
+
+    assert 0 == create_by_admin_client(broker.bootstrap_servers, kafka_topic)
+
+    send(broker, kafka_topic, b"order", partition=2)
+    assert [b"order"] == [record.value for record in broker.records(kafka_topic)]
+
+
+def test_a_test_creates_kafka_topic_on_its_cluster_with_an_admin_client(kafka_cluster, kafka_topic):
+    assert [] == kafka_cluster.topics()
+
+    assert 0 == create_by_admin_client(
+        kafka_cluster[kafka_cluster.controller()].bootstrap_servers, kafka_topic
+    )
+
+    assert kafka_cluster.leader_of(kafka_topic, 2) in range(3)

@@ -49,8 +49,11 @@ def test_a_coordinator_moves_with_the_offsets_of_its_group(cluster):
 
 
 def test_the_cluster_has_the_topic_and_a_move_needs_a_broker_that_serves(kafka_cluster, kafka_topic):
+    assert [] == kafka_cluster.records(kafka_topic) == kafka_cluster.topics()
+    assert kafka_cluster.leader_of(kafka_topic) in range(3)
     assert [kafka_topic] == kafka_cluster.topics()
-    kafka_cluster.create_topic(kafka_topic, partitions=2)  # as tests of version 0.3.0 do
+    kafka_cluster.delete_topic(kafka_topic)
+    kafka_cluster.create_topic(kafka_topic, partitions=2)
     down = (kafka_cluster.leader_of(kafka_topic, 1) + 1) % 3
     kafka_cluster.stop(down)
 
