@@ -5,6 +5,7 @@ import threading
 
 import pytest
 
+from kbroker.cooperative import SLICE
 from kbroker.errors import ErrorCode
 from kbroker.protocol.frames import decode_response
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -78,6 +79,40 @@ def test_a_hanging_read_of_old_records_delays_no_other_answer_and_gives_no_empty
 
         _, answers = await fetched(clients[SLOW])
         assert clients[SLOW].values[0] in bytes(answers[SLOW].records)
+        assert 0 == disk.slow_on_the_loop
+
+    serve(story)
+
+
+def test_a_fetch_of_very_many_partitions_loads_cold_headers_in_a_thread(cache):
+    async def story(node, disk, clients):
+        await fill(clients[SLOW])
+        disk.slow = "read"
+        fetch(clients[SLOW], SLOW, *range(100, 100 + SLICE))
+        await until(lambda: disk.hangs.is_set() or disk.slow_on_the_loop)
+        disk.released.set()
+
+        _, answers = await fetched(clients[SLOW])
+        assert clients[SLOW].values[0] in bytes(answers[SLOW].records)
+        assert 0 == disk.slow_on_the_loop
+
+    serve(story)
+
+
+def test_a_fetch_that_has_waited_loads_cold_headers_in_a_thread(cache):
+    async def story(node, disk, clients):
+        await fill(clients[SLOW])
+        fetch(clients[WARM], SLOW, min_bytes=50_000, max_bytes=1 << 20, max_wait_ms=2000 * WAIT_S)
+        await until(lambda: cache.cached)
+        await clients[SLOW].write_and_read(SMALL)
+        cache.cached.clear()
+        disk.slow = "read"
+        clients[SLOW].send(50_000)
+        await until(lambda: disk.hangs.is_set() or disk.slow_on_the_loop)
+        disk.released.set()
+
+        _, answers = await fetched(clients[WARM])
+        assert all(value in bytes(answers[SLOW].records) for value in clients[SLOW].values)
         assert 0 == disk.slow_on_the_loop
 
     serve(story)

@@ -208,7 +208,14 @@ class ReadResult:
         self.answers: list[tuple[SessionPartition, PartitionData]] = []
         self.size = 0  # bytes of records
         self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
-        self.not_cached: list[NotCached] = []  # if there are any, the result is not complete
+        self.not_cached: dict[
+            SessionPartition, NotCached
+        ] = {}  # if there are any, the result is not complete
+
+    def take_not_cached(self) -> dict[SessionPartition, NotCached]:
+        """Return the partitions that must be read again, and forget them."""
+        taken, self.not_cached = self.not_cached, {}
+        return taken
 
 
 class FetchSession:
@@ -313,7 +320,7 @@ class FetchSession:
             try:
                 data = entry.read(partitions, max(room, 0), at_least_one=not found.size, wait=wait)
             except NotCached as headers:
-                found.not_cached.append(headers.with_traceback(None))
+                found.not_cached[entry] = headers.with_traceback(None)
                 continue
             size = 0 if data.records is None else len(data.records)
             if size:

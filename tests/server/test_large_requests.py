@@ -44,7 +44,7 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.replication.partition import WRITTEN
 from kbroker.server.fetch_sessions import FetchSessions
-from kbroker.server.handlers.fetch import WAIT_MS_MAX
+from kbroker.server.read_step import WAIT_MS_MAX
 from tests.support.fake_groups import FakeGroups
 from tests.support.fake_net import Wire
 from tests.support.served import Served, pieces

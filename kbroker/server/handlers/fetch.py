@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from kbroker.cooperative import Pace, Work, is_large, slices
 from kbroker.errors import KafkaError
-from kbroker.net.regions import read_threads
 from kbroker.net.responses import Slot
 from kbroker.observe import logs
 from kbroker.protocol.messages.fetch import (
@@ -18,7 +15,6 @@ from kbroker.protocol.messages.fetch import (
     ForgottenTopic,
     PartitionData,
 )
-from kbroker.seams import Timer
 from kbroker.server.call import Call, Pause
 from kbroker.server.fetch_sessions import (
     FINAL_EPOCH,
@@ -31,9 +27,9 @@ from kbroker.server.fetch_sessions import (
 )
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.large_requests import DECODED_TIMES, Answer, Awaited, in_slices
+from kbroker.server.read_step import ReadStep
 from kbroker.server.services import Services
 from kbroker.storage.region import Region
-from kbroker.storage.scan import NotCached
 
 logger = logs.get_logger("server")
 
@@ -41,13 +37,7 @@ FIRST_WITH_TOPIC_IDS = 13
 # While a request waits for more partitions than these, its connection is not read from, as in Kafka: of smaller ones a
 # connection may have net.responses.UNANSWERED_MAX, some 10 MB of what they follow.
 WAITING_PARTITIONS_MAX = 100
-# A request waits no longer than this, whatever it says: while its connection is not read from nobody sees that the
-# client has gone, and its session's slot and what it follows stay taken. As long as systems keep their half of a closed
-# connection; the default of clients is half a second.
-WAIT_MS_MAX = 60_000
 READ_COMMITTED = 1
-# Times that a thread loads batch headers for one request. If they are still not cached, the loop reads them.
-LOADS_MAX = 8
 
 
 Topics = dict[TopicKey, FetchableTopicResponse]
@@ -83,9 +73,9 @@ def handle_fetch(services: Services, call: Call, request: FetchRequest) -> Answe
             fetch.forget(forgotten, forgotten.partitions)
         fetch.end_if_empty()
         found = fetch.read_ready(wait=False)
-        if found.not_cached:
-            return fetch.wait_for_disk(found)
-        return fetch.answer(found) if fetch.is_enough(found) else fetch.wait()
+        if found.not_cached or not fetch.is_enough(found):
+            return fetch.wait(found)
+        return fetch.answer(found)
     except BaseException:
         fetch.abandon()
         raise
@@ -109,11 +99,6 @@ def _session_of(services: Services, call: Call, request: FetchRequest) -> FetchS
     return session
 
 
-def _load_headers(not_cached: list[NotCached]) -> None:
-    for headers in not_cached:
-        headers.load()
-
-
 class _Fetch:
     """One request while it is looked at and, perhaps, waits. Keeps nothing of the request but a few numbers: it may be
     large, and name a partition many times.
@@ -125,15 +110,13 @@ class _Fetch:
         "_by_id",
         "_call",
         "_incremental",
-        "_loads",
         "_max_bytes",
         "_min_bytes",
         "_pause",
         "_services",
         "_session",
-        "_settle_requested",
         "_slot",
-        "_timer",
+        "_step",
         "_wait_ms",
     )
 
@@ -149,15 +132,13 @@ class _Fetch:
                 self._max_bytes = min(self._max_bytes, quota)
                 self._min_bytes = min(self._min_bytes, quota)  # more will never be found
         self._by_id = call.version >= FIRST_WITH_TOPIC_IDS
-        self._wait_ms = min(request.max_wait_ms, WAIT_MS_MAX)
+        self._wait_ms = request.max_wait_ms
         self._incremental = request.session_epoch > INITIAL_EPOCH
         replica = request.replica_state
         session.set_reader(request.rack_id, request.replica_id if replica is None else replica.replica_id)
         session.set_isolation(decided_only=request.isolation_level == READ_COMMITTED)
         self._slot: Slot | None = None
-        self._timer: Timer | None = None
-        self._settle_requested = False
-        self._loads = 0  # number of the load of batch headers that is in progress; 0: none is
+        self._step: ReadStep | None = None  # while a small request waits
         self._pause: Pause | None = None  # its connection is not read from meanwhile
 
     # -- what is followed
@@ -185,7 +166,7 @@ class _Fetch:
 
     # -- what is found, and whether it is an answer
 
-    def read_ready(self, *, wait: bool = True) -> ReadResult:
+    def read_ready(self, *, wait: bool) -> ReadResult:
         """Look at what the ready partitions have now."""
         return self._session.read_ready(
             self._services.partitions, self._max_bytes, incremental=self._incremental, wait=wait
@@ -256,80 +237,52 @@ class _Fetch:
 
     # -- waiting
 
-    def wait(self) -> Slot:
+    def wait(self, found: ReadResult) -> Slot:
         """Answer when the partitions have enough, one of them fails, or the time is over."""
-        slot = self._begin_waiting()
-        self._wait_for_records()
-        return slot
-
-    def wait_for_disk(self, found: ReadResult) -> Slot:
-        """Go on when a thread has read the batch headers that the page cache lacks. `max_wait_ms` counts from then."""
-        slot = self._begin_waiting()
-        self._load(found)
-        return slot
-
-    def _begin_waiting(self) -> Slot:
-        self._slot = Slot(self.abandon)
+        slot = self._slot = Slot(self.abandon)
+        step = self._step = ReadStep(self._services, self, self._wait_ms)
         self._session.set_waiting(self)
         if len(self._session.entries) > WAITING_PARTITIONS_MAX:
             self._pause = Pause(self._call.connection, times=0)
-        return self._slot
+        self._go_on_waiting(step, found)
+        return slot
 
-    def _wait_for_records(self) -> None:
-        self._session.watch_ready()
-        self._timer = self._services.clock.call_at(
-            self._services.clock.monotonic() + self._wait_ms * 0.001, self.answer_now
-        )
-
-    def _load(self, found: ReadResult) -> None:
-        self._loads += 1
-        threads = read_threads(self._services.directory.threads)
-        threads.run(partial(_load_headers, found.not_cached), self._loaded)
-
-    def _loaded(self, _: None, error: BaseException | None) -> None:
-        """Look again. After an error the loop reads by itself, so that the log reports it."""
-        if self._slot is None:
-            return
-        try:
-            found = self.read_ready(wait=error is not None or self._loads >= LOADS_MAX)
-            if found.not_cached:
-                self._load(found)
-            elif self.is_enough(found):
-                self._finish(found)
-            else:
-                self._loads = 0
-                self._wait_for_records()
-        except Exception as raised:  # noqa: BLE001 - a door: the end of a thread's work calls this
-            self.failed(raised)
-
-    def ready(self) -> None:
-        """A partition moved: look once all of them have settled in this turn."""
-        if not self._settle_requested:
-            self._settle_requested = True
-            self._services.turn.settle(self)
-
-    def settle(self) -> None:
-        """Look again, now that all partitions have settled."""
-        self._settle_requested = False
-        if self._slot is None or self._loads:
-            return
-        found = self.read_ready()
-        if self.is_enough(found):
-            if self._is_partial(found):
-                self._mark_all_ready()
-                found = self.read_ready()
-            self._finish(found)
+    def _go_on_waiting(self, step: ReadStep, found: ReadResult) -> None:
+        if found.not_cached:
+            step.load(found.not_cached.values())
         else:
             self._session.watch_ready()
+            step.wait_for_records()
+
+    def ready(self) -> None:
+        """Look again: a partition moved."""
+        if self._step is not None:
+            self._step.ready()
+
+    def look(self) -> None:
+        """Read again, and answer if that is enough."""
+        step = self._step
+        assert step is not None
+        if step.is_over:
+            self._mark_all_ready()
+        found = self.read_ready(wait=step.waits)
+        is_enough = step.is_over or self.is_enough(found)
+        if is_enough and not found.not_cached and self._is_partial(found):
+            self._mark_all_ready()
+            found = self.read_ready(wait=step.waits)
+        if is_enough and not found.not_cached:
+            self._finish(found)
+        else:
+            self._go_on_waiting(step, found)
 
     def answer_now(self) -> None:
-        """Answer with what is there: the time is over."""
+        """Answer with what is there, even from the disk: the next request needs the session."""
         if self._slot is None:
             return
         try:
             self._mark_all_ready()
-            self._finish(self.read_ready())
-        except Exception as error:  # noqa: BLE001 - a door: a timer calls this
+            self._finish(self.read_ready(wait=True))
+        except Exception as error:  # noqa: BLE001 - a door: another connection's request calls this
             self.failed(error)
 
     def _finish(self, found: ReadResult) -> None:
@@ -342,9 +295,9 @@ class _Fetch:
     def _stop_waiting(self) -> Slot | None:
         later, self._slot = self._slot, None
         self._session.set_waiting(None)
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._step is not None:
+            self._step.end()
+            self._step = None
         return later
 
     def abandon(self) -> None:
@@ -374,19 +327,21 @@ class _Fetch:
         services, session = self._services, self._session
         session_id = session.id
         services.sessions.reserve(session)
+        waiter = _SessionWaiter(services, self._wait_ms)
         try:
             yield from self._follow_many(request)
-            found = yield from self._read_many()
+            found = yield from self._read_many(waiter)
             request = None  # it is large, and this may wait
             pause.drop_frame()
             if not self.is_enough(found):
-                found = yield from self._wait_for_many()
+                found = yield from self._wait_for_many(waiter)
             return (yield from self._answer_many(found))
         except BaseException:
             session.end()
             session.detach()
             raise
         finally:
+            waiter.step.end()
             services.sessions.release(session_id, session)
 
     def _follow_many(self, request: FetchRequest) -> Work[None]:
@@ -407,24 +362,30 @@ class _Fetch:
                 yield None
         self.end_if_empty()
 
-    def _read_many(self) -> Work[ReadResult]:
-        found = ReadResult()
+    def _read_many(self, waiter: _SessionWaiter) -> Work[ReadResult]:
+        found, step = ReadResult(), waiter.step
         for number, ready in enumerate(slices(list(self._session.ready))):
             if number:
                 yield None
-            self._session.read_some(
-                ready,
-                found,
-                self._services.partitions,
-                self._max_bytes,
-                incremental=self._incremental,
-            )
+            self._read_some(ready, found, wait=False)
+            while found.not_cached:
+                cold = found.take_not_cached()
+                waiter.looked = Awaited()
+                step.load(cold.values())
+                yield waiter.looked
+                self._read_some(list(cold), found, wait=step.waits)
+            step.read_whole()
         return found
 
-    def _wait_for_many(self) -> Work[ReadResult]:
-        session, clock = self._session, self._services.clock
-        waiter = _SessionWaiter()
-        timer = clock.call_at(clock.monotonic() + self._wait_ms * 0.001, waiter.answer_now)
+    def _read_some(self, entries: list[SessionPartition], found: ReadResult, *, wait: bool) -> None:
+        partitions = self._services.partitions
+        self._session.read_some(
+            entries, found, partitions, self._max_bytes, incremental=self._incremental, wait=wait
+        )
+
+    def _wait_for_many(self, waiter: _SessionWaiter) -> Work[ReadResult]:
+        session, step = self._session, waiter.step
+        step.wait_for_records()
         session.set_waiting(waiter)
         try:
             while True:
@@ -433,19 +394,19 @@ class _Fetch:
                     for entry in ready:
                         entry.watch()
                     yield None
-                found = yield from self._read_many()  # behind that: what moved in between was not watched
+                # behind that: what moved in between was not watched
+                found = yield from self._read_many(waiter)
                 if self.is_enough(found):
                     break
-                if not waiter.is_over:
+                if not step.is_over:
                     yield waiter.moved
-                if waiter.is_over:
+                if step.is_over:
                     break
         finally:
             session.set_waiting(None)
-            timer.cancel()
-        if waiter.is_over or self._is_partial(found):
+        if step.is_over or self._is_partial(found):
             self._mark_all_ready()
-            found = yield from self._read_many()
+            found = yield from self._read_many(waiter)
         return found
 
     def _answer_many(self, found: ReadResult) -> Work[FetchResponse]:
@@ -474,19 +435,29 @@ class _Fetch:
 
 
 class _SessionWaiter:
-    """A large request that waits on its session: `moved` is called when it should look again."""
+    """A large request that waits. It awaits `moved` for records, and `looked` for a load of batch headers."""
 
-    __slots__ = ("is_over", "moved")
+    __slots__ = ("looked", "moved", "step")
 
-    def __init__(self) -> None:
-        self.is_over = False  # the time is
+    def __init__(self, services: Services, wait_ms: int) -> None:
         self.moved: Awaited[None] = Awaited()
+        self.looked: Awaited[None] = Awaited()
+        self.step = ReadStep(services, self, wait_ms)
 
     def ready(self) -> None:
         """Look again: a partition moved."""
         self.moved(None)
 
     def answer_now(self) -> None:
-        """Look for the last time: the time is over."""
-        self.is_over = True
-        self.moved(None)
+        """Look for the last time."""
+        self.step.time_over()
+
+    def look(self) -> None:
+        """Let the request's work go on."""
+        self.looked(None)
+        if self.step.is_over:
+            self.moved(None)
+
+    def failed(self, error: BaseException) -> None:
+        """Log an error of `look`."""
+        logger.exception("fetch failed", error)

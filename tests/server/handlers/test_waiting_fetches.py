@@ -18,7 +18,8 @@ from kbroker.server.apis import APIS
 from kbroker.server.call import Call
 from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.fetch_sessions import FetchSessions
-from kbroker.server.handlers.fetch import WAIT_MS_MAX, WAITING_PARTITIONS_MAX, handle_fetch
+from kbroker.server.handlers.fetch import WAITING_PARTITIONS_MAX, handle_fetch
+from kbroker.server.read_step import WAIT_MS_MAX
 from kbroker.storage.unwritten import COPIED_BATCH_BYTES_MAX
 from tests.support.fake_net import Wire
 from tests.support.services import CALLER, FakeConnection, House

@@ -1,0 +1,128 @@
+"""`ReadStep`: decides when a fetch that is not answered at once reads again. Fetch and ShareFetch both use it.
+
+A request reads when a partition has moved, when a thread has loaded the batch headers that the page cache lacked, and
+when its time is over. Knows no API and no partition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+from typing import Protocol
+
+from kbroker.net.regions import read_threads
+from kbroker.seams import Timer
+from kbroker.server.services import Services
+from kbroker.storage.scan import NotCached
+
+# A request waits no longer than this, whatever it says: while its connection is not read from nobody sees that the
+# client has gone, and its session's slot and what it follows stay taken. As long as systems keep their half of a closed
+# connection; the default of clients is half a second.
+WAIT_MS_MAX = 60_000
+# Times in a row that a thread loads batch headers for one request. If they are still not cached, the loop reads them.
+LOADS_MAX = 8
+
+
+class Reader(Protocol):
+    """A request that waits for records."""
+
+    def look(self) -> None:
+        """Read, with `ReadStep.waits` as `wait`. Then call `load` or `wait_for_records`, or answer."""
+
+    def failed(self, error: BaseException) -> None:
+        """End the request: `look` has raised."""
+
+
+class ReadStep:
+    """Calls `look` of one request until `end`."""
+
+    __slots__ = (
+        "_loading",
+        "_loads",
+        "_reader",
+        "_services",
+        "_settle_requested",
+        "_timer",
+        "_wait_ms",
+        "is_over",
+    )
+
+    def __init__(self, services: Services, reader: Reader, wait_ms: int) -> None:
+        self._services = services
+        self._reader: Reader | None = reader
+        self._wait_ms = min(wait_ms, WAIT_MS_MAX)
+        self._timer: Timer | None = None
+        self._settle_requested = False
+        self._loading = False
+        self._loads = 0
+        self.is_over = wait_ms <= 0  # the request is answered with whatever it finds
+
+    @property
+    def waits(self) -> bool:
+        """Whether the next read may wait for the disk on the loop."""
+        return self._loads >= LOADS_MAX
+
+    def load(self, not_cached: Iterable[NotCached]) -> None:
+        """Have a thread load batch headers, and look again then."""
+        self._loading = True
+        self._loads += 1
+        threads = read_threads(self._services.directory.threads)
+        threads.run(partial(_load_headers, list(not_cached)), self._loaded)
+
+    def read_whole(self) -> None:
+        """Note that a read needed no further load: the next one gets threads again."""
+        self._loads = 0
+
+    def wait_for_records(self) -> None:
+        """Note that a whole read has found too little. The request's time counts from the first call."""
+        self.read_whole()
+        if self._timer is None:
+            clock = self._services.clock
+            self._timer = clock.call_at(clock.monotonic() + self._wait_ms * 0.001, self.time_over)
+
+    def ready(self) -> None:
+        """Look once all partitions have settled in this turn: one has moved."""
+        if not self._settle_requested:
+            self._settle_requested = True
+            self._services.turn.settle(self)
+
+    def time_over(self) -> None:
+        """Look for the last time."""
+        self.is_over = True
+        self._look()
+
+    def end(self) -> None:
+        """Look no more."""
+        self._reader = None
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def settle(self) -> None:
+        """Look, now that all partitions have settled."""
+        self._settle_requested = False
+        self._look()
+
+    def failed(self, error: BaseException) -> None:
+        """Pass an error on to the request."""
+        if self._reader is not None:
+            self._reader.failed(error)
+
+    def _loaded(self, _: None, error: BaseException | None) -> None:
+        self._loading = False
+        if error is not None:  # the loop reads by itself, so that the log reports it
+            self._loads = LOADS_MAX
+        self._look()
+
+    def _look(self) -> None:
+        reader = self._reader
+        if reader is None or self._loading:
+            return
+        try:
+            reader.look()
+        except Exception as error:  # noqa: BLE001 - a door: timers and the ends of threads call this
+            reader.failed(error)
+
+
+def _load_headers(not_cached: list[NotCached]) -> None:
+    for headers in not_cached:
+        headers.load()
