@@ -8,6 +8,7 @@ import asyncio
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from kbroker.client.connection import CLIENT_ID, Address, Connection, connect
@@ -88,6 +89,17 @@ class Cluster:
         """Close all connections."""
         await asyncio.gather(*(connection.close() for connection in self._connections.values()))
         self._connections.clear()
+
+    async def refresh(self) -> None:
+        """Prepare a cluster that was idle for new work: forget leaders and silent brokers, and close hung connections."""
+
+        async def check(connection: Connection) -> None:
+            with suppress(ClientError):  # the connection has closed itself
+                await connection.ask(MetadataRequest(topics=[]), oldest=4, within=NEXT_ADDRESS_SECONDS)
+
+        self.forget()
+        self.silent.clear()
+        await asyncio.gather(*map(check, self._connections.values()))
 
     # -- connections
 

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import raise_error
-from kbroker.protocol.messages.cluster import DescribeLogDirsRequest, DescribeLogDirsResponse
+from kbroker.protocol.messages.cluster import (
+    DescribableLogDirTopic,
+    DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+)
 
 
 class DiskUse(NamedTuple):
@@ -19,11 +24,18 @@ class DiskUse(NamedTuple):
     cordoned: bool = False  # the broker takes no new replicas
 
 
-async def disk_use(cluster: Cluster, *, or_nothing: bool = False) -> dict[int, DiskUse]:
-    """Return the disk use of each known broker that answers. A refusal raises KafkaError, unless `or_nothing`."""
+async def disk_use(
+    cluster: Cluster, *, or_nothing: bool = False, topics: Mapping[str, list[int]] | None = None
+) -> dict[int, DiskUse]:
+    """Return the disk use of each known broker that answers. A refusal raises KafkaError, unless `or_nothing`.
+
+    `topics` has the partitions whose sizes are wanted; None: all.
+    """
+    asked = [DescribableLogDirTopic(topic=name, partitions=parts) for name, parts in (topics or {}).items()]
+    request = DescribeLogDirsRequest(topics=None if topics is None else asked)
 
     async def ask(node: int) -> DiskUse | None:
-        answer = await (await cluster.broker(node)).ask(DescribeLogDirsRequest(topics=None))
+        answer = await (await cluster.broker(node)).ask(request)
         if answer.error_code and or_nothing:
             return None
         raise_error(answer)

@@ -26,6 +26,7 @@ _ISO_AGO = re.compile(r"-?p((?:[0-9]+[wd])*)(?:t((?:[0-9.]+[hms])+))?")
 # What stands behind an @: a number counts the units that make it a time between 1973 and 5138. Below, it is milliseconds:
 # records of tests have such times.
 _SINCE_1970 = re.compile(r"@([0-9]{1,20})(\.[0-9]*)?")
+_TIME_MS_MAX = (1 << 63) - 1
 _SECONDS_FROM = 10**8
 _FINER_FROM = (
     (10**17, 10**6),
@@ -56,7 +57,7 @@ def parse(text: str, now_ms: int) -> Position:
         except (ValueError, OverflowError, OSError):  # a date that no clock has
             break
         if time_ms is not None:
-            return Position(time_ms=max(time_ms, 0))
+            return Position(time_ms=min(max(time_ms, 0), _TIME_MS_MAX))
     raise ValueError(f"{text!r} is none of {FORMS}")
 
 

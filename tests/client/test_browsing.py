@@ -1,0 +1,157 @@
+"""Pages and searches in both directions, over gaps, transactions and responses that end early."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+from confluent_kafka import Producer
+
+from kbroker.bootstrap import parse_servers
+from kbroker.client import browsing, log_reader
+from kbroker.client.browsing import Browser, first_entry
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Address
+from kbroker.client.log_reader import Bounds, LogReader
+from kbroker.client.maintenance import delete_records
+from kbroker.client.record_filters import ByText
+from kbroker.testing import Broker
+from tests.support.prometheus import eventually
+
+LIMIT_S = 60
+BOTH_WAYS = pytest.mark.parametrize("backwards", [False, True], ids=["forwards", "backwards"])
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with Broker({"log.cleaner.backoff.ms": 50}) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def mixed(broker):
+    """Record n has the time n + 1. The partitions are of very different sizes, and so are the batches."""
+    broker.create_topic("mixed", 4)
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "compression.type": "lz4"})
+    for number in range(300):
+        partition = 2 if number % 50 == 0 else number % 3 % 2
+        producer.produce("mixed", b"<%d>" % number, partition=partition, timestamp=number + 1)
+        if number % 37 in (0, 1, 2):
+            producer.flush(LIMIT_S)
+    producer.flush(LIMIT_S)
+    return "mixed"
+
+
+@pytest.fixture
+async def cluster(broker):
+    async with Cluster(
+        [Address(*each) for each in parse_servers(broker.bootstrap_servers).addresses]
+    ) as opened:
+        yield opened
+
+
+async def everything(reader, *, backwards, count=7, seconds=None, **options):
+    browser = Browser(reader, backwards=backwards, **options)
+    cursor = {partition: each.end if backwards else each.start for partition, each in reader.bounds.items()}
+    entries = []
+    while browser.offsets_left(cursor):
+        reading = browser.page(cursor, count) if seconds is None else browser.search(cursor, count, seconds)
+        some, cursor = await reading
+        assert len(some) <= count
+        entries += some
+    return entries[::-1] if backwards else entries
+
+
+@BOTH_WAYS
+@pytest.mark.parametrize("fetch_bytes", [1, 400, 1 << 20])
+async def test_pages_have_every_record_once_in_the_order_of_time(
+    cluster, mixed, backwards, fetch_bytes, monkeypatch
+):
+    monkeypatch.setattr(log_reader, "FETCH_BYTES", fetch_bytes)
+
+    entries = await everything(await LogReader.open(cluster, mixed, range(4)), backwards=backwards)
+
+    assert [b"<%d>" % number for number in range(300)] == [each.record.value for each in entries]
+
+
+@BOTH_WAYS
+async def test_a_search_that_is_always_out_of_time_finds_every_match_once(
+    cluster, mixed, backwards, monkeypatch
+):
+    monkeypatch.setattr(log_reader, "FETCH_BYTES", 200)
+    monkeypatch.setattr(browsing, "TURN_SECONDS", 0)
+    reader = await LogReader.open(cluster, mixed, range(4))
+
+    entries = await everything(reader, backwards=backwards, seconds=0, wanted=ByText("0>"))
+
+    assert list(range(1, 300, 10)) == sorted(each.record.timestamp for each in entries)
+
+
+@BOTH_WAYS
+async def test_markers_and_aborted_records_are_only_in_the_log_as_stored(broker, cluster, backwards):
+    topic = broker.create_topic(f"transactions-{backwards}")
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": topic})
+    producer.init_transactions(LIMIT_S)
+    for end in (producer.commit_transaction, producer.abort_transaction, None):
+        producer.begin_transaction()
+        for _ in range(2):
+            producer.produce(topic, b"x")
+            producer.flush(LIMIT_S)
+        if end:
+            end(LIMIT_S)
+    reader = await LogReader.open(cluster, topic, [0])
+
+    stored = await everything(reader, backwards=backwards, count=1, as_stored=True)
+    usual = await everything(reader, backwards=backwards)
+
+    assert "data data commit aborted aborted abort unstable unstable" == " ".join(
+        each.note or each.kind for each in stored
+    )
+    assert [0, 1, 6, 7] == [each.record.offset for each in usual]
+
+
+async def test_pages_cross_the_gaps_of_a_compacted_log(broker, cluster):
+    config = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0}
+    topic = broker.create_topic("compacted", config=config)
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    for key in ["first", *["again"] * 5000]:
+        producer.produce(topic, b"x", key, timestamp=1)
+    producer.flush(LIMIT_S)
+    producer.produce(topic, b"x", "last")
+    producer.flush(LIMIT_S)
+    eventually(lambda: len(broker.records(topic)) == 3, "the log is compacted")
+    reader = await LogReader.open(cluster, topic, [0])
+
+    for backwards, count in itertools.product([False, True], [1, 50]):
+        entries = await everything(reader, backwards=backwards, count=count)
+        assert [0, 5000, 5001] == [each.record.offset for each in entries]
+    assert await first_entry(reader, 0, range(7, 8), as_stored=True) is None
+
+
+@BOTH_WAYS
+async def test_records_that_are_deleted_during_reading_are_skipped(broker, cluster, backwards):
+    topic = broker.create_topic(f"deleted-{backwards}")
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    for _ in range(20):
+        producer.produce(topic, b"x")
+    producer.flush(LIMIT_S)
+    reader = LogReader(cluster, topic, {0: Bounds(0, 20, 20)})
+    await delete_records(cluster, topic, {0: 12})
+
+    entries = await everything(reader, backwards=backwards, count=50)
+
+    assert list(range(12, 20)) == [each.record.offset for each in entries]
+
+
+async def test_a_page_of_large_records_is_short_and_keeps_only_their_beginnings(broker, cluster, monkeypatch):
+    monkeypatch.setattr(browsing, "PAGE_BYTES_MAX", 250_000)
+    topic = broker.create_topic("large")
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    for _ in range(10):
+        producer.produce(topic, bytes(100_000))
+    producer.flush(LIMIT_S)
+
+    entries, cursor = await Browser(await LogReader.open(cluster, topic, [0])).page({0: 0}, 50)
+
+    assert [(4096, 100_000)] * 3 == [(len(each.record.value), each.value_bytes) for each in entries]
+    assert {0: 3} == cursor
