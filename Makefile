@@ -8,6 +8,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 RUN_STAMP := $(VENV)/.installed-run
 DEV_STAMP := $(VENV)/.installed-dev
+BROWSER_STAMP := $(VENV)/.installed-browser
 
 # The system's Python first: it is built with profile-guided optimisation, many others are not (25 % slower).
 PYTHON ?= $(shell for python in /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11; do \
@@ -55,7 +56,8 @@ TENTH := tests/test_pytest_plugin.py tests/testing/faults/test_requests.py tests
 CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
 COMPAT_TESTS ?= tests/compat
 KUBERNETES_TESTS ?= tests/kubernetes
-UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes
+UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes \
+	--ignore=tests/browser
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
 SPREAD := -n auto --dist worksteal
 # Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
@@ -70,7 +72,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
 .NOTPARALLEL:
 
 .PHONY: help run test integration everything style format types unit sim fuzz compiled faults failover compat \
-	image containers kubernetes dist bench clean
+	browser screenshot image containers kubernetes dist bench clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -84,12 +86,13 @@ test: $(DEV_STAMP)  ## style, types, unit tests, the simulation and the Python c
 	@$(STAGES) style+types unit aimed python-clients+few-seeds
 
 integration: $(DEV_STAMP)  ## the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
-	@$(STAGES) --keep-going compiled+jars+image compiled-tenth compiled-compat compiled-cluster-tenth compiled-faults+seeds \
+	@$(STAGES) --keep-going compiled+jars+image compiled-tenth compiled-compat compiled-cluster-tenth browser compiled-faults+seeds \
 		kubernetes-short+containers
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
 	@$(STAGES) --keep-going style+types jars unit unit-image-python aimed many-seeds spec fuzz recipes-and-chaos faults failover \
-		compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka image containers kubernetes dist
+		compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
+		image containers kubernetes dist
 
 style: $(DEV_STAMP)  ## ruff (lint and layout) and the direction of imports
 	$(BIN)/ruff check .
@@ -133,6 +136,12 @@ failover: $(DEV_STAMP) $(BUILT)  ## the long faults of a cluster: 50 kills, paus
 
 compat: $(DEV_STAMP) $(BUILT)  ## stock clients against the broker; one that is not installed is a visible skip (PEER=kafka)
 	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) $(COMPAT_TESTS) -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
+
+browser: $(BROWSER_STAMP)  ## the console's pages in headless Chromium (PEER=kafka)
+	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) tests/browser -rfEs -n 2 --dist loadfile $(PYTEST_ARGS)
+
+screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every page, in light, dark and narrow)
+	$(BIN)/python -m tests.browser.screenshots $(ARGS)
 
 image: $(RUN_STAMP)  ## the container image, as kbroker:test (needs Docker; ARGS=--source: not compiled)
 	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(BIN)/python -m tools.image build $(ARGS)
@@ -191,6 +200,9 @@ cluster-tenth:
 compat-kafka: jars
 	@$(MAKE) compat PEER=kafka SIDE_BY_SIDE=
 
+browser-kafka: jars
+	@$(MAKE) browser PEER=kafka
+
 kubernetes-short:
 	@$(MAKE) kubernetes KUBERNETES_TESTS="tests/kubernetes --maxfail=2 -m 'not long'"
 
@@ -221,6 +233,10 @@ $(RUN_STAMP): $(VENV)/.made pyproject.toml constraints.txt
 
 $(DEV_STAMP): $(RUN_STAMP)
 	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --group dev
+	@touch $@
+
+$(BROWSER_STAMP): $(DEV_STAMP)
+	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --group browser
 	@touch $@
 
 $(COMPILED_STAMP): $(DEV_STAMP) packaging/compile.py $(shell find kbroker -name '*.py')

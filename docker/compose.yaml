@@ -1,6 +1,8 @@
-# Three brokers on localhost:9092 to 9094, Prometheus on localhost:9090, and Grafana with kbroker's dashboard on localhost:3000:
+# Three brokers on localhost:9092 to 9094, the console on localhost:9088, Prometheus on localhost:9090, and Grafana with
+# kbroker's dashboard on localhost:3000:
 #
 #   docker compose -f docker/compose.yaml up --build --wait
+#   docker compose -f docker/compose.yaml logs console     # its link
 name: kbroker
 
 x-broker: &broker
@@ -50,6 +52,17 @@ services:
       KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9094,CONTAINERS://kbroker-3:19092
     ports: ["127.0.0.1:9094:9094"]
     volumes: ["data-3:/var/lib/kafka/data"]
+
+  console:
+    <<: *broker
+    # The proxy is Docker's: it publishes the port on the host's loopback alone.
+    command: >-
+      kbroker console -b kbroker:19092,kbroker-2:19092,kbroker-3:19092
+      --listen 0.0.0.0 --behind-proxy --url http://localhost:9088
+    depends_on: [kbroker]
+    ports: ["127.0.0.1:9088:9088"]
+    healthcheck:
+      test: [CMD, nc, -z, 127.0.0.1, "9088"]
 
   prometheus:
     image: prom/prometheus:v3.5.0

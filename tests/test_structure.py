@@ -145,6 +145,7 @@ KEPT_OUT = (
     "prometheus_client",
     "structlog",
     "pysyncobj",
+    "kbroker.console",
 )
 
 

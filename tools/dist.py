@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 from tools import conda, version
 
@@ -84,19 +85,41 @@ def try_command(kbroker: Path, folder: Path, *, compiled: bool) -> None:
     environment = {**_environment(), "KBROKER_LOG_LEVEL": "warning"}
     with subprocess.Popen(start, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True) as broker:
         try:
-            output = select.poll()
-            output.register(broker.stdout, select.POLLIN)
-            line = broker.stdout.readline() if output.poll(BROKER_LIMIT_S * 1000) else ""
-            serving = re.search(r"serving on ([^,]+),", line)
+            serving = re.search(r"serving on ([^,]+),", _first_line(broker))
             if serving is None:
                 raise SystemExit("the installed broker did not start")
             topic = ("greetings", "-b", serving[1])
             _run(kbroker, "produce", *topic, cwd=folder, stdin="hello\n")
             _expect("consume", "hello\n", _run(kbroker, "consume", *topic, "--stop-at-end", cwd=folder))
+            try_console(kbroker, folder, serving[1])
             broker.terminate()
             _expect("start", 0, broker.wait(BROKER_LIMIT_S))
         finally:
             broker.kill()
+
+
+def try_console(kbroker: Path, folder: Path, servers: str) -> None:
+    """Exit unless this command's console shows the greeting, and has its style sheet."""
+    command = [kbroker, "console", "--port", "0", "-b", servers]
+    with subprocess.Popen(
+        command, cwd=folder, env=_environment(), stdout=subprocess.PIPE, text=True
+    ) as console:
+        try:
+            link = re.search(r"console at (\S+)/(\?\S+)", _first_line(console))
+            if link is None:
+                raise SystemExit("the installed console did not start")
+            browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
+            for path, words in (("/topics/greetings", b"hello"), ("/static/console.css", b"--accent")):
+                with browser.open(link[1] + path + link[2], timeout=BROKER_LIMIT_S) as page:
+                    _expect(f"console: {path}", True, words in page.read())
+        finally:
+            console.kill()
+
+
+def _first_line(process: subprocess.Popen[str]) -> str:
+    output = select.poll()
+    output.register(process.stdout, select.POLLIN)
+    return process.stdout.readline() if output.poll(BROKER_LIMIT_S * 1000) else ""
 
 
 def _expect(arguments: str, expected: object, found: object) -> None:

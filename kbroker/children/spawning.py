@@ -46,7 +46,15 @@ def cluster_options(node_id: int, voter_ports: Sequence[int]) -> dict[str, str]:
 
 
 def start_command(options: Mapping[str, str], *, temporary: str | None, home: str | None = None) -> list[str]:
-    """Return the command of `kbroker start` as a child of this process.
+    """Return the command of `kbroker start` as a child of this process."""
+    arguments = ["start", *(f"--set={name}={value}" for name, value in options.items())]
+    return child_command(arguments, temporary=temporary, home=home)
+
+
+def child_command(
+    arguments: Sequence[str], *, temporary: str | None = None, home: str | None = None
+) -> list[str]:
+    """Return the command of `kbroker ARGUMENTS` as a child that ends with this process.
 
     `temporary`: a folder that the child removes if this process ends first. `home`: the folder that holds kbroker.
     """
@@ -62,7 +70,7 @@ def start_command(options: Mapping[str, str], *, temporary: str | None, home: st
         command.append("-B")
     if sys.pycache_prefix:
         command += ["-X", f"pycache_prefix={sys.pycache_prefix}"]
-    return [*command, "-c", code, "start", *(f"--set={name}={value}" for name, value in options.items())]
+    return [*command, "-c", code, *arguments]
 
 
 def spawn(

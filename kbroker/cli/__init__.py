@@ -41,6 +41,9 @@ VERBS = {
         "transaction",
         "List, describe and abort transactions, and find those that hang.",
     ),
+    "console": Verb(
+        "kbroker.cli.console", "console", "Serve web pages of a cluster's topics, records and groups."
+    ),
     "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics and brokers."),
     "cluster": Verb(
         "kbroker.cli.cluster", "cluster", "Show a cluster's state, balance it, remove brokers, elect leaders."

@@ -7,7 +7,7 @@ import selectors
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -18,6 +18,9 @@ from kbroker import __version__
 from kbroker.children.ports import reserve_port
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, spawn, start_command, voter_count
 from kbroker.cli import GivenPath
+from kbroker.cli.dev_console import ConsoleOnDemand
+from kbroker.client.errors import ClientError
+from kbroker.console.site import DEFAULT_PORT, LOOPBACK, listen
 from kbroker.errors import StartError
 
 # A broker that was killed stays away for so long: time to see the others take over.
@@ -57,7 +60,21 @@ _SET_HERE = {
     metavar="NAME=VALUE",
     help="One setting of all brokers. Repeatable.",
 )
-def dev(*, brokers: int, port: int, data_dir: Path | None, assignments: tuple[str, ...]) -> None:
+@click.option(
+    "--console-port",
+    type=click.IntRange(0, 65_535),
+    help=f"Port of the web console, which starts when it is opened [default: {DEFAULT_PORT}, or any free one].",
+)
+@click.option("--no-console", is_flag=True, help="Offer no web console.")
+def dev(
+    *,
+    brokers: int,
+    port: int,
+    data_dir: Path | None,
+    assignments: tuple[str, ...],
+    console_port: int | None,
+    no_console: bool,
+) -> None:
     """Start a cluster on this machine and serve until Ctrl-C."""
     given = _options_of(assignments)
     if data_dir is not None:
@@ -79,10 +96,29 @@ def dev(*, brokers: int, port: int, data_dir: Path | None, assignments: tuple[st
         servers = ",".join(f"localhost:{at}" for at in ports)
         data = f"data in {folder}{'' if data_dir else ' (removed at the end)'}"
         selector = stack.enter_context(selectors.DefaultSelector())
-        supervisor = _Supervisor(commands, selector, f"kbroker {__version__} serving on {servers}, {data}")
+        if console_port is None and (not port or DEFAULT_PORT in ports):
+            console_port = 0
+        console = None if no_console else _offer_console(console_port, servers, selector, stack)
+
+        def announce() -> None:
+            click.echo(f"kbroker {__version__} serving on {servers}, {data}")
+            if console is not None:
+                click.echo(console, err=True)  # scripts read the one line of stdout
+
+        supervisor = _Supervisor(commands, selector, announce)
         stack.callback(supervisor.kill)
         if not supervisor.run():
             raise SystemExit(1)
+
+
+def _offer_console(port: int | None, servers: str, selector: selectors.BaseSelector, stack: ExitStack) -> str:
+    """Listen for the console. Return a line with its link, or with the reason why there is none."""
+    try:
+        console = ConsoleOnDemand(stack.enter_context(listen(LOOPBACK, port)), servers, selector)
+    except ClientError as error:
+        return f"no console: {error} (--console-port)"
+    stack.callback(console.stop)
+    return f"console at {console.link}"
 
 
 def _options_of(assignments: Sequence[str]) -> dict[str, str]:
@@ -115,11 +151,11 @@ class _Supervisor:
     """The processes of the brokers. One that is killed comes back; one that fails ends the cluster."""
 
     def __init__(
-        self, commands: list[list[str]], selector: selectors.BaseSelector, announcement: str
+        self, commands: list[list[str]], selector: selectors.BaseSelector, announce: Callable[[], None]
     ) -> None:
         self._selector = selector
         self._commands = commands
-        self._announcement = announcement
+        self._announce = announce
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._due = dict.fromkeys(range(len(commands)), 0.0)  # when to start the brokers that do not run
         self._never_served = set(self._due)
@@ -183,7 +219,7 @@ class _Supervisor:
     def _serves(self, node_id: int) -> None:
         click.echo(f"broker {node_id} serves, pid {self._processes[node_id].pid}", err=True)
         if self._never_served == {node_id}:
-            click.echo(self._announcement)
+            self._announce()
         self._never_served.discard(node_id)
 
     def _ended(self, node_id: int) -> None:

@@ -25,10 +25,10 @@ def refusal(container):
     return line
 
 
-def test_the_image_is_at_most_70_mb_and_has_a_numeric_user(docker):
+def test_the_image_is_under_75_mb_and_has_a_numeric_user(docker):
     sizes = docker.output("docker", "history", "--human=false", "--format={{.Size}}", IMAGE)
 
-    assert 10e6 < sum(map(int, sizes.split())) <= 70e6
+    assert 10e6 < sum(map(int, sizes.split())) < 75e6
     assert "1000:1000\n" == docker.output("docker", "inspect", "--format={{.Config.User}}", IMAGE)
 
 
@@ -213,3 +213,23 @@ def test_an_unknown_flag_or_a_missing_tool_ends_the_container_with_one_line(dock
     assert 0 != container.exit_code()
     (line,) = container.logs().splitlines()
     assert words in line
+
+
+def test_the_console_shows_a_record(docker):
+    script = """
+        export KBROKER_CONSOLE_TOKEN=0123456789abcdef
+        kbroker start --data-dir /tmp/data >/dev/null &
+        kbroker console >/dev/null &
+        for _ in $(seq 300); do nc -z 127.0.0.1 9092 && nc -z 127.0.0.1 9088 && break; sleep 0.2; done
+        for _ in $(seq 30); do echo '{"total": 7}' | kbroker produce orders && break; sleep 1; done
+        python3 -c "$READ" /static/console.css? '/topics/orders?by=jmespath&q=value.total&'
+    """
+    read = (
+        "import sys, urllib.request as r; browser = r.build_opener(r.ProxyHandler({}), r.HTTPCookieProcessor()); "
+        "[print(browser.open(f'http://127.0.0.1:9088{path}token=0123456789abcdef').read()) for path in sys.argv[1:]]"
+    )
+
+    pages = shell(docker, script, f"--env=READ={read}")
+
+    assert "--accent" in pages
+    assert '<span class="literal">7</span>' in pages

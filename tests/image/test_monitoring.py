@@ -16,7 +16,7 @@ BROKERS = ("kbroker", "kbroker-2", "kbroker-3")
 
 def test_every_mounted_file_exists(docker):
     services = json.loads(docker.compose(COMPOSE).run("config", "--format=json"))["services"]
-    mounts = [mount for service in services.values() for mount in service["volumes"]]
+    mounts = [mount for service in services.values() for mount in service.get("volumes", ())]
 
     assert {True} == {Path(mount["source"]).is_file() for mount in mounts if mount["type"] == "bind"}
 

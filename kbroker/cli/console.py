@@ -1,0 +1,81 @@
+"""`kbroker console`: options become a `Site`, and the process serves pages until a signal."""
+
+from __future__ import annotations
+
+import os
+import socket
+import time
+from pathlib import Path
+
+import click
+
+from kbroker import __version__
+from kbroker.cli import GivenPath
+from kbroker.cli.common import Session, remote
+from kbroker.console.site import DEFAULT_PORT, LOOPBACK, TOKEN_VARIABLE, Site, listen, new_token
+
+_FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
+
+
+@click.command()
+@click.option(
+    "--port",
+    type=click.IntRange(0, 65_535),
+    help=f"Listen on this port [default: {DEFAULT_PORT}; 0: any free one].",
+)
+@click.option(
+    "--listen",
+    "host",
+    default=LOOPBACK,
+    metavar="ADDRESS",
+    help=f"Listen on this address [default: {LOOPBACK}]. Beyond loopback it needs --url, and --https-cert or "
+    "--behind-proxy.",
+)
+@click.option("--url", metavar="URL", help="The address that people open: https://HOST or https://HOST:PORT.")
+@click.option(
+    "--https-cert", type=_FILE, metavar="FILE", help="Serve HTTPS with this certificate chain, PEM."
+)
+@click.option(
+    "--https-key", type=_FILE, metavar="FILE", help="Its private key, PEM [default: in --https-cert's file]."
+)
+@click.option("--behind-proxy", is_flag=True, help="Serve plain HTTP to a proxy that has the TLS of --url.")
+@click.option("--read-only", is_flag=True, help="Offer and accept no changes.")
+@click.option("--socket-fd", type=int, hidden=True)  # a listening socket of `kbroker dev`
+@remote
+async def console(
+    session: Session,
+    port: int | None,
+    host: str,
+    url: str | None,
+    https_cert: Path | None,
+    https_key: Path | None,
+    behind_proxy: bool,
+    read_only: bool,
+    socket_fd: int | None,
+) -> None:
+    """Serve web pages of a cluster's topics, records and groups.
+
+    Prints a link with a token, which is random unless $KBROKER_CONSOLE_TOKEN has one.
+    """
+    from kbroker.cli.fixes import say
+    from kbroker.console.server import serve
+
+    if not host.strip() or host.count(":") == 1:
+        raise click.UsageError("--listen takes an address such as 0.0.0.0, and --port the port")
+    given_token = os.environ.get(TOKEN_VARIABLE, "").strip()
+    site = Site(given_token or new_token(), host, url, behind_proxy, https_cert, https_key, read_only)
+    if port is None and url is not None:
+        port = DEFAULT_PORT  # no other one will do: the address or its proxy names it
+    with listen(host, port) if socket_fd is None else socket.socket(fileno=socket_fd) as listener:
+        link = site.link(listener.getsockname()[1])
+        if given_token:  # a secret that was given stays out of the logs
+            link = f"{link.partition('=')[0]}=${TOKEN_VARIABLE}"
+
+        def on_ready() -> None:
+            os.environ["TZ"] = (
+                "UTC"  # pages show times in UTC, so a time that is typed without a zone is one too
+            )
+            time.tzset()
+            session.done(f"kbroker {__version__} console at {link}", {"link": link})
+
+        await serve(site, session.reach, listener, explain=say, on_ready=on_ready)

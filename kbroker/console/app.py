@@ -1,0 +1,138 @@
+"""The table of pages, and what every request goes through: access, a time limit, and a page for each error."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from enum import Enum, auto
+from pathlib import Path
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined
+from starlette.applications import Starlette
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+from starlette.routing import Mount, Route
+from starlette.staticfiles import StaticFiles
+from starlette.types import ASGIApp
+
+from kbroker import __version__
+from kbroker.client.errors import Cause, ClientError, LoginRefused
+from kbroker.console import display
+from kbroker.console.guard import Guard
+from kbroker.console.page import Console, Missing, Page, status_of
+from kbroker.console.pages import login, overview, producing, records, security, topics
+from kbroker.console.visitors import same
+from kbroker.errors import KafkaError
+
+HERE = Path(__file__).parent
+# A request that is not answered after this time gets a page that says so.
+PAGE_SECONDS_MAX = 10.0
+
+Handler = Callable[[Page], Awaitable[Response]]
+
+
+class Use(Enum):
+    """The access that a page needs."""
+
+    ENTER = auto()  # none: it leads to the others
+    READ = auto()  # a visitor
+    CHANGE = auto()  # a visitor, a console that is not read-only, and the visitor's token in a form
+
+
+PAGES: list[tuple[str, Handler, Use]] = [
+    ("/", overview.show, Use.READ),
+    ("/login", login.log_in, Use.ENTER),
+    ("/logout", login.log_out, Use.ENTER),
+    ("/topics", topics.list_all, Use.READ),
+    ("/new-topic", topics.create, Use.CHANGE),
+    ("/topics/{name}", records.browse, Use.READ),
+    ("/topics/{name}/download", records.download, Use.READ),
+    ("/topics/{name}/records/{partition}/{offset}", records.show_one, Use.READ),
+    ("/topics/{name}/records/{partition}/{offset}/value", records.download_value, Use.READ),
+    ("/topics/{name}/records/{partition}/{offset}/resend", producing.resend, Use.CHANGE),
+    ("/topics/{name}/produce", producing.produce, Use.CHANGE),
+    ("/topics/{name}/partitions", topics.partitions, Use.READ),
+    ("/topics/{name}/add-partitions", topics.add_partitions, Use.CHANGE),
+    ("/topics/{name}/configs", topics.configs, Use.READ),
+    ("/topics/{name}/configure", topics.configure, Use.CHANGE),
+    ("/topics/{name}/delete", topics.delete, Use.CHANGE),
+    ("/users", security.users, Use.READ),
+    ("/acls", security.acls, Use.READ),
+]
+
+_TITLES = {400: "That did not work", 403: "Not allowed", 404: "Not found", 503: "The cluster does not answer"}
+
+
+def build_app(console: Console) -> ASGIApp:
+    """Return the whole application."""
+
+    def route(path: str, handler: Handler, use: Use) -> Route:
+        async def endpoint(request: Request) -> Response:
+            return await _answer(Page(console, request), handler, use)
+
+        return Route(path, endpoint, methods=["GET"] if use is Use.READ else ["GET", "POST"])
+
+    static = Mount("/static", StaticFiles(directory=HERE / "static"))
+    routes = [static, *(route(*row) for row in PAGES), route("/{rest:path}", _unknown, Use.READ)]
+    return Guard(Starlette(routes=routes), console.site)
+
+
+def build_templates() -> Environment:
+    """Return the templates. Everything that they print is escaped."""
+    templates = Environment(
+        loader=FileSystemLoader(HERE / "templates"),
+        autoescape=True,
+        undefined=StrictUndefined,
+        auto_reload=False,
+        trim_blocks=True,
+        lstrip_blocks=True,
+    )
+    for name in ("counted", "duration", "moment", "number", "sentence", "shown", "size", "visible"):
+        templates.filters[name] = getattr(display, name)
+    templates.globals.update(address=display.address, version=__version__)
+    return templates
+
+
+async def _answer(page: Page, handler: Handler, use: Use) -> Response:
+    try:
+        async with asyncio.timeout(PAGE_SECONDS_MAX):
+            return await _admit(page, handler, use)
+    except TimeoutError:
+        doubt = "The change may have been made: look before you try again." if page.is_post else "Try again."
+        return _error(page, 503, f"The brokers did not answer within {PAGE_SECONDS_MAX:g} s. {doubt}")
+    except ClientDisconnect:
+        return Response(status_code=400)
+    except (KafkaError, ClientError) as error:
+        if isinstance(error, LoginRefused) and page.person is not None:  # the password has changed
+            page.console.visitors.log_out(page.person)
+            return login.lead_to_login(page)
+        if isinstance(error, LoginRefused) and error.cause is Cause.SASL_EXPECTED:
+            return login.lead_to_login(page)
+        return _error(page, status_of(error), page.console.explain(error))
+
+
+async def _admit(page: Page, handler: Handler, use: Use) -> Response:
+    if "token" in page.request.query_params:
+        return login.take_token(page)
+    if use is not Use.ENTER and not (page.person or page.holder):
+        return await login.turn_away(page)
+    if use is Use.CHANGE and page.console.site.read_only:
+        return _error(page, 403, "This console runs with --read-only. Use the command line for changes.")
+    if page.is_post:
+        await page.read_form()
+    if use is Use.ENTER:
+        return await handler(page)
+    if page.is_post and not same(page.visitor.form_token, page.fields.get("form_token", "")):
+        return _error(page, 403, "This form is from another login. Open its page anew.")
+    async with page.console.clusters.of(page.visitor) as page.cluster:
+        return await handler(page)
+
+
+async def _unknown(page: Page) -> Response:
+    if page.request.scope["path"].endswith("/"):
+        return page.redirect("/" + page.request.scope["path"].strip("/\\"))
+    raise Missing("the console has no page at this address")
+
+
+def _error(page: Page, status: int, message: str) -> Response:
+    return page.render("error.html", status=status, title=_TITLES[status], message=message)

@@ -1,0 +1,106 @@
+"""`Clusters`: connections to the brokers for one request at a time, each set with one visitor's credentials."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import NamedTuple
+
+from kbroker.client.cluster import NEXT_ADDRESS_SECONDS, Cluster
+from kbroker.client.connection import Address
+from kbroker.client.errors import Unreachable
+from kbroker.client.sasl import DEFAULT_MECHANISM, Credentials
+from kbroker.client.settings import ClientSettings
+from kbroker.console.visitors import Visitor
+
+CLIENT_ID = "kbroker-console"
+# A page says that no broker answers after this time, and a second more for each further address.
+CONNECT_SECONDS = 2.5
+FURTHER_ADDRESSES_MAX = 2
+RETRY_SECONDS, SHORT_WAIT_SECONDS = 2.0, 1.5
+# Connections serve their visitor's next requests for so long. A deleted user is out after this time.
+REUSE_SECONDS = 30.0
+
+
+class _Opened(NamedTuple):
+    cluster: Cluster
+    until: float
+
+
+class Clusters:
+    """Opens connections, and keeps one idle set for each visitor: a live page would log in every second otherwise."""
+
+    def __init__(self, settings: ClientSettings) -> None:
+        self.settings = settings
+        self._tls = settings.context()
+        self._seen: list[Address] = []  # from Metadata: pages go on when the bootstrap server is down
+        self._idle: dict[Visitor, _Opened] = {}
+        self._mechanisms: tuple[list[str], float] = ([], 0.0)  # with the time until which they count
+
+    @asynccontextmanager
+    async def of(self, visitor: Visitor) -> AsyncIterator[Cluster]:
+        """Lend a cluster with a visitor's rights. After an error its connections are closed."""
+        opened = self._idle.pop(visitor, None) or _Opened(
+            self._new(visitor.login or self.settings.sasl), time.monotonic() + REUSE_SECONDS
+        )
+        try:
+            await opened.cluster.refresh()
+            async with self._connecting(opened.cluster):
+                await opened.cluster.metadata([])
+            self._seen = list(opened.cluster.brokers.values())
+            yield opened.cluster
+        except BaseException:
+            await opened.cluster.aclose()
+            raise
+        if time.monotonic() > opened.until or self._idle.setdefault(visitor, opened) is not opened:
+            await opened.cluster.aclose()
+
+    async def mechanisms(self) -> list[str]:
+        """Return the SASL mechanisms that the brokers offer: none if they ask for no login."""
+        if time.monotonic() > self._mechanisms[1]:
+            cluster = self._new(None)
+            try:
+                async with self._connecting(cluster):
+                    offered = await (await cluster.any()).sasl_handshake(DEFAULT_MECHANISM)
+            finally:
+                await cluster.aclose()
+            self._mechanisms = (offered, time.monotonic() + REUSE_SECONDS)
+        return self._mechanisms[0]
+
+    async def check(self, login: Credentials) -> None:
+        """Log in once. LoginRefused says why that failed."""
+        cluster = self._new(login)
+        try:
+            async with self._connecting(cluster):
+                await cluster.any()
+        finally:
+            await cluster.aclose()
+
+    async def close_idle(self, *, everything: bool = False) -> None:
+        """Close the idle connections whose time is over."""
+        over = [
+            visitor for visitor, each in self._idle.items() if everything or time.monotonic() > each.until
+        ]
+        await asyncio.gather(*[self._idle.pop(visitor).cluster.aclose() for visitor in over])
+
+    def _new(self, sasl: Credentials | None) -> Cluster:
+        addresses = list(dict.fromkeys([*self.settings.bootstrap, *self._seen]))
+        cluster = Cluster(addresses, self._tls, sasl=sasl, client_id=CLIENT_ID, retry_seconds=RETRY_SECONDS)
+        cluster.short_wait_seconds = SHORT_WAIT_SECONDS
+        return cluster
+
+    @asynccontextmanager
+    async def _connecting(self, cluster: Cluster) -> AsyncIterator[None]:
+        seconds = CONNECT_SECONDS + NEXT_ADDRESS_SECONDS * min(
+            len(cluster.bootstrap) - 1, FURTHER_ADDRESSES_MAX
+        )
+        try:
+            async with asyncio.timeout(seconds):
+                yield
+        except TimeoutError:
+            servers = ", ".join(map(str, self.settings.bootstrap))
+            raise Unreachable(
+                f"{servers} did not answer within {seconds:g} s; is the broker hung, or behind a firewall?"
+            ) from None

@@ -1,0 +1,80 @@
+"""The ways in: the link with the token, and a login to the broker with a person's own name."""
+
+from __future__ import annotations
+
+from starlette.responses import Response
+
+from kbroker.client.errors import LoginRefused
+from kbroker.client.sasl import Credentials
+from kbroker.console.display import address
+from kbroker.console.page import Page
+from kbroker.console.visitors import ATTEMPT_SECONDS
+
+# The mechanisms that take a password, the preferred one first.
+WITH_PASSWORD = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")
+
+
+def take_token(page: Page) -> Response:
+    """Turn the token of a link into a cookie, and lead to the same address without it."""
+    holder = page.console.visitors.by_token(page.request.query_params["token"])
+    if holder is None:
+        return page.render("token.html", status=401, wrong=True, target=page.here())
+    return page.redirect(page.here(), token=holder.cookie)
+
+
+async def turn_away(page: Page) -> Response:
+    """Answer a request that has neither the token nor a login."""
+    if page.console.site.is_shared and await page.console.clusters.mechanisms():
+        return lead_to_login(page)
+    return page.render("token.html", status=401, wrong=False, target=page.here())
+
+
+def lead_to_login(page: Page) -> Response:
+    """Lead to the login form, and from there back to this page."""
+    return page.redirect(address("login", next=page.here()))
+
+
+async def log_in(page: Page) -> Response:
+    """Show the form for the token or for a name and a password, and check what it sends."""
+    visitors, target = page.console.visitors, _local(page.text("next"))
+    if page.is_post and "console_token" in page.fields:
+        holder = visitors.by_token(page.text("console_token").rpartition("token=")[2])
+        if holder is None:
+            return page.render("token.html", status=401, wrong=True, target=target)
+        return page.redirect(target, token=holder.cookie)
+    may_log_in = page.console.site.is_shared or page.holder is not None
+    offered = await page.console.clusters.mechanisms() if may_log_in else []
+    if not offered:
+        return page.redirect(target)
+    mechanisms = [each for each in WITH_PASSWORD if each in offered]
+
+    def form(status: int, refusal: str = "") -> Response:
+        return page.render("login.html", status=status, mechanisms=mechanisms, target=target, refusal=refusal)
+
+    if not page.is_post or not mechanisms:
+        return form(200)
+    mechanism = page.text("mechanism") if page.text("mechanism") in mechanisms else mechanisms[0]
+    login = Credentials(mechanism, page.text("user"), page.fields.get("password", ""))
+    if not (login.user and login.password):
+        return form(400, "Give a name and a password.")
+    if not visitors.may_attempt(login.user):
+        return form(429, f"Too many logins have failed. Try again in {ATTEMPT_SECONDS} seconds.")
+    try:
+        await page.console.clusters.check(login)
+    except LoginRefused:
+        return form(401, f"The broker refuses this name and password with {mechanism}.")
+    return page.redirect(target, login=visitors.log_in(login).cookie)
+
+
+async def log_out(page: Page) -> Response:
+    """End the login, and forget its password."""
+    if not page.is_post or page.person is None:
+        return page.redirect("/")
+    page.console.visitors.log_out(page.person)
+    return page.redirect("/", login="")
+
+
+def _local(target: str) -> str:
+    """Return an address of this console: a link must not lead elsewhere after the login."""
+    is_local = target.startswith("/") and target[1:2] not in ("/", "\\") and target.isprintable()
+    return target if is_local else "/"

@@ -1,0 +1,39 @@
+"""The overview: health, brokers, suffering partitions, moves, and records per second."""
+
+from __future__ import annotations
+
+import time
+
+from starlette.responses import Response
+
+from kbroker.client.admin import LATEST, known_offsets
+from kbroker.client.health import Health, moves_under_way, some
+from kbroker.client.survey import survey
+from kbroker.console.page import Page
+
+
+async def show(page: Page) -> Response:
+    """Show what `kbroker cluster status` knows, and take a sample for the chart."""
+    found = await survey(page.cluster, with_plan=True)
+    health = Health(found)
+    topics = {topic.name for topic in found.topics if not topic.is_internal}
+    readable = [
+        (each.topic, each.partition)
+        for each in health.partitions
+        if each.topic in topics and not each.refuses
+    ]
+    ends = await known_offsets(page.cluster, readable, LATEST)
+    page.visitor.rate.add(time.monotonic(), ends)
+    return page.render(
+        "overview.html",
+        health=health,
+        controller=page.cluster.controller_id if found.quorum.leader is None else found.quorum.leader,
+        has_controller=found.quorum.has_majority,
+        topic_count=len(topics),
+        internal=sum(each.topic not in topics for each in health.partitions),
+        suffering=page.rows(health.suffering),
+        fragile=some(health.fragile_topics),
+        moves=page.rows(moves_under_way(found), "moves"),
+        plan=found.plan,
+        chart=page.visitor.rate.chart(),
+    )

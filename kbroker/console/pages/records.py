@@ -1,0 +1,188 @@
+"""A topic's records: pages, the live tail, searches, one record, and downloads.
+
+Every request is short and carries its cursor. The browser's script goes on with a tail or a search by asking again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from typing import NamedTuple
+
+import msgspec
+from starlette.responses import Response, StreamingResponse
+
+from kbroker.client.browsing import Browser, Cursor, Entry, first_entry
+from kbroker.client.errors import ClientError, Unreachable
+from kbroker.client.log_reader import LogReader
+from kbroker.client.record_json import document
+from kbroker.console.display import FORMS
+from kbroker.console.page import INT64_MAX, Missing, Page
+from kbroker.console.pages.selection import SEARCHES, Selection, cursor_of, cursor_text, selection_of
+
+RECORDS = 50  # of a page
+# A search answers with what it has found after this time: soon at first, then in larger steps.
+FIRST_SEARCH_SECONDS, SEARCH_SECONDS = 0.2, 1.0
+DOWNLOAD_CHUNK_BYTES = 64 << 10
+
+
+class Listing(NamedTuple):
+    """Entries in the order in which they are shown, and the addresses that lead on."""
+
+    entries: list[Entry]
+    older: str | None = None
+    newer: str | None = None
+    more: str | None = None  # of a search
+    searched: int = 0  # offsets
+    total: int = 0
+    tail: str | None = None
+    skipped: int = 0  # offsets that came too fast for the tail
+
+
+async def browse(page: Page) -> Response:
+    """Show records: the newest, those around a cursor, the next of a tail, or what a search finds."""
+    topic = await page.cluster.topic(page.name)
+    selection = listing = None
+    with page.attempt():
+        selection = await selection_of(page, len(topic.partitions))
+        if page.text("live"):
+            listing = await _tail(page, selection)
+        elif selection.wanted is not None:
+            listing = await _search(page, selection)
+        else:
+            listing = await _one_page(page, selection)
+    return page.render(
+        "records.html", topic=topic, selection=selection, listing=listing, searches=SEARCHES, form=_form(page)
+    )
+
+
+async def _one_page(page: Page, selection: Selection) -> Listing:
+    reader, as_stored = selection.reader, bool(page.text("stored"))
+    before, after = cursor_of(page, "before", reader), cursor_of(page, "after", reader)
+    forwards, backwards = (Browser(reader, backwards=way, as_stored=as_stored) for way in (False, True))
+    low = None if before is not None else after or selection.start
+    if low is None:
+        high = before or selection.ends
+        entries, low = await backwards.page(high, RECORDS)
+        entries.reverse()
+    else:
+        entries, high = await forwards.page(low, RECORDS)
+    return Listing(
+        entries[::-1] if selection.start is None else entries,
+        older=page.here(before=cursor_text(low), after=None) if backwards.offsets_left(low) else None,
+        newer=page.here(after=cursor_text(high), before=None) if forwards.offsets_left(high) else None,
+    )
+
+
+async def _search(page: Page, selection: Selection) -> Listing:
+    origin, cursor = selection.start or selection.ends, cursor_of(page, "at", selection.reader)
+    browser = Browser(
+        selection.reader,
+        backwards=selection.start is None,
+        as_stored=bool(page.text("stored")),
+        wanted=selection.wanted,
+    )
+    found = await browser.search(
+        cursor or origin, RECORDS, SEARCH_SECONDS if cursor else FIRST_SEARCH_SECONDS
+    )
+    left, total = browser.offsets_left(found.cursor), browser.offsets_left(origin)
+    more = page.here(at=cursor_text(found.cursor)) if left else None
+    return Listing(found.entries, more=more, searched=max(total - left, 0), total=total)
+
+
+async def _tail(page: Page, selection: Selection) -> Listing:
+    """Return the newest records after the cursor `since`. A tail that cannot keep up skips to the end."""
+    since = cursor_of(page, "since", selection.reader)
+    bounds = {
+        partition: each._replace(start=max(each.start, since[partition] if since else 0))
+        for partition, each in selection.reader.bounds.items()
+    }
+    reader = LogReader(page.cluster, page.name, bounds)
+    browser = Browser(reader, backwards=True, as_stored=bool(page.text("stored")), wanted=selection.wanted)
+    if selection.wanted is None:
+        found = await browser.page(selection.ends, RECORDS)
+    else:
+        found = await browser.search(
+            selection.ends, RECORDS, SEARCH_SECONDS if since else FIRST_SEARCH_SECONDS
+        )
+    skipped = browser.offsets_left(found.cursor) if since else 0
+    return Listing(found.entries, tail=page.here(since=cursor_text(selection.ends)), skipped=skipped)
+
+
+async def show_one(page: Page) -> Response:
+    """Show one record with its batch."""
+    return page.render("record.html", entry=await entry_of(page), form=_form(page))
+
+
+async def download_value(page: Page) -> Response:
+    """Send the bytes of one record's value."""
+    entry = await entry_of(page)
+    headers = _attachment(f"{page.name}-{entry.partition}-{entry.record.offset}.bin")
+    return Response(entry.record.value or b"", headers=headers, media_type="application/octet-stream")
+
+
+async def entry_of(page: Page) -> Entry:
+    """Return the whole record that the address names."""
+    words = [page.request.path_params[each] for each in ("partition", "offset")]
+    count = len((await page.cluster.topic(page.name)).partitions)
+    if (
+        not all(word.isdecimal() and len(word) <= len(str(INT64_MAX)) for word in words)
+        or int(words[0]) >= count
+    ):
+        raise Missing(f"{page.name} has no offset {words[1]} in a partition {words[0]}")
+    partition, offset = map(int, words)
+    reader = await LogReader.open(page.cluster, page.name, [partition])
+    if partition not in reader.bounds:
+        raise Unreachable(f"{page.name}-{partition} has no leader that answers: see the overview")
+    entry = await first_entry(reader, partition, range(offset, offset + 1), as_stored=True)
+    if entry is None:
+        start, _, end = reader.bounds[partition]
+        why = (
+            "compaction has removed it"
+            if start <= offset < end
+            else f"its log begins at {start} and ends at {end}"
+        )
+        raise Missing(f"{page.name}-{partition} has no record at offset {offset}: {why}")
+    return entry
+
+
+async def download(page: Page) -> Response:
+    """Send the selected records as `kbroker consume --output json --isolation read_committed` prints them."""
+    selection = await selection_of(page, len((await page.cluster.topic(page.name)).partitions))
+    if selection.silent:
+        raise Unreachable(
+            f"{page.name}-{selection.silent[0]} has no leader that answers: choose another partition"
+        )
+    start = selection.start or dict.fromkeys(selection.partitions, 0)
+    # A refusal must come before the first byte, while it can still be a page.
+    await Browser(selection.reader).page(start, 1)
+    lines = _json_lines(page, selection, start)
+    return StreamingResponse(
+        lines, headers=_attachment(f"{page.name}.jsonl"), media_type="application/x-ndjson"
+    )
+
+
+async def _json_lines(page: Page, selection: Selection, start: Cursor) -> AsyncIterator[bytes]:
+    """Yield the lines in chunks. An error breaks the response off, so the browser reports a failed download."""
+    encode, chunk = msgspec.json.Encoder().encode, bytearray()
+    async with page.console.clusters.of(page.visitor) as cluster:
+        browser = Browser(LogReader(cluster, page.name, selection.reader.bounds), wanted=selection.wanted)
+        for partition, bounds in selection.reader.bounds.items():
+            offsets = range(max(start[partition], bounds.start), bounds.stable)
+            async with aclosing(browser.whole(partition, offsets)) as entries:
+                async for entry in entries:
+                    if entry.note:
+                        raise ClientError(f"the download of {page.name}-{partition} has ended: {entry.note}")
+                    chunk += encode(document((page.name, partition), entry.record)) + b"\n"
+                    if len(chunk) >= DOWNLOAD_CHUNK_BYTES:
+                        yield bytes(chunk)
+                        chunk.clear()
+    yield bytes(chunk)
+
+
+def _form(page: Page) -> str:
+    return page.text("as") if page.text("as") in FORMS else FORMS[0]
+
+
+def _attachment(file_name: str) -> dict[str, str]:
+    return {"content-disposition": f'attachment; filename="{file_name}"'}  # a topic's name needs no escapes

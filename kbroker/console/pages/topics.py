@@ -1,0 +1,196 @@
+"""Topics: their list, partitions and configs, and creating, changing and deleting one."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import NamedTuple
+
+from starlette.responses import Response
+
+from kbroker.client import admin
+from kbroker.client.config_hints import with_cure
+from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
+from kbroker.client.errors import ClientError, raise_error
+from kbroker.client.log_dirs import disk_use
+from kbroker.client.topics import id_of, partitions_of
+from kbroker.console.display import address, counted
+from kbroker.console.page import INT32_MAX, Missing, Page
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages.metadata import MetadataResponseTopic
+
+REPLICAS_MAX = (1 << 15) - 1
+
+
+class TopicRow(NamedTuple):
+    """A topic in the list. None stands for unknown."""
+
+    name: str
+    is_internal: bool
+    partitions: int
+    replicas: int
+    offsets: int | None
+    size_bytes: int | None  # of all replicas
+    without_leader: int
+    under_replicated: int
+
+
+async def list_all(page: Page) -> Response:
+    """List topics. Offsets and sizes are asked for the shown rows alone."""
+    wanted, with_internal = page.text("q").lower(), bool(page.text("internal"))
+    topics = [
+        topic
+        for topic in (await page.cluster.metadata(None)).topics
+        if wanted in (topic.name or "").lower() and (with_internal or not topic.is_internal)
+    ]
+    rows = page.rows(sorted(topics, key=lambda topic: topic.name or ""))
+    indexes = {topic.name: [part.partition_index for part in topic.partitions] for topic in rows.items}
+    places = [(name, index) for name, some in indexes.items() for index in some]
+    starts = await admin.known_offsets(page.cluster, places, admin.EARLIEST)
+    ends = await admin.known_offsets(page.cluster, starts, admin.LATEST)
+    disks = await disk_use(page.cluster, or_nothing=True, topics=indexes) if indexes else {}
+    sizes: Counter[str] = Counter()
+    for disk in disks.values():
+        for (name, _), size in disk.sizes.items():
+            sizes[name] += size
+
+    def row_of(topic: MetadataResponseTopic) -> TopicRow:
+        name, parts = topic.name or "", topic.partitions
+        own = [(name, index) for index in indexes[name]]
+        return TopicRow(
+            name,
+            topic.is_internal,
+            len(parts),
+            len(parts[0].replica_nodes) if parts else 0,
+            sum(ends[place] - starts[place] for place in own)
+            if all(place in ends for place in own)
+            else None,
+            sizes[name] if disks else None,
+            sum(part.leader_id < 0 for part in parts),
+            sum(len(part.isr_nodes) < len(part.replica_nodes) for part in parts),
+        )
+
+    return page.render("topics.html", rows=rows, topics=[row_of(topic) for topic in rows.items])
+
+
+async def create(page: Page) -> Response:
+    """Show the form for a new topic, and create it."""
+    if page.is_post:
+        with page.attempt():
+            return await _create(page)
+    return page.render("new_topic.html")
+
+
+async def _create(page: Page) -> Response:
+    name, configs = page.text("topic"), _configs_in(page.text("configs"))
+    count, replicas = page.integer("partitions", 1, INT32_MAX), page.integer("replicas", 1, REPLICAS_MAX)
+    try:
+        await admin.create_topic(
+            page.cluster,
+            name,
+            partitions=count or admin.DEFAULTS,
+            replicas=replicas or admin.DEFAULTS,
+            configs=configs,
+        )
+    except KafkaError as error:
+        raise with_cure(error, configs, clearing="leave {} out, and it has the broker's default") from None
+    options = ["--partitions", str(count)] if count else []
+    options += ["--replication-factor", str(replicas)] if replicas else []
+    options += [word for key, value in configs.items() for word in ("--config", f"{key}={value}")]
+    return page.done(
+        address("topics", name), f"Created {name}.", page.commands.of("topic create", name, *options)
+    )
+
+
+def _configs_in(text: str) -> dict[str, str]:
+    configs = {}
+    for line in filter(str.strip, text.splitlines()):
+        key, equals, value = (part.strip() for part in line.partition("="))
+        if not (key and equals):
+            raise ClientError(f"{line!r} is not NAME=VALUE: write for example retention.ms=86400000")
+        if key in configs:
+            raise ClientError(f"{key} is given twice: leave one of them out")
+        configs[key] = value
+    return configs
+
+
+async def partitions(page: Page) -> Response:
+    """Show a topic's partitions."""
+    topic = await page.cluster.topic(page.name)
+    rows = page.rows(await partitions_of(page.cluster, topic))
+    return page.render("partitions.html", topic=topic, rows=rows, topic_id=id_of(topic))
+
+
+async def add_partitions(page: Page) -> Response:
+    """Ask, and then add partitions."""
+    name, before = page.name, len((await page.cluster.topic(page.name)).partitions)
+    count = page.integer("partitions", before + 1, INT32_MAX) or before + 1
+    command = page.commands.of("topic alter", name, "--partitions", str(count))
+    back = address("topics", name, "partitions")
+    if page.is_confirmed:
+        await admin.add_partitions(page.cluster, name, count)
+        return page.done(back, f"{name} has {count} partitions now.", command)
+    return page.confirm(
+        question=f"Grow {name} from {before} to {count} partitions?",
+        consequence="Partitions cannot be removed. New records of a key may go to another partition than its old ones.",
+        button="Add partitions",
+        command=command,
+        back=back,
+    )
+
+
+async def configs(page: Page) -> Response:
+    """Show a topic's configs, its own ones first."""
+    topic = await page.cluster.topic(page.name)
+    found = await admin.describe_configs(page.cluster, admin.TOPIC, page.name)
+    found.sort(key=lambda each: (each.config_source != OF_THE_TOPIC, each.name))
+    return page.render("configs.html", topic=topic, configs=found, sources=SOURCES, own=OF_THE_TOPIC)
+
+
+async def configure(page: Page) -> Response:
+    """Show the form for one config, ask, and then set or unset it."""
+    name, key = page.name, page.text("config")
+    found = await admin.describe_configs(page.cluster, admin.TOPIC, name)
+    config = next((each for each in found if each.name == key), None)
+    if config is None:
+        raise Missing(f"a topic has no config {key!r}")
+    setting = {} if "unset" in page.fields else {key: page.text("value")}
+    options = ["--config", f"{key}={setting[key]}"] if setting else ["--unset", key]
+    command, back = page.commands.of("topic alter", name, *options), address("topics", name, "configs")
+    if page.is_confirmed:
+        with page.attempt():
+            await _alter(page, setting, [] if setting else [key])
+            return page.done(back, f"Changed {key} of {name}.", command)
+    elif page.is_post:
+        return page.confirm(
+            question=f"Set {key} of {name} to {setting[key]!r}?" if setting else f"Reset {key} of {name}?",
+            consequence="The change holds at once. Less retention, or another cleanup policy, can delete records.",
+            button="Change the config",
+            command=command,
+            back=back,
+        )
+    return page.render(
+        "configure.html", config=config, is_own=config.config_source == OF_THE_TOPIC, back=back
+    )
+
+
+async def _alter(page: Page, setting: dict[str, str], deleting: list[str]) -> None:
+    try:
+        await admin.alter_configs(page.cluster, admin.TOPIC, page.name, setting=setting, deleting=deleting)
+    except KafkaError as error:
+        raise with_cure(error, setting, clearing="give {} a value, or reset it to the default") from None
+
+
+async def delete(page: Page) -> Response:
+    """Ask, and then delete a topic."""
+    name, topic = page.name, await page.cluster.topic(page.name)
+    command = page.commands.of("topic delete", name)
+    if page.is_confirmed:
+        raise_error((await admin.delete_topics(page.cluster, [name]))[0])
+        return page.done(address("topics"), f"Deleted {name}.", command)
+    return page.confirm(
+        question=f"Delete {name}?",
+        consequence=f"All records in its {counted(len(topic.partitions), 'partition')} are deleted for good.",
+        button="Delete the topic",
+        command=command,
+        back=address("topics", name),
+    )

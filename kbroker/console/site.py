@@ -1,0 +1,123 @@
+"""`Site`: the address of a console, its token, and the rules for exposing it. Imports no web library."""
+
+from __future__ import annotations
+
+import errno
+import secrets
+import socket
+from dataclasses import dataclass, field
+from ipaddress import ip_address
+from pathlib import Path
+from urllib.parse import quote, urlsplit
+
+from kbroker.client.errors import ClientError
+
+DEFAULT_PORT = 9088  # not 8080, which a developer's own application wants
+LOOPBACK = "127.0.0.1"
+TOKEN_VARIABLE = "KBROKER_CONSOLE_TOKEN"
+# A shorter token could be guessed: attempts are not counted.
+TOKEN_LENGTH_MIN = 16
+
+
+def new_token() -> str:
+    """Return a random token for a link."""
+    return secrets.token_urlsafe(24)
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """The way in which browsers reach a console. ClientError refuses one that would expose it."""
+
+    token: str = field(repr=False)
+    host: str = LOOPBACK
+    url: str | None = None  # the address that people open, where it is not the listener's own
+    behind_proxy: bool = False
+    certificate: Path | None = None
+    key: Path | None = None
+    read_only: bool = False
+
+    def __post_init__(self) -> None:
+        if len(self.token) < TOKEN_LENGTH_MIN:
+            raise ClientError(
+                f"{TOKEN_VARIABLE} has fewer than {TOKEN_LENGTH_MIN} characters: take one from `openssl rand -hex 16`"
+            )
+        if self.key is not None and self.certificate is None:
+            raise ClientError("--https-key needs --https-cert FILE")
+        if self.url is not None:
+            _check_url(self.url, has_certificate=self.certificate is not None)
+        if self.is_shared and not (self.certificate or self.behind_proxy):
+            raise ClientError(
+                "beyond loopback, passwords and records need TLS: give --https-cert FILE, or --behind-proxy if a proxy "
+                "in front of the console has it"
+            )
+        if self.is_shared and self.url is None:
+            raise ClientError(
+                "give the address that people open as --url, such as --url https://kafka.example.com"
+            )
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether people on other machines may reach the console."""
+        return self.behind_proxy or not is_loopback(self.host) or not is_loopback(self.url_host or LOOPBACK)
+
+    @property
+    def url_host(self) -> str | None:
+        """The host name in `url`."""
+        return urlsplit(self.url or "").hostname
+
+    @property
+    def origin(self) -> str | None:
+        """`url` as a browser writes it in the Origin header."""
+        if self.url is None:
+            return None
+        parts = urlsplit(self.url)
+        usual_port = ":443" if parts.scheme == "https" else ":80"
+        return f"{parts.scheme}://{parts.netloc.lower().removesuffix(usual_port)}"
+
+    @property
+    def is_https(self) -> bool:
+        """Whether browsers speak TLS, to the console or to its proxy."""
+        return self.certificate is not None or (self.origin or "").startswith("https:")
+
+    def link(self, port: int) -> str:
+        """Return the link with the token, for a console that listens on `port`."""
+        host = "localhost" if self.host == LOOPBACK else f"[{self.host}]" if ":" in self.host else self.host
+        origin = self.origin or f"{'https' if self.is_https else 'http'}://{host}:{port}"
+        return f"{origin}/?token={quote(self.token, safe='')}"
+
+
+def is_loopback(host: str) -> bool:
+    """Tell whether a name or an address means this machine alone, without asking a name service."""
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def listen(host: str, port: int | None) -> socket.socket:
+    """Return a listening socket. Without `port`: on the default one, or on any if that is taken."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        return socket.create_server((host, DEFAULT_PORT if port is None else port), family=family)
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            raise ClientError(
+                f"the console cannot listen on {host}: {error.strerror}; choose another address or port"
+            ) from None
+    if port is not None:
+        raise ClientError(f"port {port} of {host} is taken: choose another one for the console")
+    return listen(host, 0)
+
+
+def _check_url(url: str, *, has_certificate: bool) -> None:
+    try:
+        parts = urlsplit(url)
+        is_address = parts.scheme in ("http", "https") and parts.port != 0 and parts.username is None
+    except ValueError:
+        is_address = False
+    if not is_address or not parts.hostname or not url.isascii():
+        raise ClientError(f"--url {url} is not of the form https://HOST or https://HOST:PORT")
+    if parts.path.strip("/") or parts.query or parts.fragment:
+        raise ClientError(f"--url {url} has a path: the console needs a host name or a port of its own")
+    if parts.scheme == "http" and (has_certificate or not is_loopback(parts.hostname)):
+        raise ClientError(f"--url {url} has no TLS: write https://{parts.netloc}")

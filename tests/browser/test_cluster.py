@@ -1,0 +1,94 @@
+"""Logins with different ACLs, and the overview of a cluster that loses brokers."""
+
+import pytest
+from playwright.sync_api import expect
+
+from kbroker.testing import Cluster, ExternalBroker
+from tests.support.acls import AUTHORIZER, JAAS, PASSWORD, allow, set_acls
+from tests.support.console import console
+from tests.support.peers import Certificates, free_ports, make_peer
+from tests.support.raw_client import RawClient
+
+
+@pytest.fixture
+def guarded(peer_kind, tmp_path):
+    """A broker whose plain listener may do everything, and the address of its listener for anne and bob."""
+    options = AUTHORIZER | {
+        "super.users": "User:ANONYMOUS",
+        "listener.name.login.sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.login.plain.sasl.jaas.config": JAAS,
+    }
+    peer = make_peer(peer_kind, tmp_path, Certificates.make(tmp_path), options)
+    servers = peer.add_listener("LOGIN", "SASL_PLAINTEXT")
+    try:
+        peer.start()
+        yield peer, servers
+    finally:
+        peer.close()
+
+
+def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
+    (peer, servers), [port] = guarded, free_ports(1)
+    with ExternalBroker(peer.plain.servers) as broker, RawClient(("127.0.0.1", peer.port)) as admin:
+        for name in ("annes", "bobs"):
+            broker.create_topic(name)
+        set_acls(
+            admin,
+            allow("READ", "TOPIC", "annes"),
+            allow("WRITE", "TOPIC", "annes"),
+            allow("DESCRIBE", "CLUSTER"),
+            allow("DESCRIBE", "TOPIC", "bobs", user="bob"),
+        )
+    url = f"http://localhost:{port}"
+    with console(servers, "--port", str(port), "--behind-proxy", "--url", url):
+        anne, bob = open_page(f"{url}/topics"), open_page(f"{url}/topics")
+        for page, name in ((anne, "anne"), (bob, "bob")):
+            page.get_by_label("Name").fill(name)
+            page.get_by_label("Password").fill(PASSWORD)
+            page.keyboard.press("Enter")
+            expect(page.locator("td.name")).to_have_text([f"{name}s"])
+
+        anne.goto("/topics/annes/produce")
+        anne.get_by_role("textbox", name="Value", exact=True).fill("for anne alone")
+        anne.get_by_role("button", name="Send the record").click()
+        expect(anne.locator(".value")).to_have_text("for anne alone")
+        anne.goto("/topics/annes/delete")
+        anne.get_by_role("button", name="Delete the topic").click()
+        expect(anne.get_by_role("alert")).to_contain_text("kbroker acl allow")
+        anne.goto("/acls?q=bob")
+        expect(anne.locator("tbody td")).to_have_text(["User:bob", "allow", "describe", "topic", "bobs", "*"])
+
+        assert [200, 200] == [page.goto("/").status for page in (anne, bob)]
+        for path in (
+            "/topics/annes",
+            "/topics/annes/records/0/0",
+            "/topics/annes/download",
+            "/acls",
+            "/users",
+        ):
+            assert 403 == bob.goto(path).status
+            assert "for anne alone" not in bob.content()
+        bob.get_by_role("button", name="Log out").click()
+        expect(bob.get_by_role("heading")).to_have_text("Log in")
+
+
+def test_the_overview_follows_a_cluster_that_loses_its_bootstrap_broker(open_page, peer_kind):
+    if peer_kind == "kafka":
+        pytest.skip("needs a cluster of kbroker")
+    with Cluster(3) as cluster, console(cluster[0].bootstrap_servers) as running:
+        cluster.create_topic("orders", 3)
+        page = open_page(running.link)
+        brokers = page.get_by_role("region", name="Brokers")
+        expect(brokers.locator("td:last-child")).to_have_text(["yes"] * 3)
+
+        cluster.stop(0)
+
+        expect(page.locator(".badge.big")).to_have_text("Degraded")
+        expect(brokers.locator("td:last-child")).to_have_text(
+            ["–", *["no the voters would have no majority"] * 2]
+        )
+        expect(page.get_by_role("region", name="Partitions that suffer")).to_contain_text("orders-2")
+
+        cluster.kill(1, 2)
+
+        expect(page.get_by_text("This page is not up to date")).to_be_visible()

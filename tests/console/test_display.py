@@ -1,0 +1,84 @@
+"""Bytes, times and trends as pages show them."""
+
+import html
+import re
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kbroker.console.display import SHOWN_BYTES_MAX, address, duration, moment, shown
+from kbroker.console.trends import WINDOW_SECONDS, Rate, Trend
+
+
+def text_of(markup):
+    return html.unescape(re.sub(r'<span class="\w+">|</span>', "", markup))
+
+
+@pytest.mark.parametrize(
+    "data, form",
+    [
+        (None, "null"),
+        (b"", "empty"),
+        ("grüß\tdich\n".encode(), "text"),
+        (b'{"cut": ', "text"),
+        (b"[" * 30_000 + b"]" * 30_000, "text"),
+        (b' {"a": []}', "json"),
+        (b"\xff", "hex"),
+        (b"\x00\x00\x00\x00\x01avro", "hex"),
+        (b"x" + "ü".encode() * SHOWN_BYTES_MAX, "text"),
+    ],
+    ids=lambda each: repr(each)[:20],
+)
+def test_the_form_follows_the_bytes(data, form):
+    assert form == shown(data).form
+
+
+def test_json_keeps_its_numbers_as_they_are_written():
+    block = shown(b"[9223372036854775807,0.10,1e400,123456789012345678901234567890]").block
+
+    assert "[9223372036854775807,0.10,1e400,123456789012345678901234567890]" == "".join(
+        text_of(block).split()
+    )
+
+
+@given(st.text(alphabet="<>&'/ab :", max_size=20))
+def test_coloured_json_has_no_markup_of_the_record(text):
+    block = shown(f'{{"{text}":"{text}"}}'.encode()).block
+
+    assert f'{{\n  "{text}": "{text}"\n}}' == text_of(block)
+    assert 4 == block.count("<")
+
+
+def test_characters_that_turn_text_around_are_escaped():
+    assert "a\\u202eb" == shown("a\u202eb".encode()).line
+
+
+def test_times_that_no_calendar_has_are_shown_as_they_are():
+    assert ["no time", "1970-01-01 00:00:00.001", "9223372036854775807"] == list(
+        map(moment, (-1, 1, 2**63 - 1))
+    )
+    assert ["0 s", "1 min 1 s", "1 d"] == list(map(duration, (-5, 61, 86_460)))
+
+
+def test_an_address_keeps_slashes_and_dots_of_a_name():
+    assert "/groups/a%2Fb%3F/reset?to=0" == address("groups", "a/b?", "reset", to=0, topic=None)
+    assert "/groups/-?name=.." == address("groups", "..")
+
+
+def test_a_rate_ignores_partitions_that_come_go_or_shrink():
+    rate = Rate()
+    rate.add(0, {("a", 0): 100, ("gone", 0): 5, ("anew", 0): 900})
+    assert rate.chart() is None
+
+    rate.add(2, {("a", 0): 130, ("new", 0): 1000, ("anew", 0): 0})
+
+    assert (15, 20) == (rate.chart().latest, rate.chart().top)
+
+
+def test_a_trend_forgets_samples_outside_its_window():
+    trend = Trend()
+    for second in range(2000):
+        trend.add(second, 2 * second)
+
+    assert (WINDOW_SECONDS, 2) == (trend.chart().seconds, trend.chart().change_per_second)

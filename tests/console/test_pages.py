@@ -1,0 +1,258 @@
+"""Pages without JavaScript: reading, changes and their commands, bad input, and brokers that are gone."""
+
+import html
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from kbroker.testing import Broker
+from tests.support.console import KBROKER, LIMIT_S, Visitor, console
+
+
+def run_command_of(page):
+    """Run the first command that a page shows in a shell, and return its output."""
+    command = html.unescape(re.search(r'class="command">.*?<code>(.*?)</code>', page.body.decode(), re.S)[1])
+    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    return subprocess.run(
+        command, shell=True, env=environment, check=True, capture_output=True, timeout=LIMIT_S
+    ).stdout
+
+
+def children_of(pid):
+    found = set()
+    for path in Path("/proc").glob("[0-9]*/status"):
+        with suppress(OSError):  # the process has ended
+            if f"\nPPid:\t{pid}\n" in path.read_text(errors="replace"):
+                found.add(path.parent.name)
+    return found
+
+
+def test_a_topic_opens_with_its_newest_records_and_pages_both_ways(visitor, topic, send):
+    send(*[b"x"] * 120)
+
+    newest = visitor.get(f"/topics/{topic}")
+    middle = visitor.get(newest.link("Older"))
+    oldest = visitor.get(middle.link("Older"))
+
+    assert list(range(119, -1, -1)) == newest.offsets + middle.offsets + oldest.offsets
+    assert (None, None) == (newest.link("Newer"), oldest.link("Older"))
+    assert middle.offsets == visitor.get(oldest.link("Newer")).offsets
+
+
+@pytest.mark.parametrize(
+    "start", ["2", "-2", "2020-01-01 00:00:02", "2020-01-01T01:00:01.5+01:00", "@1577836802"]
+)
+def test_reading_begins_at_an_offset_or_at_a_time_in_utc(visitor, topic, send, start):
+    for second in range(4):
+        send(b"x", timestamp=1_577_836_800_000 + 1000 * second)
+
+    assert [2, 3] == visitor.get(f"/topics/{topic}", **{"from": start}).offsets
+
+
+def test_a_search_goes_on_by_its_link(visitor, topic, send):
+    send(*[b"needle", b"hay"] * 60)
+
+    pages = [visitor.get(f"/topics/{topic}", q="NEEDLE")]
+    while more := pages[-1].link("Search on"):
+        pages.append(visitor.get(more))
+
+    assert list(range(118, -1, -2)) == [offset for page in pages for offset in page.offsets]
+    assert "Searched all 120 offsets" in pages[-1].text
+
+
+@pytest.mark.parametrize("key", [b"a b", b" a ", b"\x00\xff"])
+def test_the_history_of_a_key_has_its_records_and_its_tombstone(visitor, topic, send, key):
+    send(b"one", key=key)
+    send(key, key=key + b"2")
+    send(None, key=key)
+
+    history = visitor.get(visitor.get(f"/topics/{topic}").link("History of this key"))
+
+    assert [2, 0] == history.offsets
+    assert "tombstone" in history.text
+
+
+def test_a_download_has_the_lines_of_the_command_line(broker, visitor, topic, send):
+    send(b"text", b"\xff", None, key=b"k", headers=[("h", b"1")])
+    consume = [*KBROKER, "consume", topic, "-e", "-o", "json", "-b", broker.bootstrap_servers]
+
+    download = visitor.get(f"/topics/{topic}/download")
+
+    assert subprocess.run(consume, capture_output=True, check=True, timeout=LIMIT_S).stdout == download.body
+    assert "attachment" in download.headers["content-disposition"]
+    assert "text" == json.loads(visitor.get(f"/topics/{topic}/download", q="tex").body)["value"]
+
+
+def test_a_record_of_ten_megabytes_is_cut_on_pages_and_whole_in_its_download(visitor, topic, send):
+    value = os.urandom(10_000_000)
+    send(value)
+
+    listed, alone = visitor.get(f"/topics/{topic}"), visitor.get(f"/topics/{topic}/records/0/0")
+
+    assert len(listed.body) < 50_000
+    assert len(alone.body) < 500_000
+    assert "9.5 MiB · only the beginning is shown" in alone.text
+    assert value == visitor.get(alone.link("Download the value")).body
+
+
+def test_the_command_of_a_produced_record_sends_the_same_record(broker, visitor, topic):
+    fields = {
+        "key": "00 ff",
+        "key_as": "hex",
+        "value": "it's\r\n$(two) `lines` \\n",
+        "headers": "a=1\r\na=2=3\r\n",
+    }
+
+    run_command_of(visitor.follow(visitor.submit(f"/topics/{topic}/produce", **fields)))
+
+    expected = (b"\x00\xff", b"it's\n$(two) `lines` \\n", (("a", b"1"), ("a", b"2=3")))
+    assert [expected] * 2 == [(each.key, each.value, tuple(each.headers)) for each in broker.records(topic)]
+
+
+def test_a_record_is_sent_again_byte_for_byte_but_not_to_a_mistyped_topic(broker, visitor, topic, send):
+    send(b"\xff\r\n", key=b"", headers=[("h", None), ("i", b"\xfe")])
+    path = f"/topics/{topic}/records/0/0/resend"
+
+    assert "there is no topic 'mistyped'" in visitor.submit(path, topic="mistyped").text
+    assert 303 == visitor.submit(path, topic=topic).status
+
+    first, second = broker.records(topic)
+    assert first[2:] == second[2:]
+    assert "mistyped" not in broker.topics()
+
+
+def test_destructive_changes_ask_first(broker, visitor, topic):
+    before = visitor.get(f"/topics/{topic}/configs").text
+    changes = {
+        "produce": {"key": "k", "value_as": "null"},
+        "configure": {"config": "retention.ms", "value": "1"},
+        "add-partitions": {"partitions": 2},
+        "delete": {},
+    }
+
+    for action, fields in changes.items():
+        assert b'name="confirmed"' in visitor.submit(f"/topics/{topic}/{action}", **fields).body
+
+    assert ([], before) == (broker.records(topic), visitor.get(f"/topics/{topic}/configs").text)
+
+
+@pytest.mark.parametrize("name", ["-", "-dash"])
+def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
+    created = visitor.follow(
+        visitor.submit("/new-topic", topic=name, partitions=2, configs="retention.ms = 5000")
+    )
+
+    run_command_of(visitor.get(created.link("Delete")))
+    assert name not in broker.topics()
+    run_command_of(created)
+
+    assert (
+        "Partitions 2 Configs Config Value Set by retention.ms 5000"
+        in visitor.get(created.link("Configs")).text
+    )
+
+
+@pytest.mark.parametrize(
+    "path, status, words",
+    [
+        ("/topics/missing", 404, "there is no topic 'missing'"),
+        ("/topics/missing/produce", 404, "there is no topic 'missing'"),
+        ("/topics/missing/download", 404, "there is no topic 'missing'"),
+        ("/topics/a%20%FF", 400, "cannot be the name of a topic"),
+        ("/nothing", 404, "no page at this address"),
+        ("/topics?page=x", 400, "page is a whole number"),
+        ("/topics/{}?partition=1", 400, "from 0 to 0"),
+        ("/topics/{}?from=soon", 400, "'soon' is none of"),
+        ("/topics/{}?from=@99999999999999999999.1", 200, "No records"),
+        ("/topics/{}?from=9999999999999999999", 200, "No records"),
+        ("/topics/{}?after=9999999999999999999", 200, "No records"),
+        ("/topics/{}?before=1.x", 400, "the address is damaged"),
+        ("/topics/{}?q=a+%3E+1&by=jmespath", 400, "backticks"),
+        ("/topics/{}?q=xyz&by=key-hex", 400, "is not hex"),
+        ("/topics/{}?q=a&by=regex", 400, "no search by 'regex'"),
+        ("/topics/{}/records/0/9223372036854775807", 404, "no record at offset 9223372036854775807"),
+        ("/topics/{}/records/1/0", 404, "has no offset 0 in a partition 1"),
+        ("/topics/{}/configure?config=nothing", 404, "no config 'nothing'"),
+        ("/topics/{}/add-partitions?partitions=1", 400, "from 2 to"),
+    ],
+)
+def test_a_wrong_address_gives_a_page_that_names_the_cause(broker, visitor, topic, path, status, words):
+    answer = visitor.get(path.format(topic))
+
+    assert status == answer.status
+    assert words in answer.text
+    assert "missing" not in broker.topics()
+
+
+@pytest.mark.parametrize(
+    "path, fields, words",
+    [
+        ("/new-topic", {"topic": "a b"}, "INVALID_TOPIC"),
+        ("/new-topic", {"topic": "typed", "replicas": "3"}, "INVALID_REPLICATION_FACTOR"),
+        ("/new-topic", {"topic": "typed", "configs": "retention.ms=7d"}, "write 7d as 604800000"),
+        ("/new-topic", {"topic": "typed", "configs": "compact"}, "is not NAME=VALUE"),
+        ("/topics/{}/produce", {"value": "typed", "value_as": "hex"}, "the value is not hex"),
+        ("/topics/{}/produce", {"value": "typed", "value_as": "null"}, "a tombstone has no value"),
+        (
+            "/topics/{}/configure",
+            {"config": "segment.bytes", "value": "1 GB", "confirmed": 1},
+            "as 1073741824",
+        ),
+    ],
+)
+def test_a_refused_form_names_the_cause_and_keeps_what_was_typed(visitor, topic, path, fields, words):
+    answer = visitor.submit(path.format(topic), **fields)
+
+    assert 400 == answer.status
+    assert words in answer.text
+    assert fields.get("topic", fields.get("value")).encode() in answer.body
+
+
+def test_pages_say_that_the_broker_is_dead_and_work_again_when_it_is_back():
+    with Broker() as broker, console(broker.bootstrap_servers) as running:
+        visitor = Visitor.with_link(running.link)
+        assert "Healthy" in visitor.get("/").text
+
+        broker.kill()
+        dead = visitor.get("/topics")
+        broker.start()
+
+        assert (503, True) == (dead.status, "nobody listens at" in dead.text)
+        assert 200 == visitor.get("/topics").status
+
+
+def test_dev_starts_the_console_at_the_first_request_and_again_after_its_death():
+    command = [*KBROKER, "dev", "--brokers", "1", "--port", "0"]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as dev:
+
+        def line_with(words):
+            passed = []
+            for line in dev.stderr:
+                if words in line:
+                    return line.split()[-1]
+                passed.append(line)
+            pytest.fail(f"kbroker dev has ended: {passed}")
+
+        try:
+            broker_pid, link = line_with("broker 0 serves"), line_with("console at")
+            if sys.platform == "linux":
+                assert {broker_pid} == children_of(dev.pid)
+            visitor = Visitor.with_link(link)
+            os.kill(int(line_with("the console serves")), signal.SIGKILL)
+            line_with("the console has ended")
+
+            assert 200 == visitor.get("/topics").status
+            pid = int(line_with("the console serves"))
+            dev.terminate()
+            assert 0 == dev.wait(LIMIT_S)
+        finally:
+            dev.kill()
+    with pytest.raises(ProcessLookupError):
+        os.kill(pid, 0)

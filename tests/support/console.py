@@ -1,0 +1,112 @@
+"""`kbroker console` as a process, and a plain HTTP client that keeps its cookies."""
+
+from __future__ import annotations
+
+import html
+import http.client
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.cookies import SimpleCookie
+from typing import NamedTuple
+from urllib.parse import urlencode, urlsplit
+
+from tests.support.peers import line_within
+
+LIMIT_S = 60
+KBROKER = [sys.executable, "-P", "-m", "kbroker"]
+
+
+class Running(NamedTuple):
+    link: str
+    pid: int
+
+    @property
+    def origin(self) -> str:
+        return self.link.partition("/?")[0]
+
+
+@contextmanager
+def console(servers: str, *options: str, **variables: str) -> Iterator[Running]:
+    """Run a console. It must end well at SIGTERM, and must not have logged a traceback."""
+    port = () if "--port" in options else ("--port", "0")
+    command = [*KBROKER, "console", "-b", servers, *port, *options]
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=os.environ | variables
+    ) as process:
+        try:
+            line = line_within(process, LIMIT_S).decode()
+            assert " console at " in line, process.stderr.read().decode()
+            yield Running(line.split()[-1], process.pid)
+        finally:
+            process.terminate()
+            try:
+                errors = process.communicate(timeout=LIMIT_S)[1].decode()
+            finally:
+                process.kill()
+            sys.stderr.write(errors)
+        assert (0, False) == (process.returncode, "Traceback" in errors)
+
+
+class Answer(NamedTuple):
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+
+    @property
+    def text(self) -> str:
+        """The words of a page."""
+        return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", self.body.decode())).split())
+
+    @property
+    def offsets(self) -> list[int]:
+        return [int(each) for each in re.findall(rb'class="n offset">(\d+)<', self.body)]
+
+    def link(self, label: str) -> str | None:
+        found = re.search(rf'href="([^"]*)">[^<]*{label}[^<]*</a>', self.body.decode())
+        return found and html.unescape(found[1])
+
+
+class Visitor:
+    """Requests without JavaScript. Follows no redirect by itself."""
+
+    def __init__(self, origin: str, *, tls=None) -> None:
+        self._address, self._tls = urlsplit(origin).netloc, tls
+        self.cookies: dict[str, str] = {}
+
+    @classmethod
+    def with_link(cls, link: str) -> Visitor:
+        visitor = cls(link)
+        assert 303 == visitor.get(f"/?{urlsplit(link).query}").status
+        return visitor
+
+    def get(self, path: str, headers=None, **query) -> Answer:
+        return self._send("GET", f"{path}?{urlencode(query)}" if query else path, None, headers or {})
+
+    def post(self, path: str, headers=None, /, **fields) -> Answer:
+        return self._send("POST", path, urlencode(fields), headers or {})
+
+    def submit(self, path: str, headers=None, /, **fields) -> Answer:
+        """Send a form with the token of this visitor's forms."""
+        token = re.search(rb'name="form_token" value="(\w+)"', self.get("/new-topic").body)[1].decode()
+        return self.post(path, headers, form_token=token, **fields)
+
+    def follow(self, answer: Answer) -> Answer:
+        assert 303 == answer.status, answer.text
+        return self.get(answer.headers["location"])
+
+    def _send(self, method: str, path: str, body: str | None, headers: dict[str, str]) -> Answer:
+        if self._tls is None:
+            connection = http.client.HTTPConnection(self._address, timeout=LIMIT_S)
+        else:
+            connection = http.client.HTTPSConnection(self._address, timeout=LIMIT_S, context=self._tls)
+        cookies = "; ".join(f"{name}={value}" for name, value in self.cookies.items())
+        with closing(connection):
+            connection.request(method, path, body, {"Cookie": cookies, **headers})
+            response = connection.getresponse()
+            for line in response.headers.get_all("set-cookie", []):
+                self.cookies |= {name: each.value for name, each in SimpleCookie(line).items()}
+            return Answer(response.status, response.headers, response.read())
