@@ -60,6 +60,9 @@ class File(Protocol):
     def append(self, parts: Sequence[Buffer]) -> None:
         """Write all of `parts` at the end; on an error the file may be longer than `size`: call `truncate(size)`."""
 
+    def write_at(self, parts: Sequence[Buffer], at: int) -> None:
+        """Write all of `parts` at file position `at`, over what is there. Nobody appends meanwhile."""
+
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
         """Read up to len(view) bytes at file position `at`; fewer (0 included) only at the end of the file.
 
@@ -78,7 +81,7 @@ class File(Protocol):
     def truncate(self, size: int) -> None: ...
 
     def sync(self) -> None:
-        """Put on the disk, with fdatasync, what was appended before the call."""
+        """Put on the disk, with fdatasync, what was written before the call. After a failure all later calls fail."""
 
     def close(self) -> None: ...
 

@@ -12,6 +12,7 @@ import mmap
 import os
 import shutil
 import threading
+from _thread import LockType
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from functools import cache
@@ -73,6 +74,8 @@ class RealFile:
         "_map_used",
         "_nowait",
         "_recent",
+        "_sync_error",
+        "_sync_lock",
         "_users",
         "_writing",
         "path",
@@ -90,6 +93,8 @@ class RealFile:
         self._nowait = _NOWAIT is not None
         self._map: memoryview | None = None
         self._map_used = False  # since the last look for idle maps
+        self._sync_lock: LockType | None = None  # made by the first sync
+        self._sync_error: OSError | None = None
 
     def append(self, parts: Sequence[Buffer]) -> None:
         """Write all of `parts` at `size`."""
@@ -119,6 +124,14 @@ class RealFile:
             self.size = at + done
         finally:
             self._writing = False
+
+    def write_at(self, parts: Sequence[Buffer], at: int) -> None:
+        """Write all of `parts` at file position `at`."""
+        fd = self._pin()
+        try:
+            self.size = max(self.size, at + _write_rest(fd, parts, at, 0))
+        finally:
+            self._unpin()
 
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
         """Read into `view`; short only at the end of the file. See `seams.File`."""
@@ -186,10 +199,22 @@ class RealFile:
         self._disk._drop_map(self)
 
     def sync(self) -> None:
-        """Sync the file's data to the disk (fdatasync)."""
+        """Sync the file's data to the disk (fdatasync).
+
+        Linux reports a failed write to one fsync only. So the syncs of a file take turns, and an error stays.
+        """
         fd = self._pin()
         try:
-            _sync_data(fd)
+            with self._disk._mutex:
+                lock = self._sync_lock = self._sync_lock or threading.Lock()
+            with lock:
+                if self._sync_error is not None:
+                    raise OSError(self._sync_error.errno, self._sync_error.strerror)
+                try:
+                    _sync_data(fd)
+                except OSError as error:
+                    self._sync_error = error
+                    raise
         finally:
             self._unpin()
 

@@ -205,3 +205,30 @@ def test_a_lock_is_exclusive_until_released(tmp_path: Path) -> None:
     held.release()
     held.release()
     disk.lock(str(tmp_path / "lock")).release()
+
+
+def test_a_write_at_a_position_replaces_bytes_and_may_extend_the_file(tmp_path: Path) -> None:
+    file = RealDisk().open(str(tmp_path / "file"), create=True)
+    file.append([b"abcd"])
+
+    file.write_at([b"X"], 1)
+    file.write_at([b"Y", b"Z"], 3)
+
+    assert (b"aXcYZ", 5) == ((tmp_path / "file").read_bytes(), file.size)
+    file.close()
+
+
+def test_no_sync_of_a_file_succeeds_after_one_has_failed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(fd: int) -> None:
+        monkeypatch.undo()
+        raise OSError(errno.EIO, "a write failed")
+
+    file = RealDisk().open(str(tmp_path / "file"), create=True)
+    monkeypatch.setattr(os, "fdatasync", fail, raising=False)
+
+    for _ in range(2):
+        with pytest.raises(OSError, match="a write failed"):
+            file.sync()
+    file.close()

@@ -13,6 +13,8 @@ from collections.abc import Callable, Sequence
 
 from kbroker.seams import Buffer, NotOpened
 
+PAGE = 4096
+
 
 class Crashed(BaseException):
     """The power went: nobody may catch this but the test."""
@@ -26,6 +28,11 @@ class _Inode:
     def __init__(self) -> None:
         self.data = bytearray()
         self.stable = b""  # at the last sync
+
+    def put(self, raw: bytes, at: int) -> None:
+        if raw:
+            self.data += bytes(max(0, at - len(self.data)))
+            self.data[at : at + len(raw)] = raw
 
     def survive(self, keep: str, rng: random.Random) -> None:
         """After a crash: all, nothing of, or a torn part of what was not synced."""
@@ -41,15 +48,22 @@ class _Inode:
         old, new = self.stable, bytes(self.data)
         common = min(len(old), len(new))
         size = len(old) if rng.random() < 0.3 else rng.randint(min(common, len(new)), max(common, len(new)))
-        result = bytearray(size)
+        result = bytearray(old[:size].ljust(size, b"\0"))
         block = rng.choice([1, 7, 64, 512])
         mode = rng.choice(["prefix", "blocks"])
-        stop = rng.randint(0, max(len(new), 1))
-        for at in range(0, size, block):
-            took = at + block <= stop if mode == "prefix" else rng.random() < 0.7
-            source = new if took else old
-            piece = source[at : at + block][: size - at]
-            result[at : at + len(piece)] = piece
+        pages = [
+            at for at in range(0, max(len(old), len(new)), PAGE) if old[at : at + PAGE] != new[at : at + PAGE]
+        ]
+        stop = rng.randint(pages[0], max(min(len(new), pages[-1] + PAGE), pages[0] + 1))
+        for page in pages:
+            end = min(page + PAGE, size)
+            # Of several pages each is lost, kept or torn for itself, so that any subset of them may be left.
+            fate = rng.choice(["lost", "kept", "torn"]) if mode == "blocks" and len(pages) > 1 else "torn"
+            step = block if fate == "torn" else PAGE
+            for at in range(page, end, step) if fate != "lost" else ():
+                if fate == "kept" or (at + block <= stop if mode == "prefix" else rng.random() < 0.7):
+                    after = min(at + step, end)
+                    result[at:after] = new[at:after].ljust(after - at, b"\0")
         return bytes(result)
 
 
@@ -89,6 +103,24 @@ class MemoryFile:
         if len(fits) < len(raw):
             raise OSError(errno.ENOSPC, "no space left on device", self.path)
         self.size += len(raw)
+
+    def write_at(self, parts: Sequence[Buffer], at: int) -> None:
+        raw, inode, disk = b"".join(parts), self._open(), self._disk
+        fits = raw
+        if disk.capacity is not None:  # what is written in place needs no room
+            fits = raw[: max(0, len(inode.data) - at + max(0, disk.capacity - disk.used()))]
+        try:
+            disk.operation("write", self.path)
+        except Crashed:
+            inode.put(fits[: disk.rng.randint(0, len(fits))], at)
+            raise
+        except OSError:
+            inode.put(fits[: len(fits) // 2], at)
+            raise
+        inode.put(fits, at)
+        if len(fits) < len(raw):
+            raise OSError(errno.ENOSPC, "no space left on device", self.path)
+        self.size = max(self.size, at + len(raw))
 
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
         inode = self._open()
