@@ -735,6 +735,11 @@ class BrokerOptions:
         doc="Whether records are synced to disk before they are acknowledged and read. Without, a power cut loses "
         "acknowledged records.",
     )  # fmt: skip
+    kbroker_journal_bytes: int = option(
+        "kbroker.journal.bytes", INT, 32 << 20, at_least=0,
+        doc="Largest size of the journal, through which one fsync serves the small writes of all partitions. Each busy "
+        "partition is synced once for every half of it that is written. With 0, every write syncs its own segment.",
+    )  # fmt: skip
     kbroker_batch_decompressed_bytes_max: int = option(
         "kbroker.batch.decompressed.bytes.max", INT, 16 << 20, at_least=1024,
         doc="Largest size of a batch's records after decompression.",

@@ -116,6 +116,7 @@ class Node:
             threads=threads,
             random=random,
             fsync=settings.kbroker_fsync_before_ack,
+            journal_bytes=settings.kbroker_journal_bytes,
             producer_expiration_ms=lambda: settings.producer_id_expiration_ms,
             alone=settings.cluster is None,
         )

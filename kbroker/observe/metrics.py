@@ -171,6 +171,18 @@ FSYNC_DURATION = _storage.add(
     Histogram, "kbroker_fsync_duration_seconds",
     help="Time to sync one partition's new records to the disk before they are acknowledged.",
 )
+JOURNAL_SYNCS = _storage.add(
+    Counter, "kbroker_journal_syncs_total",
+    help="Syncs of the journal, each for the small writes of all partitions that waited.",
+)
+PARTITION_SYNCS = _storage.add(
+    Counter, "kbroker_partition_syncs_total",
+    help="Flushes that synced a partition's own files: large writes, new segments, and all while the journal is full.",
+)
+JOURNAL_LIVE = _storage.add(
+    Gauge, "kbroker_journal_live_bytes",
+    help="Bytes in the journal that a start after a crash would replay. At kbroker.journal.bytes the journal is full.",
+)
 DISK_FREE = _storage.add(
     Gauge, "kbroker_log_dir_free_bytes",
     help="Free space in the file system of the log directory.",

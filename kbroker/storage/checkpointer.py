@@ -1,6 +1,7 @@
 """Saves the logs of a directory now and then, so that recovery has little to check: a round through all that moved.
 
-Logs write their indexes and epochs on the loop; threads sync them; then the recovery points rise.
+The journal is retired first. Logs write their indexes and epochs on the loop; threads sync them;
+then the recovery points rise.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, File, NotOpened, Threads
 from kbroker.storage.health import DirectoryHealth
+from kbroker.storage.journal.journal import Journal
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.unsynced import sync_and_close
 
@@ -31,6 +33,7 @@ class Checkpointer:
         "_folders",
         "_fsync",
         "_health",
+        "_journal",
         "_logs",
         "_running",
         "_saved",
@@ -42,6 +45,7 @@ class Checkpointer:
         self,
         logs: Mapping[TopicPartition, PartitionLog],
         checkpoints: OffsetCheckpoints,
+        journal: Journal,
         *,
         disk: Disk,
         threads: Threads,
@@ -50,6 +54,7 @@ class Checkpointer:
     ) -> None:
         self._logs = logs
         self._checkpoints = checkpoints
+        self._journal = journal
         self._disk = disk
         self._threads = threads
         self._health = health
@@ -69,6 +74,12 @@ class Checkpointer:
         if self._running or self._health.failed is not None:
             return
         self._running = True
+        self._journal.checkpoint(self._journal_retired)
+
+    def _journal_retired(self, error: BaseException | None) -> None:
+        if error is not None:
+            self._running = False
+            return
         self._todo = [each for each in self._logs.values() if each.unsaved]
         self._step()
 

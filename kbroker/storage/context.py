@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from kbroker.storage.flusher import Flusher
     from kbroker.storage.health import DirectoryHealth
     from kbroker.storage.indexes import IndexCache
+    from kbroker.storage.journal.journal import Journal
     from kbroker.storage.offset_checkpoints import OffsetCheckpoints
     from kbroker.storage.removal import Removals
     from kbroker.storage.roster import Roster
@@ -36,6 +37,7 @@ class LogContext:
     random: Random
     fsync: bool  # False: files are synced by checkpoints only
     flusher: Flusher
+    journal: Journal
     write_back: WriteBack
     write_threads: WriteThreads
     indexes: IndexCache

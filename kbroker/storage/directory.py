@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from threading import Lock as Mutex
 from typing import TYPE_CHECKING
 from uuid import UUID
 
@@ -17,11 +18,12 @@ from kbroker.cooperative import Work, run_now
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition, new_uuid
 from kbroker.observe import logs
-from kbroker.seams import Clock, Disk, Lock, Random, Threads
+from kbroker.seams import Clock, Disk, Lock, NotOpened, Random, Threads
 from kbroker.storage import presence, recovery
 from kbroker.storage.checkpointer import Checkpointer
 from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, read_partition_metadata
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
+from kbroker.storage.failures import passes
 from kbroker.storage.flusher import Flusher
 from kbroker.storage.folder import name_beside
 from kbroker.storage.health import FSYNC_FAILED_FILE, DirectoryHealth
@@ -35,6 +37,8 @@ from kbroker.storage.identity import (
     write_identity,
 )
 from kbroker.storage.indexes import IndexCache
+from kbroker.storage.journal.format import FILES as JOURNAL_FILES
+from kbroker.storage.journal.journal import JOURNAL_BYTES, Journal
 from kbroker.storage.locks import NO_LOCKS
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.missing_segments import gaps_between, not_of_compaction
@@ -96,6 +100,7 @@ class LogDirectory:
         threads: Threads,
         random: Random,
         fsync: bool,
+        journal_bytes: int = JOURNAL_BYTES,
         producer_expiration_ms: Callable[[], int] = lambda: PRODUCER_EXPIRATION_MS,
         alone: bool = True,  # False: of a broker in a cluster, which calls `join` and `begin_writing`
     ) -> None:
@@ -112,7 +117,18 @@ class LogDirectory:
         self.indexes = IndexCache()
         self.health = DirectoryHealth(path, disk=disk, clock=clock, fsync=fsync)
         self.removals = Removals(disk=disk, clock=clock, threads=threads, reserve=self.health.reserve)
-        self.flusher = Flusher(turn, threads, clock, self.health.fsync_failed, self.health.retry_flush)
+        self.journal = Journal(
+            path,
+            disk=disk,
+            threads=threads,
+            random=random,
+            health=self.health,
+            size_bytes=journal_bytes,
+            mark=lambda journal_id: self._identify(lambda old: replace(old, journal_id=journal_id)),
+        )
+        self.flusher = Flusher(
+            turn, threads, clock, self.journal, self.health.fsync_failed, self.health.retry_flush
+        )
         self.checkpoints = OffsetCheckpoints(
             path,
             disk=disk,
@@ -123,7 +139,13 @@ class LogDirectory:
             checksums=not alone,
         )
         self._checkpointer = Checkpointer(
-            self.logs, self.checkpoints, disk=disk, threads=threads, health=self.health, fsync=fsync
+            self.logs,
+            self.checkpoints,
+            self.journal,
+            disk=disk,
+            threads=threads,
+            health=self.health,
+            fsync=fsync,
         )
         self.context = LogContext(
             path=path,
@@ -134,6 +156,7 @@ class LogDirectory:
             random=random,
             fsync=fsync,
             flusher=self.flusher,
+            journal=self.journal,
             write_back=WriteBack(disk, threads),
             write_threads=WriteThreads(threads),
             indexes=self.indexes,
@@ -145,6 +168,7 @@ class LogDirectory:
             roster=None if alone else Roster(disk, path),
         )
         self._lock: Lock | None = None
+        self._identity_mutex = Mutex()  # a thread writes the journal's mark
         self._alone = alone
         self._broker_epoch = UNKNOWN_EPOCH
         self._clean = True
@@ -154,6 +178,9 @@ class LogDirectory:
         self._lost: set[TopicPartition] = set()  # they had records, their folders are gone
         self._nameless: list[TopicPartition] = []  # folders without a topic id, as a power cut may leave them
         self._doomed: set[TopicPartition] = set()  # deleted, and their folders could not be renamed
+        self._replayed_ends: dict[
+            TopicPartition, int
+        ] = {}  # as the journal had them, until each log is opened
         # topic ids of the folders that were there when it was opened, until each is opened: not read again
         self._seen: dict[TopicPartition, UUID] = {}
 
@@ -225,6 +252,13 @@ class LogDirectory:
             ) from error
         names = disk.list(path)
         partitions = yield from self._partitions(names)
+        if self.identity.journal_id or any(name in names for name in JOURNAL_FILES):
+            try:
+                yield from self._replay(partitions)
+            except OSError as error:
+                if not passes(error) and not isinstance(error, NotOpened | PermissionError):
+                    self.health.fail(f"its journal was not replayed: {error}", error)
+                raise
         for match in filter(None, map(_REPLACED.fullmatch, names)):
             if topic_id := read_partition_metadata(disk, f"{path}/{match[0]}"):
                 self.replaced.setdefault((topic_id, int(match[1])), []).append(match[0])
@@ -256,6 +290,29 @@ class LogDirectory:
             frozenset(missing),
         )
 
+    def _replay(self, partitions: Mapping[TopicPartition, UUID]) -> Work[None]:
+        """Put into the segments what only the journal had synced, with or without fsync in this run."""
+        from kbroker.storage.journal.replay import replay
+
+        marked_id, replayed = self.identity.journal_id, None
+        if marked_id or not self._clean:
+            replayed = yield from replay(
+                self.disk,
+                self.path,
+                marked_id,
+                partitions=partitions,
+                reserve=self.health.reserve,
+                alone=self._alone,
+            )
+        self._replayed_ends = {} if replayed is None else replayed.ends
+        if replayed is not None and marked_id:
+            self.journal.go_on(replayed.journal_id, replayed.next_sequence)
+            return
+        for name in JOURNAL_FILES:  # a crash came before the mark was raised, or after it was lowered
+            if self.disk.exists(f"{self.path}/{name}"):
+                self.disk.remove(f"{self.path}/{name}")
+        self.disk.sync_dir(self.path)
+
     def begin_writing(self) -> None:
         """Remove the mark of a clean stop, before anything is written that this stop did not see.
 
@@ -270,15 +327,18 @@ class LogDirectory:
     def join(self, cluster_id: str) -> None:
         """Write down the cluster that the broker has formed or joined."""
         if cluster_id != self.identity.cluster_id:
-            self._identify(replace(self.identity, cluster_id=cluster_id))
+            self._identify(lambda old: replace(old, cluster_id=cluster_id))
 
     def renew_id(self) -> None:
         """Give the directory a new id: it may lack records that the cluster has seen in it."""
-        self._identify(replace(self.identity, directory_id=new_uuid(self.random)))
+        self._identify(lambda old: replace(old, directory_id=new_uuid(self.random)))
 
-    def _identify(self, identity: Identity) -> None:
-        write_identity(self.disk, self.path, identity, fsync=True)
-        self.identity = identity
+    def _identify(self, change: Callable[[Identity], Identity]) -> None:
+        with self._identity_mutex:
+            if self._lock is not None:
+                identity = change(self.identity)
+                write_identity(self.disk, self.path, identity, fsync=True)
+                self.identity = identity
 
     def registered(self, broker_epoch: int) -> None:
         """Take note of the epoch that the mark of a clean stop is to carry."""
@@ -370,7 +430,7 @@ class LogDirectory:
     def _open_log(self, opened: PartitionLog, *, replaceable: bool) -> Work[None]:
         point = self.checkpoints.recovery.get(opened.tp, 0)
         start = self.checkpoints.starts.get(opened.tp, 0)
-        stopped_at = 0  # where the log ended at a clean stop
+        stopped_at = 0  # where the log ended at a clean stop; OFFSET_MAX if that is unknown
         if self._clean:
             found = recovery.open_clean(self.disk, opened.folder, opened.config)
             # A clean stop saves the end as the recovery point. The last batch alone may have a wrong offset.
@@ -391,6 +451,9 @@ class LogDirectory:
         )
         # A clean stop leaves no torn tail: what was cut had been flushed, even if the recovery point is lost.
         found.lost |= replaceable and found.end < stopped_at
+        if found.end < (flushed := self._replayed_ends.pop(opened.tp, 0)):
+            logger.error("flushed records are lost", partition=str(opened.tp), end=found.end, flushed=flushed)
+            found.lost |= replaceable
         yield from self._found(opened, found, start, point, replaceable=replaceable)
 
     def lacks_records(self, tp: TopicPartition) -> bool:
@@ -497,7 +560,7 @@ class LogDirectory:
     @property
     def idle(self) -> bool:
         """Whether nothing is being written, flushed or saved."""
-        return self.all_flushed and self._checkpointer.idle and self.checkpoints.idle
+        return self.all_flushed and self.journal.idle and self._checkpointer.idle and self.checkpoints.idle
 
     def save(self, done: Callable[[], None]) -> None:
         """Save all logs in threads, so that `close`, which follows `done`, hardly waits for the disk.
@@ -505,7 +568,8 @@ class LogDirectory:
         Nothing may be appended any more.
         """
         if self.health.failed is None and self._lock is not None and self.idle and self.flusher.error is None:
-            Saver(self.logs.values(), done, threads=self.threads, health=self.health).start()
+            saver = Saver(self.logs.values(), done, threads=self.threads, health=self.health)
+            self.journal.retire(lambda error: saver.start())
         else:
             done()
 
@@ -529,6 +593,7 @@ class LogDirectory:
             self.abandon()
 
     def _save_all(self, watermarks: Mapping[TopicPartition, int] | None) -> None:
+        self.journal.close()
         for each in self.logs.values():
             each.close()
         if self._unchecked:
@@ -549,6 +614,7 @@ class LogDirectory:
 
     def abandon(self) -> None:
         """Release the directory and leave its files as they are, as a crash would."""
+        self.journal.release()
         self.checkpoints.release()
         self.removals.release()
         self.health.reserve.resize(0)
@@ -563,6 +629,7 @@ class LogDirectory:
     def replace(self, tp: TopicPartition) -> None:
         """Rename a damaged log's folder to `-damaged`: the partition begins empty. Durable when this returns. OSError."""
         if (old := self.logs.get(tp)) is not None:
+            self.journal.leave(old.topic_id, tp.partition)
             if self.disk.exists(old.folder):
                 name = name_beside(tp, "-damaged", self.random)
                 self.disk.rename(old.folder, f"{self.path}/{name}")
@@ -654,8 +721,9 @@ class LogDirectory:
             self.threads.run(partial(presence.missing, self.disk, paths), self._looked)
 
     def _written_files(self) -> list[str]:
-        """Return the `.log`s that were written lately. In other logs the next read or write notices a removed file."""
-        return [each._active.paths[0] for each in self.logs.values() if each._active is not None]
+        """Return the journal, and the `.log`s that were written lately. Other logs notice at the next read or write."""
+        active = [each._active.paths[0] for each in self.logs.values() if each._active is not None]
+        return active + self.journal.paths
 
     def _looked(self, missing: list[str] | None, _: BaseException | None) -> None:
         if not missing or self._lock is None:

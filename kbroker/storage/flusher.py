@@ -1,6 +1,7 @@
-"""Group commit: takes the logs that were written and has threads sync them. One per log directory.
+"""Group commit: takes the logs that were written and has threads make them durable. One per log directory.
 
-Knows logs as `FlushableLog`; threads get files and file names only.
+The small writes of all logs share one sync of the journal. Any other flush syncs the log's own files.
+Knows logs as `FlushableLog`; threads get files, file names and bytes only.
 """
 
 from __future__ import annotations
@@ -12,10 +13,14 @@ from typing import Protocol
 
 from kbroker.observe.meters import FlushMeter
 from kbroker.seams import Clock, Threads
+from kbroker.storage.journal.journal import Journal, NewGroup
 from kbroker.turn import Turn
 
-# Threads that sync at the same time. The cost is one fdatasync per dirty file, and parallel ones share the disk's own
-# group commit: four do twice the work of one, more gain nothing.
+# Bytes of batches that logs keep for the journal's next group. Beyond them logs sync their own files.
+COPIES_BYTES_MAX = 8 << 20
+
+# Threads that sync logs' own files at the same time. Parallel syncs share the disk's own group commit:
+# four do twice the work of one, more gain nothing.
 FLUSH_THREADS_MAX = 4
 
 # A flush of at least this many bytes is large. Large flushes have threads of their own, so no small one waits for them.
@@ -28,6 +33,7 @@ SMALL_BETWEEN_MAX = 4
 # A flush that has run for this long holds up no other: its file may be slow.
 HOLDS_UP_SECONDS_MAX = 0.03
 
+# Logs in their thousands sync their own files when they are new, after a start, and while the journal is full.
 # Small flushes that wait in the threads' queue, as a part of those that wait here. A thread that finds its next flush there
 # need not wait for the loop; a flush that begins later covers more records.
 QUEUED_PART = 8
@@ -44,6 +50,15 @@ class FlushableLog(Protocol):
     @property
     def unflushed_bytes(self) -> int:
         """Bytes that were written since the last flush began."""
+
+    @property
+    def journal_bytes(self) -> int:
+        """These bytes, if the journal can do the next flush; else 0."""
+
+    def skip_journal(self) -> None:
+        """Keep no batches for the journal until the next flush has begun."""
+
+    def flush_joins(self, group: NewGroup) -> None: ...
 
     def flush_begins(self) -> list[Callable[[], object]]: ...
 
@@ -72,6 +87,11 @@ class Flusher:
         "_asked",
         "_clock",
         "_considerate_until",
+        "_copies_bytes",
+        "_grouping",
+        "_in_group",
+        "_journal",
+        "_journal_threads",
         "_large",
         "_large_in_flight",
         "_large_threads",
@@ -86,6 +106,7 @@ class Flusher:
         "_timer_set",
         "_turn",
         "error",
+        "own_syncs",
     )
 
     def __init__(
@@ -93,26 +114,34 @@ class Flusher:
         turn: Turn,
         threads: Threads,
         clock: Clock,
+        journal: Journal,
         on_error: Callable[[BaseException], None],
         later: Callable[[Callable[[], None], BaseException], bool],
     ) -> None:
         self._turn = turn
         self._clock = clock
+        self._journal = journal
+        self._journal_threads = threads.pool("journal-sync", 1)
         self._small_threads = threads.pool("sync", FLUSH_THREADS_MAX)
         self._large_threads = threads.pool("large-sync", FLUSH_THREADS_MAX)
         self._on_error = on_error
         self._later = later  # calls back after a while, unless the error is of a kind that stays: False
         self._put_off: list[FlushableLog] = []  # until then
         self._asked = False
-        self._small: deque[FlushableLog] = deque()  # logs that wait; one may have grown large since it came
+        self._grouping: list[FlushableLog] = []  # logs that wait for the journal's next group
+        self._in_group: list[FlushableLog] = []  # those of the group that is being written
+        self._copies_bytes = 0  # that logs have kept since that group began
+        # logs that wait to sync their own files; one may have grown large since it came
+        self._small: deque[FlushableLog] = deque()
         self._large: deque[FlushableLog] = deque()
-        self._small_in_flight: dict[FlushableLog, float] = {}  # when each began
+        self._small_in_flight: dict[object, float] = {}  # when each began; the journal stands for its group
         self._large_in_flight: dict[FlushableLog, tuple[float, int]] = {}  # when each began, and its bytes
         self._considerate_until = 0.0
         self._small_ended = SMALL_BETWEEN_MAX  # small flushes that ended after the last large one
         self._timer_set = False
         self.error: BaseException | None = None  # a flush failed: none is tried again
         self._meter: FlushMeter | None = None
+        self.own_syncs = 0  # flushes since the start that did not go through the journal
 
     def measure(self, meter: FlushMeter) -> None:
         """Tell `meter` of each flush of a log from now on."""
@@ -122,7 +151,12 @@ class Flusher:
     def idle(self) -> bool:
         """Whether no log is being flushed or waits for a flush."""
         return not (
-            self._small_in_flight or self._large_in_flight or self._small or self._large or self._put_off
+            self._small_in_flight
+            or self._large_in_flight
+            or self._grouping
+            or self._small
+            or self._large
+            or self._put_off
         )
 
     def hangs(self, seconds: float) -> bool:
@@ -132,10 +166,24 @@ class Flusher:
             began < before for began, _ in self._large_in_flight.values()
         )
 
+    def takes_copies(self, size: int) -> bool:
+        """Tell whether a log may keep `size` more bytes for the journal."""
+        if self._copies_bytes + size > COPIES_BYTES_MAX or not self._journal.is_ready():
+            return False
+        self._copies_bytes += size
+        return True
+
     def add(self, log: FlushableLog) -> None:
-        """Flush `log` in the next group."""
-        self._small.append(log)
+        """Flush `log` as soon as possible."""
+        if log.journal_bytes:
+            self._grouping.append(log)
+        else:
+            self._add_own(log)
         self._ask_turn()
+
+    def _add_own(self, log: FlushableLog) -> None:
+        log.skip_journal()
+        self._small.append(log)
 
     def _ask_turn(self) -> None:
         if not self._asked:
@@ -148,10 +196,56 @@ class Flusher:
         if self.error is not None:
             self._refuse()
             return
+        now = self._clock.monotonic()
+        if not self._in_group:
+            self._copies_bytes = 0
+            if self._grouping:
+                self._begin_group(now)
+        if self._small or self._large:
+            self._begin_own(now)
+
+    def _begin_group(self, now: float) -> None:
+        """Have the journal sync the logs that wait for it. Those that it has no room for sync their own files."""
+        waiting, members = self._grouping, self._in_group
+        sizes = [0 if log.deleted else log.journal_bytes for log in waiting]
+        group = self._journal.new_group(len(sizes), sum(sizes))
+        others = []
+        for log, size in zip(waiting, sizes, strict=True):
+            if size and size <= group.room:
+                log.flush_joins(group)
+                members.append(log)
+            else:
+                others.append(log)
+        if members:
+            steps: list[Callable[[], object]] = [self._journal.commit(group)]
+            self._journal_threads.run(partial(_sync, steps, self._meter), self._group_done)
+            self._small_in_flight[self._journal] = now
+            self._considerate_until = now + CONSIDERATE_SECONDS
+        self._grouping = []  # last: where the group cannot begin, its logs are told as all that wait
+        for log in others:
+            self._add_own(log)
+
+    def _group_done(self, times: tuple[float, float] | None, error: BaseException | None) -> None:
+        members, self._in_group = self._in_group, []
+        del self._small_in_flight[self._journal]
+        self._small_ended += 1
+        failure = self._journal.committed(error)
+        if failure is not None:
+            self._note_failure(failure)
+        for log in members:
+            if error is not None and failure is None:
+                log.flush_put_off()
+                self._add_own(log)
+            else:
+                self._tell(log, times, failure)
+        self._go_on_after_flush()
+
+    def _begin_own(self, now: float) -> None:
         # A log leaves its queue last: where its flush cannot begin, it is told as all that wait.
         small, large = self._small, self._large
-        now = self._clock.monotonic()
         in_flight_max = FLUSH_THREADS_MAX + min(len(small) // QUEUED_PART, BEGUN_PER_TURN_MAX)
+        if self._in_group:
+            in_flight_max += 1
         while small and len(self._small_in_flight) < in_flight_max:
             if small[0].unflushed_bytes >= LARGE_BYTES_MIN:
                 large.append(small[0])
@@ -188,6 +282,7 @@ class Flusher:
 
     def _flush(self, log: FlushableLog, threads: Threads) -> None:
         threads.run(partial(_sync, log.flush_begins(), self._meter), partial(self._done, log))
+        self.own_syncs += 1
 
     def failed(self, error: BaseException) -> None:
         """Fail all flushes, as `begin` raised an error."""
@@ -203,34 +298,45 @@ class Flusher:
             self._small_ended = 0
         else:
             self._small_ended += 1
+        self._tell(log, times, error)
+        self._go_on_after_flush()
+
+    def _tell(
+        self, log: FlushableLog, times: tuple[float, float] | None, error: BaseException | None
+    ) -> None:
         try:
             self._end(log, error)
             if times is not None and self._meter is not None:
                 self._meter.flushed(log, times[0], times[1])
         except Exception as raised:  # noqa: BLE001 - a door: the other logs go on
             self._stop(log, raised)
+
+    def _go_on_after_flush(self) -> None:
         if self.error is not None:
             self._refuse()
-        elif self._small or self._large:
+        elif self._grouping or self._small or self._large:
             self._ask_turn()
 
     def _end(self, log: FlushableLog, error: BaseException | None) -> None:
         """End a log's flush: it went well, begins anew (now or later), or failed."""
         if error is None:
             if log.flush_ended():
-                self._small.append(log)
+                self.add(log)
         elif log.deleted:  # its files may be gone in the middle of its flush
             return
         elif isinstance(error, FileNotFoundError) and log.flush_again():
-            self._small.append(log)
+            self._add_own(log)
         elif self.error is None and self._later(self._go_on, error):
             log.flush_put_off()
             self._put_off.append(log)
         else:
-            if self.error is None:
-                self.error = error
-                self._on_error(error)
+            self._note_failure(error)
             log.flush_failed(error)
+
+    def _note_failure(self, error: BaseException) -> None:
+        if self.error is None:
+            self.error = error
+            self._on_error(error)
 
     def _stop(self, log: FlushableLog, error: BaseException) -> None:
         """Stop a log that raised an error when it was told how its flush ended. The other logs go on.
@@ -251,8 +357,8 @@ class Flusher:
                 self.add(log)
 
     def _refuse(self) -> None:
-        logs = [*self._small, *self._large, *self._put_off]
-        self._small, self._large, self._put_off = deque(), deque(), []
+        logs = [*self._grouping, *self._small, *self._large, *self._put_off]
+        self._grouping, self._small, self._large, self._put_off = [], deque(), deque(), []
         assert self.error is not None
         for log in logs:
             try:
@@ -262,7 +368,7 @@ class Flusher:
 
 
 def _sync(steps: list[Callable[[], object]], meter: FlushMeter | None) -> tuple[float, float] | None:
-    """Run the steps of one log's flush, in a thread. With a meter, return the times before and after."""
+    """Run the steps of one flush, in a thread. With a meter, return the times before and after."""
     began = 0.0 if meter is None else meter.now()
     for step in steps:
         step()

@@ -43,6 +43,9 @@ class LogFolder:
         """Make the folder where it is missing. Returns its `partition.metadata`, not synced, nor are the names."""
         disk, path = self.context.disk, f"{self.path}/{METADATA_FILE}"
         self.context.checkpoints.prepare_new(self.tp)
+        self.context.journal.leave(
+            self.topic_id, self.tp.partition
+        )  # entries of a replica that was here before
         if not disk.exists(self.path):
             disk.mkdir(self.path)
         if not disk.exists(path):

@@ -207,6 +207,10 @@ class DirectoryHealth:
         """Call `flush` again soon if a file could not be opened for lack of descriptors. False for any other error."""
         if not isinstance(error, NotOpened) or error.errno not in SCARCE or self.failed is not None:
             return False
-        logger.error("flush put off", path=self._path, error=str(error))
-        self._clock.call_at(self._clock.monotonic() + CHECK_S, flush)
+        self.try_again("flush put off", flush, error)
         return True
+
+    def try_again(self, event: str, call: Callable[[], None], error: BaseException) -> None:
+        """Log that something lacked space or descriptors, and call it again soon."""
+        logger.error(event, path=self._path, error=str(error))
+        self._clock.call_at(self._clock.monotonic() + CHECK_S, call)

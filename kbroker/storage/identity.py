@@ -18,6 +18,10 @@ META_FILE = "meta.properties"
 CLEAN_FILE = ".kafka_cleanshutdown"
 UNKNOWN_EPOCH = -1
 
+# The version of meta.properties while the directory has a journal. Apache Kafka and releases without a journal refuse it.
+JOURNAL_META_VERSION = "2"
+_JOURNAL_ID = "kbroker.journal.id"
+
 
 @dataclass(frozen=True, slots=True)
 class Identity:
@@ -26,6 +30,7 @@ class Identity:
     cluster_id: str  # "" until a broker of a cluster has formed or joined it
     node_id: int
     directory_id: UUID  # of this directory: one that was wiped is another
+    journal_id: int = 0  # of the journal, which a start must replay; 0: there is none
 
 
 def claim(
@@ -56,13 +61,16 @@ def claim(
         values = read_properties(disk, meta)
         if not values.get("version", "1").isdigit():
             raise ValueError("its version is no number")
+        journal_id = int(values.get(_JOURNAL_ID, "0"))
+        if not 0 <= journal_id < 1 << 64:
+            raise ValueError(f"its {_JOURNAL_ID} is out of range")
     except ValueError as error:
         raise StartError(
             f"{meta} cannot be read ({error}): restore it, or start with an empty data directory"
         ) from error
-    if values.get("version", "1") not in ("0", "1"):
+    if values.get("version", "1") not in ("0", "1", JOURNAL_META_VERSION):
         raise StartError(
-            f"{meta} has version {values['version']}, 1 is known: start the version that wrote it. "
+            f"{meta} has version {values['version']}, 1 and 2 are known: start the version that wrote it. "
             "If the file is damaged, restore it, or start with an empty data directory"
         )
     found_node = values.get("node.id", values.get("broker.id", str(node_id)))
@@ -85,6 +93,7 @@ def claim(
         found_cluster or new_cluster_id(),
         node_id,
         directory_id or new_uuid(random),
+        journal_id,
     )
     if directory_id is None or not found_cluster:
         write_identity(disk, path, identity, fsync=fsync)
@@ -99,10 +108,11 @@ def _is_unused(disk: Disk, path: str, values: dict[str, str]) -> bool:
 def write_identity(disk: Disk, path: str, identity: Identity, *, fsync: bool) -> None:
     """Replace the identity of the directory `path`."""
     values = {
-        "version": "1",
+        "version": JOURNAL_META_VERSION if identity.journal_id else "1",
         "cluster.id": identity.cluster_id,
         "node.id": str(identity.node_id),
         "directory.id": uuid_text(identity.directory_id),
+        _JOURNAL_ID: str(identity.journal_id or ""),
     }
     known = {name: value for name, value in values.items() if value}
     write_properties(disk, f"{path}/{META_FILE}", known, fsync=fsync)

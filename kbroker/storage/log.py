@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from kbroker.storage.derived.epochs import EpochCache
     from kbroker.storage.derived.producers import ProducerStates
     from kbroker.storage.derived.transactions import Transactions
+    from kbroker.storage.journal.journal import NewGroup
     from kbroker.storage.recovery import RecoveredLog
     from kbroker.storage.write_threads import Write
 
@@ -444,7 +445,8 @@ class PartitionLog:
             if write.error is not None:
                 raise _as_os_error(write.error)
         if unwritten.queued:
-            self.unsynced.add_written(segment, unwritten.write(segment.file, self.end))
+            batches = unwritten.batches
+            self.unsynced.add_written(segment, batches, unwritten.write(segment.file, self.end))
             self.derived.mark_written()
 
     def thread_wrote(self, write: Write, result: None, error: BaseException | None) -> None:
@@ -457,7 +459,7 @@ class PartitionLog:
     def _end_write(self, write: Write) -> None:
         self._unwritten.end_write(write)
         if write.succeeded:
-            self.unsynced.add_written(self.segments[-1], write.size)
+            self.unsynced.add_written(self.segments[-1], write.batches, write.size)
             self.derived.write_ended()
             self._unwritten.ask_for_write(self)
 
@@ -504,6 +506,7 @@ class PartitionLog:
     def _take_back(self, error: OSError | scan.Damaged) -> KafkaError:
         """Take back the batches that are not in the file, after a failed write. Returns the error for the client."""
         written = self._drop_unwritten()
+        self.unsynced.skip_journal()  # a part of the failed write may be on the disk until the segment is synced
         segment = self._active
         if segment is not None and segment.size != segment.file.size:
             try:
@@ -530,6 +533,20 @@ class PartitionLog:
     def unflushed_bytes(self) -> int:
         """Bytes that were written since the last flush began."""
         return self.unsynced.size
+
+    @property
+    def journal_bytes(self) -> int:
+        """Bytes of the next flush, if the journal can do it; else 0."""
+        return self.unsynced.journal_bytes
+
+    def skip_journal(self) -> None:
+        """Have the next flush sync the log's own files."""
+        self.unsynced.skip_journal()
+
+    def flush_joins(self, group: NewGroup) -> None:
+        """Begin a flush by the journal: add all that is written now to a group."""
+        self._flushing = self._unwritten.written
+        self.unsynced.begin_in(group, self, self._flushing)
 
     def flush_begins(self) -> list[Callable[[], object]]:
         """Begin a flush: return the calls that sync, in a thread, all that is written now."""
@@ -585,6 +602,7 @@ class PartitionLog:
         """Set the log's end after records were taken out. A flush in progress raises `flushed` no further than that."""
         self.truncations += 1
         self.unsynced.files_went()
+        self.unsynced.skip_journal()
         self.end = end
         self._unwritten.go_on_at(end)
         self.flushed = min(self.flushed, end)
@@ -646,8 +664,9 @@ class PartitionLog:
         self.derived.truncate_to(end, producers)
 
     def _lower_checkpoints(self, offset: int) -> None:
-        """Make recovery look at the log from `offset` on, before anything is taken out there. KafkaError."""
+        """Make recovery look at the log from `offset` on, and replay nothing, before records are taken out. KafkaError."""
         try:
+            self.context.journal.leave(self.topic_id, self.tp.partition)
             self.context.checkpoints.lower(self.tp, offset)
         except OSError as error:
             raise self.write_failed(error) from error
@@ -782,6 +801,13 @@ class PartitionLog:
         from kbroker.storage.compaction.install import Installation
 
         assert self.installation is None, f"{self.tp}: one installation at a time"
+        try:
+            # A checkpoint has retired what the cleaner reads, so the loop does not wait here.
+            last = cleaned.replaced[-1][0]
+            after = next((each.base for each in self.segments if each.base > last), None)
+            self.context.journal.leave(self.topic_id, self.tp.partition, below=after)
+        except OSError:
+            return done(False)
         self.installation = Installation(self, self._folder, self._segments, cleaned, truncations, done)
         if not self.installation.begin():
             self.installation = None
@@ -823,6 +849,9 @@ class PartitionLog:
             point = max(self.start, self.segments[-1].base) if self.segments else self.start
         else:  # indexes of a segment that was closed since the last flush: below the point they are trusted
             files += self.unsynced.others()
+            journalled = self.context.journal.first_offset(self.topic_id, self.tp.partition)
+            if journalled is not None:  # rule 2 of the journal: the point vouches for synced segments only
+                point = min(point, journalled)
         if segment is not None:
             files += segment.save()
             if point == self.end == self._point():

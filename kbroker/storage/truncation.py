@@ -1,6 +1,7 @@
 """`Truncation`: cuts a follower's log while the loop serves others. After a failover thousands may run at once.
 
-What must be on the disk before the cut is synced by threads, with one checkpoint for all logs. None of it changes a
+What must be on the disk before the cut is synced by threads, with one retirement of the journal and one checkpoint
+for all logs. None of it changes a
 record, so a truncation can be cancelled until the cut itself, which is one step. The next flush syncs the cut.
 """
 
@@ -40,7 +41,19 @@ class Truncation:
         self._cancelled = False
 
     def begin(self) -> None:
-        """Lower the recovery point."""
+        """Have the log's entries in the journal retired, then lower the recovery point."""
+        log = self._log
+        log.skip_journal()
+        if log.context.journal.first_offset(log.topic_id, log.tp.partition) is None:
+            self._left_journal(None)
+        else:
+            log.context.journal.retire(self._left_journal)
+
+    def _left_journal(self, error: BaseException | None) -> None:
+        if self._cancelled:
+            return
+        if error is not None:
+            return self._done(error)
         log = self._log
         point = min(self._offset, log.saved_start) if self._restart else self._offset
         log.context.checkpoints.lower_in_background(log.tp, point, self._point_lowered)

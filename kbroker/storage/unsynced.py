@@ -1,6 +1,7 @@
 """Files and folder names of one log that are written and not yet on the disk for good.
 
-The next flush syncs them. Threads get the returned calls; everything else runs on the event loop.
+The next flush syncs them, or gives copies of a few small batches to the journal.
+Threads get the returned calls; everything else runs on the event loop.
 """
 
 from __future__ import annotations
@@ -9,15 +10,21 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kbroker.storage.flusher import LARGE_BYTES_MIN
 from kbroker.storage.segment import DELETED
 
 if TYPE_CHECKING:
     from kbroker.seams import File
     from kbroker.storage.context import LogContext
+    from kbroker.storage.journal.journal import NewGroup
+    from kbroker.storage.journal.segment_syncs import JournalledLog
     from kbroker.storage.segment import Segment
 
 # Without fsync the write-back learns of written bytes in steps of this size, so that a small write costs no call.
 WRITE_BACK_STEP_BYTES: Final = 64 << 10
+
+# A larger batch is written once: its flush syncs the segment, not the journal.
+JOURNALLED_BATCH_BYTES_MAX: Final = 32 << 10
 
 # States of a truncation that a flush is to sync.
 _NO_CUT: Final = 0
@@ -37,11 +44,15 @@ class Unsynced:
 
     __slots__ = (
         "_context",
+        "_copies",
+        "_copying",
         "_cut",
         "_folder_new",
         "_in_flight",
         "_others",
+        "_position",
         "_segments",
+        "_synced_once",
         "files_removed",
         "names_new",
         "size",
@@ -58,6 +69,11 @@ class Unsynced:
         self._folder_new = False  # the folder's own name is not synced
         self.files_removed = False  # since the flush in progress began, by the log itself
         self._cut = _NO_CUT
+        self._copies: list[bytes] | None = None  # of the batches that were written since the last flush began
+        self._copying = False  # the copies are all of these batches
+        self._position = 0  # of the first copy in its segment
+        # Rule 1 of the journal. What an earlier run has left may be in the page cache only, even after a clean stop.
+        self._synced_once = False
 
     @property
     def has_cut(self) -> bool:
@@ -69,15 +85,44 @@ class Unsynced:
         """Whether a flush is in progress."""
         return self._in_flight is not None
 
+    @property
+    def journal_bytes(self) -> int:
+        """Bytes of the batches, if the journal can do the next flush; else 0."""
+        if self._copies is None or self.names_new or self._others or self._cut:
+            return 0
+        return self.size
+
     # -- what was written
 
-    def add_written(self, segment: Segment, size: int) -> None:
-        """Take note that `size` bytes were written to the segment's `.log`."""
+    def add_written(self, segment: Segment, batches: list[bytes | memoryview], size: int) -> None:
+        """Take note that `batches`, of `size` bytes together, were written to the end of the segment's `.log`."""
         self.add_segment(segment)
         self.size += size
-        if self.size >= WRITE_BACK_STEP_BYTES and not self._context.fsync:
+        if self._copying:
+            self._copy(segment, batches, size)
+        elif self.size >= WRITE_BACK_STEP_BYTES and not self._context.fsync:
             self._context.write_back.add(segment.file.path, self.size)
             self.size = 0
+
+    def _copy(self, segment: Segment, batches: list[bytes | memoryview], size: int) -> None:
+        if (
+            self.size >= LARGE_BYTES_MIN
+            or self.names_new
+            or (size > JOURNALLED_BATCH_BYTES_MAX and max(map(len, batches)) > JOURNALLED_BATCH_BYTES_MAX)
+            or not self._context.flusher.takes_copies(size)
+        ):
+            self.skip_journal()
+            return
+        copies = self._copies
+        if copies is None:
+            copies = self._copies = []
+            self._position = segment.file.size - size
+        for batch in batches:
+            copies.append(batch if isinstance(batch, bytes) else bytes(batch))
+
+    def skip_journal(self) -> None:
+        """Have the next flush sync the segments themselves."""
+        self._copying, self._copies = False, None
 
     def add_segment(self, segment: Segment) -> None:
         """Sync the segment's `.log` with the next flush."""
@@ -119,6 +164,8 @@ class Unsynced:
     def forget(self, segments: Sequence[Segment]) -> None:
         """Sync these segments no more: they were removed."""
         gone = set(segments)
+        if gone.intersection(self._segments or ()):
+            self.skip_journal()
         self._segments = [each for each in self._segments or () if each not in gone] or None
         self.files_removed = True
 
@@ -128,6 +175,7 @@ class Unsynced:
 
     def forget_all_segments(self) -> None:
         """Sync no segment: an fsync failed."""
+        self.skip_journal()
         self._segments = None
 
     # -- a flush
@@ -135,7 +183,8 @@ class Unsynced:
     def begin(self, folder: str) -> list[Callable[[], object]]:
         """Begin a flush: return the calls for a thread. Their order matters."""
         files = [segment.file for segment in self._segments or ()]
-        self._segments = None
+        self._segments = self._copies = None
+        self._copying = self._synced_once = self._synced_once or bool(files)
         steps: list[Callable[[], object]] = [file.sync for file in files]
         for file in self.take_others():
             files.append(file)
@@ -146,6 +195,18 @@ class Unsynced:
         self.size = 0
         self.files_removed = False
         return steps + self.take_names(folder)
+
+    def begin_in(self, group: NewGroup, log: JournalledLog, end: int) -> None:
+        """Begin a flush by the journal: add the copies, which end before offset `end`, to a group."""
+        segments, copies = self._segments, self._copies
+        assert segments is not None
+        assert copies is not None
+        (segment,) = segments  # a roll makes a new name, which the journal cannot sync
+        group.add(log, segment, self._position, end, copies, self.size)
+        self._in_flight = [segment.file]
+        self._segments = self._copies = None
+        self.size = 0
+        self.files_removed = False
 
     def end(self) -> None:
         """End the flush: what it synced is on the disk, or lost."""
@@ -178,6 +239,7 @@ class Unsynced:
 
     def take(self) -> list[File]:
         """Take all files."""
+        self.skip_journal()
         files = [segment.file for segment in self._segments or ()]
         self._segments = None
         return files + self.take_others()

@@ -74,6 +74,11 @@ class UnwrittenBatches:
         """Whether a batch waits whose write has not begun."""
         return bool(self._batches)
 
+    @property
+    def batches(self) -> list[bytes | memoryview]:
+        """The batches whose write has not begun, to be read only."""
+        return self._batches
+
     def is_full(self, size: int) -> bool:
         """Return whether a batch of `size` bytes should wait for earlier writes, of this log or of all."""
         if self._draining or self._size >= QUEUED_BYTES_MAX:

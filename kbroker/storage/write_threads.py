@@ -6,6 +6,7 @@ from collections.abc import Callable
 from threading import Lock
 
 from kbroker.seams import Clock, File, Threads
+from kbroker.storage.flusher import LARGE_BYTES_MIN
 
 # Threads for large writes. More would take cores from the loop; with one, a single slow log would hold up all.
 WRITE_THREADS_MAX = 2
@@ -18,13 +19,26 @@ BACKLOG_BYTES_MAX = 64 << 20
 class Write:
     """One append to a file. A thread does it, unless the loop needs it first or cancels it."""
 
-    __slots__ = ("_clock", "_file", "_lock", "_parts", "end", "error", "seconds", "size", "succeeded")
+    __slots__ = (
+        "_clock",
+        "_file",
+        "_lock",
+        "_parts",
+        "batches",
+        "end",
+        "error",
+        "seconds",
+        "size",
+        "succeeded",
+    )
 
     def __init__(
         self, file: File, parts: list[bytes | memoryview], *, size: int, end: int, clock: Clock
     ) -> None:
         self._file = file
         self._parts = parts  # empty once the write is over or cancelled
+        # For the journal. Larger writes let go of their buffers as soon as they are over.
+        self.batches = parts if size < LARGE_BYTES_MIN else []
         self._clock = clock
         self._lock = Lock()
         self.size = size

@@ -89,6 +89,7 @@ def test_each_produce_is_counted_once_with_its_bytes_and_records(client, port, a
     assert 0 == found["partition_log_start_offset", "0", "orders"]
     assert 6 == found["partition_log_end_offset", "0", "orders"]
     assert found["fsync_duration_seconds_count",] > 0
+    assert found["partition_syncs_total",] > 0
 
 
 def test_a_repeated_batch_of_an_idempotent_producer_is_not_counted_as_appended(client, port):

@@ -12,12 +12,15 @@ import pytest
 from kbroker.children.spawning import start_command
 from kbroker.testing import Cluster
 from tests.faults.clusters import eventually, in_role, partition_of
+from tests.released import archives
 from tests.released.against import source_of
+from tests.released.served import Served
 from tests.support.broker_certificates import BrokerCertificates
 
 # The first version that forms a cluster. Its topics have one replica.
 FIRST_CLUSTER = "7894063"
 FIRST_REPLICATED = "062f96f"
+FIRST_RELEASE = "12eea7e"
 LAST_RELEASE = "c7b9579"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
     LAST_RELEASE,
@@ -75,6 +78,21 @@ def test_a_rolling_upgrade_shows_no_error_and_ends_with_replicas(new_cluster, lo
     new = load_on(cluster, producers=["librdkafka"])
     cluster.kill(*in_role(cluster, "leader"))
     assert new.check() > 0
+
+
+@pytest.mark.parametrize("commit", [FIRST_RELEASE, LAST_RELEASE])
+def test_an_earlier_release_refuses_a_directory_with_a_journal(tmp_path, commit):
+    data, _ = archives.unpack("5/journal/power-cut", tmp_path)
+    try:
+        earlier = Served(data, PYTHONPATH=str(source_of(commit)))
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip(f"needs git and the commit {commit}: git fetch --unshallow")
+
+    with (
+        pytest.raises(AssertionError, match="has version 2, 1 is known: start the version that wrote it"),
+        earlier,
+    ):
+        pass
 
 
 def test_a_running_cluster_turns_security_on(new_cluster, load_on, tmp_path):

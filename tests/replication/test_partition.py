@@ -74,6 +74,7 @@ def test_without_fsync_written_records_are_committed():
 
 
 def test_records_appended_during_a_flush_wait_for_the_next_one(stand):
+    stand.broker.make_journal()
     stand.send("first")
     stand.turn()
     stand.send("second")

@@ -20,7 +20,11 @@ T = TypeVar("T")
 
 CLIENTS_IP = "127.0.2.1"
 WAIT_SECONDS = 60.0
-OPTIONS = {"offsets.topic.num.partitions": "3", "group.initial.rebalance.delay.ms": "0"}
+OPTIONS = {
+    "offsets.topic.num.partitions": "3",
+    "group.initial.rebalance.delay.ms": "0",
+    "kbroker.journal.bytes": str(128 << 10),
+}
 
 
 class SimCluster:

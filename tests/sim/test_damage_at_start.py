@@ -47,6 +47,7 @@ def leave_empty_segment(broker):
 
 def crash(*brokers):
     for broker in brokers:
+        broker.node.directory.journal.retire_now()  # or the replay would mend the damage
         broker.kill()
 
 

@@ -513,6 +513,7 @@ def test_after_a_failed_fsync_the_next_start_writes_the_tail_again(disk: MemoryD
 def test_an_fsync_does_not_cover_records_appended_after_a_truncation_during_it(
     broker: Broker, log: PartitionLog
 ) -> None:
+    broker.make_journal()
     log.append(next_one(log, b"x", b"y"), 1)
     broker.turn.run()
     assert 1 == len(broker.threads.waiting)

@@ -1,4 +1,4 @@
-"""The flusher hands logs to threads: small flushes first, and few large ones at once."""
+"""The flusher hands logs that sync their own files to threads: small flushes first, and few large ones at once."""
 
 from __future__ import annotations
 
@@ -6,13 +6,15 @@ import pytest
 
 from kbroker.storage.flusher import FLUSH_THREADS_MAX, Flusher
 from kbroker.turn import Turn
-from tests.support.storage import ManualClock, ManualThreads
+from tests.support.memory_disk import MemoryDisk
+from tests.support.storage import Broker, ManualClock, ManualThreads
 
 
 class Log:
     """A log that counts what the flusher does with it."""
 
     deleted = False
+    journal_bytes = 0
 
     def __init__(self, unflushed_bytes: int = 100) -> None:
         self.unflushed_bytes = unflushed_bytes
@@ -20,6 +22,9 @@ class Log:
         self.failures: list[BaseException] = []
         self.stopped: list[BaseException] = []
         self.error: BaseException | None = None
+
+    def skip_journal(self) -> None:
+        pass
 
     def flush_begins(self):
         self.begun += 1
@@ -61,8 +66,9 @@ class House:
         self.threads = ManualThreads()
         self.errors: list[BaseException] = []
         self.clock = ManualClock()
+        journal = Broker(MemoryDisk()).directory.journal
         self.flusher = Flusher(
-            self.turn, self.threads, self.clock, self.errors.append, lambda call, error: False
+            self.turn, self.threads, self.clock, journal, self.errors.append, lambda call, error: False
         )
 
     def flush(self, logs: list[Log]) -> int:

@@ -86,7 +86,13 @@ class Broker:
     """A log directory with its turn, clock and threads, driven by hand."""
 
     def __init__(
-        self, disk: Disk, path: str = "/data", *, fsync: bool = True, clock: ManualClock | None = None
+        self,
+        disk: Disk,
+        path: str = "/data",
+        *,
+        fsync: bool = True,
+        clock: ManualClock | None = None,
+        **options: Any,
     ) -> None:
         self.disk = disk
         self.turn = Turn()
@@ -100,7 +106,13 @@ class Broker:
             threads=self.threads,
             random=random.Random(1),
             fsync=fsync,
+            **options,
         )
+
+    def make_journal(self) -> None:
+        """Have the journal's files made, as the first flush that could use them does."""
+        self.directory.journal.is_ready()
+        self.settle()
 
     def settle(self) -> None:
         """Run turns and threads until nothing is left."""

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from struct import Struct
 
+from kbroker.storage.journal import format
 from tests.sim.broker import DATA_DIR, SimBroker
+from tests.sim.world.disk import SimDisk
 
 # Base offset, length of the rest, leader epoch, and last offset delta of a record batch.
 BATCH_HEAD = Struct(">qii7xi")
@@ -28,6 +31,19 @@ def segment_files(broker: SimBroker, tp: tuple[str, int]) -> list[bytes]:
     folder = f"{DATA_DIR}/{tp[0]}-{tp[1]}"
     names = broker.disk.list(folder) if broker.disk.exists(folder) else ()
     return [broker.disk.read(f"{folder}/{name}") for name in names if name.endswith(".log")]
+
+
+def synced_entries(disk: SimDisk) -> bytes:
+    """Return the live entries that a power cut would leave in the journal."""
+    files = disk.synced_files(DATA_DIR)
+    return _live_entries(tuple((name, files[name]) for name in format.FILES if name in files))
+
+
+@lru_cache(maxsize=32)
+def _live_entries(files: tuple[tuple[str, bytes], ...]) -> bytes:
+    header = next(filter(None, (format.decode_header(data) for _, data in files)), None)
+    groups = {} if header is None else format.decode(dict(files), header.journal_id).groups
+    return b"".join(group.entries for each in groups.values() for group in each)
 
 
 def batch_positions(data: bytes) -> list[int]:

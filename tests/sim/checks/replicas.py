@@ -9,7 +9,14 @@ from kbroker.errors import ProtocolError
 from kbroker.protocol.records import Record, RecordBatch
 from kbroker.replication.partition import Partition
 from tests.sim.broker import DATA_DIR, SimBroker
-from tests.sim.checks.files import BATCH_HEAD, batches_in, has_damaged_segment, partition_of, segment_files
+from tests.sim.checks.files import (
+    BATCH_HEAD,
+    batches_in,
+    has_damaged_segment,
+    partition_of,
+    segment_files,
+    synced_entries,
+)
 from tests.sim.checks.history import History
 from tests.sim.client import records_in
 from tests.sim.cluster import SimCluster
@@ -141,7 +148,7 @@ class ReplicaCheck:
             or any(
                 batch in data
                 for disk in (each.disk, *each.lost_disks)
-                for data in disk.synced_files(folder).values()
+                for data in (*disk.synced_files(folder).values(), synced_entries(disk))
             )
         ]
         self._history_of(partition).require(

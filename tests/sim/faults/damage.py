@@ -8,14 +8,17 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
+from kbroker.storage.journal.format import BLOCK_BYTES
 from tests.sim.checks.cluster_log import JOURNAL_PATH, synced_journal
 from tests.sim.checks.files import batch_positions, partition_of
 from tests.sim.faults.strike import Strike
 
 SEGMENT = "*.log"
+FLUSH_JOURNAL = "flush-journal.*"
 # Files are chosen by their kind, so a new kind is damaged without a change here. Each of these must be hit.
 FILE_WEIGHTS = {
     SEGMENT: 12,
+    FLUSH_JOURNAL: 6,
     JOURNAL_PATH: 3,
     "log-start-offset-checkpoint": 2,
     "leader-epoch-checkpoint": 2,
@@ -81,7 +84,9 @@ def set_back(strike: Strike, file: Target) -> Callable[[], None] | None:
 def kind_of(name: str) -> str:
     """Return a file's name without its partition, offset and id."""
     return re.sub(
-        r"[0-9a-f]{20,}(-\d+)?|(?<=synced\.).*", "*", name.partition("/")[2] if partition_of(name) else name
+        r"[0-9a-f]{20,}(-\d+)?|(?<=synced\.).*|(?<=flush-journal\.).*",
+        "*",
+        name.partition("/")[2] if partition_of(name) else name,
     )
 
 
@@ -156,6 +161,8 @@ def _hit(strike: Strike, damage: Damage, older: dict[str, bytes]) -> str | None:
     (kind,) = random.choices(list(by_kind), [FILE_WEIGHTS.get(each, 1) for each in by_kind])
     name, do = random.choice(by_kind[kind])
     repairs.note_damage(victim, name)
+    if kind == FLUSH_JOURNAL:
+        repairs.note_loss(victim)
     do()
     return name
 
@@ -166,6 +173,10 @@ def _position(strike: Strike, file: Target) -> int:
     choices = [random.randrange(size), random.randrange(max(0, size - 80), size)]
     if kind_of(file.name) == SEGMENT and (positions := batch_positions(file.data)):
         choices.append(random.choice(positions) + random.randrange(BYTES_OUTSIDE_CRC))
+    if kind_of(file.name) == FLUSH_JOURNAL:  # most of it is padding
+        choices += [
+            min(size - 1, random.randrange(size) // BLOCK_BYTES * BLOCK_BYTES + random.randrange(100))
+        ] * 3
     return random.choice(choices)
 
 
@@ -175,6 +186,9 @@ def _is_covered(strike: Strike, name: str, damage: Damage) -> bool:
         return False  # never read again
     if name == JOURNAL_PATH:
         return damage in (flip_bit, remove) or _other_voters_are_current(strike)
+    if kind_of(name) == FLUSH_JOURNAL:
+        views = [view for _, _, view in strike.stage.states.state.partitions() if len(view.replicas) > 1]
+        return all(tuple(view.isr) != (strike.victim.id,) for view in views)
     if (tp := partition_of(name)) and kind_of(name) in (SEGMENT, "partition.metadata"):
         topic = strike.stage.states.state.topics.get(tp[0])
         return topic is not None and bool(set(topic.partitions[tp[1]].isr) - {strike.victim.id})

@@ -125,6 +125,7 @@ def run_seed(
     size, voters = random.choice(SHAPES)
     stays = random.random() < staying_share and size == 3 and any(kind in STAYING for kind in kinds)
     options = OPTIONS | {"kbroker.replica.absence.max.ms": random.choice(("500", "86400000"))}
+    options["kbroker.journal.bytes"] = str(random.choice((24, 64, 256)) << 10)
     if stays:
         options["broker.session.timeout.ms"] = f"{SESSION_SECONDS * 1000:.0f}"
     failure = details = None

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from kbroker.storage.flusher import FLUSH_THREADS_MAX
 from tests.sim.world.scheduler import Process
 
 COMMON_THREADS_MAX = 6
@@ -57,6 +58,9 @@ class SimThreads:
     def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> SimThreads:
         if name not in self.pools:
             self.pools[name] = SimThreads(self._process, self._delay, threads_max, self.pools)
+            if name == "journal-sync":  # one pair of gates holds up the flushes of both kinds
+                own = self.pools[name]
+                own.work, own.results = (shared := self.pool("sync", FLUSH_THREADS_MAX)).work, shared.results
         return self.pools[name]
 
     def run(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:

@@ -1,0 +1,8 @@
+"""The journal of a log directory: one sync makes the small writes of all its logs durable. Nobody reads records from it.
+
+- `format`: headers, groups and entries as bytes; `files`: the two files, as threads use them
+- `journal`: what is live, and where the next group goes; `segment_syncs` sync the segments whose entries become void
+- `replay` writes live entries into their segments at a start
+
+Comments name the rules of docs/decisions/0030-one-journal-for-small-writes.md by number.
+"""

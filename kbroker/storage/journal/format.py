@@ -1,0 +1,133 @@
+"""The bytes of a journal file. Pure.
+
+The first block has the header. Groups follow, each in blocks of its own, so that a torn write harms no earlier group.
+A group has entries, and an entry has batches with their place in a segment. A file is written over again and again:
+old groups stay in it, and the header's sequence number says which are void.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from struct import Struct
+from typing import Final
+
+from kbroker.protocol.crc import crc32c
+
+FILES: Final = ("flush-journal.0", "flush-journal.1")
+VERSION: Final = 1
+BLOCK_BYTES: Final = 4096
+
+_MAGIC: Final = b"kbjournl"
+_CRC: Final = Struct(">I")  # of all that follows it in a header or a group
+_HEADER: Final = Struct(">8sBQQ")  # magic, version, journal id, first live sequence number
+_GROUP: Final = Struct(">QQI")  # journal id, sequence number, bytes of the entries
+ENTRY: Final = Struct(
+    ">16siqIqI"
+)  # topic id, partition, segment's base, position, end offset, bytes of the batches
+HEADER_BYTES: Final = _CRC.size + _HEADER.size
+GROUP_HEAD_BYTES: Final = _CRC.size + _GROUP.size
+ENTRY_HEAD_BYTES: Final = ENTRY.size
+
+
+@dataclass(frozen=True, slots=True)
+class Header:
+    """The start of a file."""
+
+    journal_id: int  # random, and in every group: no client knows it, so no record passes for a group
+    first: int  # groups with a lower sequence number are void, in both files
+    version: int = VERSION
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """The entries that one sync has made durable."""
+
+    sequence: int
+    position: int
+    entries: memoryview
+
+
+# Topic id, partition, the segment's base offset, the position in it, the offset behind the batches, and the batches.
+Entry = tuple[bytes, int, int, int, int, memoryview]
+
+
+def whole_blocks(size: int) -> int:
+    """Round a number of bytes up to whole blocks."""
+    return -(-size // BLOCK_BYTES) * BLOCK_BYTES
+
+
+def encode_header(header: Header) -> bytes:
+    """Return the first block of a file."""
+    fields = _HEADER.pack(_MAGIC, header.version, header.journal_id, header.first)
+    return (_CRC.pack(crc32c(fields)) + fields).ljust(BLOCK_BYTES, b"\0")
+
+
+def decode_header(data: bytes) -> Header | None:
+    """Return the header of a file; None if it is torn or damaged."""
+    fields = data[_CRC.size : HEADER_BYTES]
+    if len(fields) < _HEADER.size or _CRC.unpack_from(data)[0] != crc32c(fields):
+        return None
+    magic, version, journal_id, first = _HEADER.unpack(fields)
+    return Header(journal_id, first, version) if magic == _MAGIC else None
+
+
+def encode_group(journal_id: int, sequence: int, parts: Sequence[bytes], size: int) -> list[bytes]:
+    """Return the blocks of a group, in pieces. `parts` are its entries, `size` bytes together."""
+    body = b"".join([_GROUP.pack(journal_id, sequence, size), *parts])
+    used = GROUP_HEAD_BYTES + size
+    return [_CRC.pack(crc32c(body)), body, bytes(whole_blocks(used) - used)]
+
+
+def groups_in(data: bytes, journal_id: int, first: int) -> Iterator[Group]:
+    """Yield a file's whole groups from sequence number `first` on. Every block is tried, so damage hides no later one."""
+    view, at = memoryview(data), BLOCK_BYTES
+    while at + GROUP_HEAD_BYTES <= len(data):
+        found_id, sequence, size = _GROUP.unpack_from(data, at + _CRC.size)
+        end = at + GROUP_HEAD_BYTES + size
+        wanted = found_id == journal_id and sequence >= first and end <= len(data)
+        if wanted and _CRC.unpack_from(data, at)[0] == crc32c(view[at + _CRC.size : end]):
+            yield Group(sequence, at, view[at + GROUP_HEAD_BYTES : end])
+            at = whole_blocks(end)
+        else:
+            at += BLOCK_BYTES
+
+
+def entries_in(group: Group) -> Iterator[Entry]:
+    """Yield the entries of a whole group."""
+    view, at = group.entries, 0
+    while at + ENTRY_HEAD_BYTES <= len(view):
+        topic_id, partition, base, position, end, size = ENTRY.unpack_from(view, at)
+        at += ENTRY_HEAD_BYTES + size
+        yield topic_id, partition, base, position, end, view[at - size : at]
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """The contents of both files of a journal."""
+
+    journal_id: int
+    groups: dict[str, list[Group]]  # the live ones, by file name
+    next_sequence: int  # above that of every group in the files
+    damage: list[str]  # why acknowledged entries may be missing
+
+
+def decode(files: dict[str, bytes], journal_id: int) -> Contents:
+    """Find the live groups of the journal `journal_id` in the files that exist, by name. ValueError: a newer version."""
+    damage = [f"{name} is missing" for name in FILES if name not in files]
+    headers = [header for data in files.values() if (header := decode_header(data)) is not None]
+    for header in headers:
+        if header.version != VERSION:
+            raise ValueError(f"has version {header.version}, {VERSION} is known")
+    # The headers are written one after the other, so a power cut tears one at most.
+    firsts = [header.first for header in headers if header.journal_id == journal_id]
+    first = max(firsts, default=0)
+    groups = {name: list(groups_in(data, journal_id, first)) for name, data in files.items()}
+    sequences = {group.sequence for each in groups.values() for group in each}
+    next_sequence = max(sequences, default=first) + 1
+    if not firsts:  # void groups cannot be told from live ones
+        return Contents(journal_id, {}, next_sequence, [*damage, "no file has its header"])
+    # Rule 7: a group is written after the one before it is synced, so only the last one can be torn.
+    if sequences and (bad := next_sequence - first - len(sequences)):
+        damage.append(f"{bad} of its {next_sequence - first} groups of entries cannot be read")
+    return Contents(journal_id, groups, next_sequence, damage)

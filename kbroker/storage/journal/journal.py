@@ -1,0 +1,379 @@
+"""`Journal`: the live entries of a log directory's journal, and the place of the next group. Runs on the loop.
+
+Groups go to one of two files. When that one is full they go to the other, and the first is *retired*: threads sync the
+segments that its entries stand in for, and then make the entries void. Knows files as `JournalFiles`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+from uuid import UUID
+
+from kbroker.observe import logs
+from kbroker.seams import NotOpened
+from kbroker.storage.failures import passes
+from kbroker.storage.journal.files import JournalFiles, NotWritten
+from kbroker.storage.journal.format import (
+    BLOCK_BYTES,
+    ENTRY,
+    ENTRY_HEAD_BYTES,
+    GROUP_HEAD_BYTES,
+    whole_blocks,
+)
+from kbroker.storage.journal.segment_syncs import JournalledLog, SegmentSyncs, sync_now
+
+if TYPE_CHECKING:
+    from kbroker.seams import Disk, Random, Threads
+    from kbroker.storage.health import DirectoryHealth
+    from kbroker.storage.segment import Segment
+
+logger = logs.get_logger("storage")
+
+# Both files together (kbroker.journal.bytes). Each time that one is full, every busy log costs one sync.
+JOURNAL_BYTES: Final = 32 << 20
+
+Done = Callable[[BaseException | None], None]
+
+_ABSENT: Final = 0  # the first flush that could use the files has them made
+_READY: Final = 1
+_PAUSED: Final = 2  # while the files are made, or until the next checkpoint: logs sync their own files
+
+
+class _Generation:
+    """The live groups of one file."""
+
+    __slots__ = ("end", "number", "offsets", "places", "segments")
+
+    def __init__(self, number: int) -> None:
+        self.number = number  # of the file
+        self.end = BLOCK_BYTES  # the position of the next group
+        self.segments: dict[Segment, JournalledLog] = {}
+        self.places: dict[Segment, tuple[bytes, int]] = {}  # topic id and partition, as entries name them
+        self.offsets: dict[
+            tuple[UUID, int], int
+        ] = {}  # by topic id and partition: where a log's entries begin
+
+
+class NewGroup:
+    """Collects the entries that one sync is to make durable."""
+
+    __slots__ = ("_generation", "parts", "room", "size")
+
+    def __init__(self, generation: _Generation, room: int) -> None:
+        self._generation = generation
+        self.room = room  # bytes for the batches of the next entry
+        self.parts: list[bytes] = []
+        self.size = 0
+
+    def add(
+        self, log: JournalledLog, segment: Segment, position: int, end: int, batches: list[bytes], size: int
+    ) -> None:
+        """Add `size` bytes of batches, which lie at `position` of a segment and end before offset `end`.
+
+        All that the log has before `position` is durable (rule 1).
+        """
+        generation = self._generation
+        place = generation.places.get(segment)
+        if place is None:
+            generation.segments[segment] = log
+            generation.offsets.setdefault((log.topic_id, log.tp.partition), log.flushed)
+            place = generation.places[segment] = (log.topic_id.bytes, log.tp.partition)
+        self.parts.append(ENTRY.pack(place[0], place[1], segment.base, position, end, size))
+        self.parts += batches
+        self.size += ENTRY_HEAD_BYTES + size
+        self.room -= ENTRY_HEAD_BYTES + size
+
+
+class Journal:
+    """The journal of one log directory. Its files exist from the first use until a clean stop."""
+
+    def __init__(
+        self,
+        path: str,
+        *,
+        disk: Disk,
+        threads: Threads,
+        random: Random,
+        health: DirectoryHealth,
+        size_bytes: int,
+        mark: Callable[[int], None],
+    ) -> None:
+        self._path = path
+        self._disk = disk
+        self._threads = threads
+        self._random = random
+        self._health = health
+        self._mark = mark  # writes the journal's id into meta.properties, durably; 0: there is no journal
+        self._file_bytes = size_bytes // 2 // BLOCK_BYTES * BLOCK_BYTES
+        self._files: JournalFiles | None = None
+        self._state = _ABSENT
+        self._made = False  # the files and the mark are durable
+        self._making = False
+        self._sequence = 1  # of the next group
+        self._first = 1  # the groups before are void
+        self._erased_to = 1  # the groups before are not in the files any more
+        self._active = _Generation(0)
+        self._retiring: _Generation | None = None
+        self._retiring_to = 0  # the sequence number behind its groups
+        # each waits for the groups before a sequence number to be void, or erased too
+        self._waiters: list[tuple[int, bool, Done]] = []
+        self.groups = 0  # synced since the start
+
+    @property
+    def idle(self) -> bool:
+        """Whether no thread makes the files or retires one."""
+        return not self._making and self._retiring is None
+
+    @property
+    def live_bytes(self) -> int:
+        """Bytes that a start would have to replay."""
+        retiring = self._retiring
+        return self._active.end - BLOCK_BYTES + (0 if retiring is None else retiring.end - BLOCK_BYTES)
+
+    @property
+    def paths(self) -> list[str]:
+        """The files, if the journal has any."""
+        return self._files.paths if self._made and self._files is not None else []
+
+    def first_offset(self, topic_id: UUID, partition: int) -> int | None:
+        """Return the offset from which a log has live entries; None if it has none."""
+        key, retiring = (topic_id, partition), self._retiring
+        if retiring is not None and key in retiring.offsets:
+            return retiring.offsets[key]
+        return self._active.offsets.get(key)
+
+    # -- making and removing the files
+
+    def is_ready(self) -> bool:
+        """Tell whether groups can be written. The first call has a thread make the files (rule 10)."""
+        if self._state == _ABSENT:
+            self._state = _PAUSED
+            if self._file_bytes <= BLOCK_BYTES:
+                return False
+            if self._made:
+                self._state = _READY
+            else:
+                self._files = self._files or JournalFiles(
+                    self._disk, self._path, self._random.getrandbits(63) + 1
+                )
+                self._making = True
+                self._threads.run(partial(self._make, self._files), self._was_made)
+        return self._state == _READY
+
+    def _make(self, files: JournalFiles) -> None:
+        files.check_space()
+        try:
+            files.begin(1)
+        except (OSError, NotWritten):
+            files.remove()
+            raise
+        self._mark(files.journal_id)  # rule 9
+
+    def _was_made(self, _: None, error: BaseException | None) -> None:
+        self._making = False
+        if error is None:
+            self._made, self._state = True, _READY
+        else:
+            self._health.not_written("journal", _cause(error))
+
+    def go_on(self, journal_id: int, sequence: int) -> None:
+        """Take over the files of the last run, whose entries were replayed and synced. The next group is `sequence`."""
+        files = self._files = JournalFiles(self._disk, self._path, journal_id)
+        try:
+            self._health.reserve.spend(partial(_unwrapped, partial(files.begin, sequence)))
+        except OSError:
+            self._files = None
+            files.release()
+            raise
+        self._made = True
+        self._sequence = self._first = self._erased_to = sequence
+
+    def close(self) -> None:
+        """Sync all segments, lower the mark and remove the files: the directory is Kafka's again (rule 9). OSError."""
+        files = self._files
+        if files is not None:
+            self.retire_now(erase=True)
+            self._health.reserve.spend(partial(self._mark, 0))
+            files.release()
+            files.remove()
+            self._files, self._made, self._state = None, False, _PAUSED
+
+    def release(self) -> None:
+        """Leave the files as they are, as a crash would."""
+        self._state = _PAUSED
+        if self._files is not None:
+            self._files.release()
+
+    # -- groups, one at a time
+
+    def new_group(self, entries: int, size: int) -> NewGroup:
+        """Begin a group for so many entries with `size` bytes of batches. It may have room for fewer, or for none."""
+        if self._state != _READY:
+            return NewGroup(self._active, 0)
+        wanted = GROUP_HEAD_BYTES + entries * ENTRY_HEAD_BYTES + size
+        if self._active.end + wanted > self._file_bytes and self._active.segments:
+            self._retire()
+        return NewGroup(
+            self._active, self._file_bytes - self._active.end - GROUP_HEAD_BYTES - ENTRY_HEAD_BYTES
+        )
+
+    def commit(self, group: NewGroup) -> Callable[[], None]:
+        """Give a group its place. Return the call that writes and syncs it; `committed` follows, before the next group."""
+        files, active = self._files, self._active
+        assert files is not None
+        work = partial(
+            files.write, active.number, active.end, self._sequence, group.parts, group.size, self._file_bytes
+        )
+        self._sequence += 1
+        active.end += whole_blocks(GROUP_HEAD_BYTES + group.size)
+        return work
+
+    def committed(self, error: BaseException | None) -> BaseException | None:
+        """Take note of how a group's call ended. Return the error that fails the directory, if there is one.
+
+        Without one, the group is durable unless `error` is set: then its logs have to sync their own files.
+        """
+        if error is None:
+            self.groups += 1
+            return None
+        cause = _cause(error)
+        if not _passes(error):
+            return cause
+        # No group may follow one that is not whole, until that one is void.
+        logger.warning("journal not used until the next checkpoint", path=self._path, error=str(cause))
+        self._state = _PAUSED
+        self.retire(_nobody_waits, erase=True)
+        return None
+
+    # -- retiring
+
+    def checkpoint(self, done: Done) -> None:
+        """Retire and erase all entries so far, which bounds their age (rule 10). A paused journal is tried again then."""
+        self.retire(partial(self._checkpointed, self._sequence, done), erase=True)
+
+    def _checkpointed(self, sequence: int, done: Done, error: BaseException | None) -> None:
+        if error is None and self._state == _PAUSED and not self._making and sequence == self._sequence:
+            self._state = _ABSENT
+        done(error)
+
+    def retire(self, done: Done, *, erase: bool = False) -> None:
+        """Call `done` once all entries so far are void and their segments synced. `erase`: and gone from the files."""
+        if self._health.failed is not None or self._is_over(self._sequence, erase):
+            done(self._health.failed)
+        else:
+            self._waiters.append((self._sequence, erase, done))
+            self._retire()
+
+    def _is_over(self, sequence: int, erase: bool) -> bool:
+        return sequence <= (self._erased_to if erase else self._first)
+
+    def _serve_waiters(self) -> None:
+        failure, waiters, self._waiters = self._health.failed, self._waiters, []
+        served = []
+        for sequence, erase, done in waiters:
+            if failure is not None or self._is_over(sequence, erase):
+                served.append(done)
+            else:
+                self._waiters.append((sequence, erase, done))
+        if self._waiters:
+            self._retire()
+        for done in served:
+            try:
+                done(failure)
+            except Exception as raised:  # a door: the other waiters are served
+                logger.exception("a wait for the journal failed", raised)
+
+    def _retire(self) -> None:
+        """Go on in the other file and retire this one, unless the other one is not free yet."""
+        if self._retiring is None:
+            old = self._retiring = self._active
+            self._retiring_to = self._sequence
+            self._active = _Generation(1 - old.number)
+            self._sync_segments(old)
+
+    def _sync_segments(self, old: _Generation) -> None:
+        if old is self._retiring:
+            SegmentSyncs(old.segments, self._threads, partial(self._segments_synced, old)).start()
+
+    def _segments_synced(self, old: _Generation, error: BaseException | None) -> None:
+        if error is not None or self._health.failed is not None:  # rule 8: the entries stay
+            self._not_retired(old, error)
+        elif old is self._retiring:
+            assert self._files is not None
+            erase = any(erase for _, erase, _ in self._waiters)
+            work = partial(self._files.void, self._retiring_to, erase=erase)
+            self._threads.run(work, partial(self._voided, old, erase))
+
+    def _voided(self, old: _Generation, erased: bool, _: None, error: BaseException | None) -> None:
+        if error is not None:
+            self._not_retired(old, error)
+        elif old is self._retiring:
+            self._retiring, self._first = None, self._retiring_to
+            if erased:
+                self._erased_to = self._first
+            self._serve_waiters()
+
+    def _not_retired(self, old: _Generation, error: BaseException | None) -> None:
+        if error is not None and _passes(error) and self._health.failed is None:
+            self._health.try_again("journal not retired", partial(self._sync_segments, old), _cause(error))
+            return
+        if error is not None:
+            self._health.fsync_failed(_cause(error))
+        self._state = _PAUSED
+        self._serve_waiters()
+
+    def leave(self, topic_id: UUID, partition: int, *, below: int | None = None) -> None:
+        """Make sure that a log has no live entry, or none below an offset, before its files change (rule 4). OSError.
+
+        The loop waits for the disk if it has one. Callers that can wait themselves call `retire` first.
+        """
+        first = self.first_offset(topic_id, partition)
+        if first is not None and (below is None or first < below):
+            self.retire_now()
+
+    def retire_now(self, *, erase: bool = False) -> None:
+        """Sync all segments and make all entries void, on the loop. OSError."""
+        files, retiring = self._files, self._retiring
+        if files is None or not self._made:
+            return
+        try:
+            sync_now(self._active.segments if retiring is None else retiring.segments | self._active.segments)
+            if self._health.failed is not None:
+                raise OSError(str(self._health.failed))
+            files.void(self._sequence, erase=erase)
+        except (OSError, NotWritten) as error:
+            if not _passes(error) and self._health.failed is None:
+                self._health.fsync_failed(_cause(error))
+            raise _cause(error) from None
+        self._first, self._retiring = self._sequence, None
+        self._active = _Generation(self._active.number)
+        if self._waiters:  # not from inside the caller's change
+            self._threads.run(_nothing, lambda result, error: self._serve_waiters())
+
+
+def _cause(error: BaseException) -> BaseException:
+    return error.__cause__ or error if isinstance(error, NotWritten) else error
+
+
+def _passes(error: BaseException) -> bool:
+    """Tell whether space, memory or descriptors were lacking, and no fsync has failed."""
+    if isinstance(error, NotWritten):
+        return error.__cause__ is None or passes(error.__cause__)
+    return isinstance(error, NotOpened) and passes(error)
+
+
+def _unwrapped(call: Callable[[], None]) -> None:
+    try:
+        call()
+    except NotWritten as error:
+        raise _cause(error) from None
+
+
+def _nobody_waits(error: BaseException | None) -> None:
+    """End a retirement that nobody waits for; the directory's health knows of an error."""
+
+
+def _nothing() -> None:
+    """Do nothing in a thread: what follows it runs in a later turn."""

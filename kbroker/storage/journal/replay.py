@@ -1,0 +1,148 @@
+"""Writes the live entries of a journal into their segments, at a start and before any log is recovered (rule 3).
+
+A replay creates and shortens no file, and the journal stays as it is meanwhile: it can be interrupted and repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+from uuid import UUID
+
+from kbroker.cooperative import Work
+from kbroker.errors import StartError
+from kbroker.model import TopicPartition
+from kbroker.observe import logs
+from kbroker.seams import Disk
+from kbroker.storage.journal import format
+from kbroker.storage.reserve import Reserve
+from kbroker.storage.segment import segment_name
+
+logger = logs.get_logger("storage")
+
+
+@dataclass(slots=True)
+class _Run:
+    """Entries that follow each other in one segment."""
+
+    position: int
+    end_position: int
+    end: int = 0  # the offset behind the batches
+    batches: list[memoryview] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class Replayed:
+    """The outcome of a replay."""
+
+    journal_id: int
+    next_sequence: int
+    ends: dict[TopicPartition, int]  # these logs were flushed at least so far
+
+
+_Runs = dict[tuple[bytes, int, int], list[_Run]]  # by topic id, partition and the segment's base
+
+
+def replay(
+    disk: Disk,
+    path: str,
+    journal_id: int,
+    *,
+    partitions: Mapping[TopicPartition, UUID],
+    reserve: Reserve,
+    alone: bool,
+) -> Work[Replayed | None]:
+    """Replay the journal of the directory `path`, and sync its segments. None: there is no journal.
+
+    `journal_id` is the one in meta.properties, or 0. Where no file has it, the files' own id counts: it is more
+    likely that the one small file is wrong.
+    """
+    contents = _read(disk, path, journal_id)
+    if contents is None:
+        return None
+    if contents.damage and journal_id:
+        _tell_of_damage(path, contents.damage, alone=alone)
+    runs: _Runs = {}
+    groups = sorted(
+        (group for each in contents.groups.values() for group in each), key=lambda each: each.sequence
+    )
+    for group in groups:
+        _collect(group, runs)
+        yield len(group.entries)
+    names = {(topic_id.bytes, tp.partition): tp for tp, topic_id in partitions.items()}
+    ends: dict[TopicPartition, int] = {}
+    written = []
+    for (topic_id, partition, base), each in runs.items():
+        tp = names.get((topic_id, partition))
+        if tp is None:  # deleted, or lost: the roster and the checkpoints tell which (rule 5)
+            continue
+        file = f"{path}/{tp}/{segment_name(base)}.log"
+        if disk.exists(file):
+            yield reserve.spend(partial(_write, disk, file, each))
+            written.append(file)
+        # A segment that is gone was deleted by retention, if later ones follow. Otherwise the log ends too early.
+        ends[tp] = max(ends.get(tp, 0), each[-1].end)
+    yield from _sync(disk, written)
+    if groups:
+        logger.info("journal replayed", path=path, groups=len(groups), segments=len(written))
+    return Replayed(contents.journal_id, contents.next_sequence, ends)
+
+
+def _read(disk: Disk, path: str, journal_id: int) -> format.Contents | None:
+    files = {name: disk.read(f"{path}/{name}") for name in format.FILES if disk.exists(f"{path}/{name}")}
+    ids = [header.journal_id for header in map(format.decode_header, files.values()) if header is not None]
+    if ids and journal_id not in ids:
+        journal_id = ids[0]
+    if not journal_id:
+        return None
+    try:
+        return format.decode(files, journal_id)
+    except ValueError as error:
+        raise StartError(f"the journal in {path} {error}: start the version that wrote it") from error
+
+
+def _tell_of_damage(path: str, damage: list[str], *, alone: bool) -> None:
+    logger.error(
+        "journal damaged: after a power cut, records acknowledged since the last checkpoint may be lost",
+        path=path,
+        why="; ".join(damage),
+        cure="send the records of the last minutes again, if the machine lost power"
+        if alone
+        else "none is needed for partitions with other replicas: their logs are compared",
+    )
+
+
+def _collect(group: format.Group, runs: _Runs) -> None:
+    for topic_id, partition, base, position, end, batches in format.entries_in(group):
+        of_segment = runs.setdefault((topic_id, partition, base), [])
+        if not of_segment or of_segment[-1].end_position != position:
+            of_segment.append(_Run(position, position))
+        run = of_segment[-1]
+        run.batches.append(batches)
+        run.end_position += len(batches)
+        run.end = end
+
+
+def _write(disk: Disk, path: str, runs: list[_Run]) -> int:
+    """Write the runs that the file reaches, and return their bytes. Recovery finds that a file ends before one.
+
+    Bytes that seem to be there are written too: after a failed fsync the page cache has what the disk lacks.
+    """
+    size = 0
+    with closing(disk.open(path)) as file:
+        for run in runs:
+            if run.position > file.size:
+                break
+            file.write_at(run.batches, run.position)
+            size += run.end_position - run.position
+    disk.write_back(path)  # the disk works on all files at once, and the syncs find little left
+    return size
+
+
+def _sync(disk: Disk, paths: list[str]) -> Iterator[int]:
+    for path in paths:
+        with closing(disk.open(path)) as file:
+            file.sync()
+        yield 0
