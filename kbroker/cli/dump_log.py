@@ -8,8 +8,9 @@ from collections.abc import Iterator
 import click
 
 from kbroker.cli.common import stdout_written
-from kbroker.cli.dumps import indexes, segments, tables
+from kbroker.cli.dumps import indexes, journal, segments, tables
 from kbroker.cli.dumps.common import Damage, Depth, Dump, plain_name
+from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 
 DUMPERS: dict[str, Dump] = {
     ".log": segments.dump_segment,
@@ -34,7 +35,8 @@ def dump_log(files: tuple[str, ...], deep_iteration: bool, print_data_log: bool,
     """Show what is in a segment file.
 
     FILES are a partition's segments (.log), indexes (.index, .timeindex, .txnindex), producer snapshots (.snapshot)
-    or checkpoints. An index is compared with the segment beside it. What is damaged is said with its position, and the
+    or checkpoints, or the journal of a data directory (flush-journal.0 and .1).
+    An index is compared with the segment beside it. What is damaged is said with its position, and the
     exit code is 1. With --verify, files of other kinds are named and left out.
     """
     depth = Depth(records=deep_iteration or print_data_log, data=print_data_log, verify=verify)
@@ -56,6 +58,8 @@ def dumper(path: str) -> Dump | None:
     if os.path.isdir(path):
         return None
     name = plain_name(path)
+    if name in JOURNAL_FILES:
+        return journal.dump_journal
     return tables.dump_checkpoint if name in tables.CHECKPOINTS else DUMPERS.get(os.path.splitext(name)[1])
 
 

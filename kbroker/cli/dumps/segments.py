@@ -46,6 +46,16 @@ def dump_segment(path: str, depth: Depth) -> Iterator[str]:
     yield f"{batches} batches, {records} records, offsets {first}..{next_offset} (exclusive), {size} bytes"
 
 
+def dump_batches(file: BinaryIO, size: int, depth: Depth, *, at: int) -> Iterator[str]:
+    """Batches that belong at position `at` of a segment."""
+    for position, batch in _batches(file, size):
+        if isinstance(batch, Damage):
+            yield batch
+        else:
+            yield f"position={at + position} {_describe(batch)}"
+            yield from _with_position(at + position, _check_batch(batch, 0, depth))
+
+
 def _batches(file: BinaryIO, size: int) -> Iterator[tuple[int, RecordBatch | Damage]]:
     """(position, batch) for each whole batch; where one is not, a Damage, and the end."""
     position = 0

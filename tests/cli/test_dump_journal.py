@@ -1,0 +1,68 @@
+"""`kbroker dump-log` shows what a start would replay from the journal."""
+
+import pytest
+from click.testing import CliRunner
+
+from kbroker.cli.dump_log import dump_log
+from kbroker.storage.disk import RealDisk
+from kbroker.storage.journal.format import BLOCK_BYTES, FILES
+from tests.support.storage import TOPIC_ID, TP, Broker, batch, config
+
+
+@pytest.fixture
+def journal(tmp_path):
+    """The first file of a killed broker's journal, with three groups."""
+    broker = Broker(RealDisk(), str(tmp_path))
+    broker.directory.open(0, "cluster")
+    broker.make_journal()
+    log = broker.directory.log(TP, TOPIC_ID, config())
+    for value in (b"synced", b"one", b"two", b"three"):
+        log.append(batch(value), 0)
+        broker.settle()
+    broker.directory.abandon()
+    return tmp_path / FILES[0]
+
+
+def dump(*arguments):
+    result = CliRunner().invoke(dump_log, list(map(str, arguments)), catch_exceptions=False)
+    return result.exit_code, result.output
+
+
+def flip(path, at):
+    data = bytearray(path.read_bytes())
+    data[at] ^= 1
+    path.write_bytes(data)
+
+
+def test_live_entries_are_shown_with_their_segments_and_records(journal):
+    code, output = dump("--print-data-log", journal)
+
+    assert 0 == code
+    assert ["one", "two", "three"] == [
+        line.split("value=")[1] for line in output.splitlines() if "value=" in line
+    ]
+    assert 3 == output.count("segment=orders-0/00000000000000000000.log")
+    assert "3 live groups, 3 entries" in output
+
+
+def test_a_bad_group_before_a_good_one_is_damage(journal):
+    flip(journal, 2 * BLOCK_BYTES + 100)
+
+    assert (1, f"{journal}: DAMAGED 1 of its 3 groups of entries cannot be read\n") == dump(
+        "--verify", journal
+    )
+
+
+def test_a_file_without_its_header_is_read_by_the_header_of_the_other(journal):
+    flip(journal, 5)
+
+    code, output = dump(journal)
+
+    assert (1, True) == (code, "3 live groups" in output)
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff" * 10_000])
+def test_a_lone_file_of_other_content_is_damaged(tmp_path, content):
+    (tmp_path / FILES[1]).write_bytes(content)
+
+    assert 1 == dump(tmp_path / FILES[1])[0]
