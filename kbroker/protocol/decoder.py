@@ -152,7 +152,9 @@ class _Decoder:
         source.add("try:")
         source.depth += 1
         self.read_struct(self.cls, "m")
-        if what.endswith("Request"):
+        if what.endswith("Request") or what.startswith(
+            "ConsumerProtocol"
+        ):  # later versions of those add fields
             # Kafka ignores what follows a request, and librdkafka 2.16 sends three bytes too many (Metadata v13, all
             # topics)
             source.add("if p > e:", f" raise ProtocolError('{what}: ends too early')")
@@ -249,10 +251,10 @@ class _Decoder:
         source = self.source
         local = source.fresh("x")
         if nullable:
-            # KIP-893: a marker says whether a struct follows; negative is null
+            # KIP-893: a marker says whether a struct follows; negative is null, in a tagged field 0
             self.run.append(("n", "b"))
             self.flush()
-            source.add("if n < 0:", f" {target} = None", "else:")
+            source.add(f"if n < {0 if field.tag is None else 1}:", f" {target} = None", "else:")
             source.depth += 1
         self.read_struct(struct_of(field), local)
         source.add(f"{target} = {local}")

@@ -166,6 +166,8 @@ class _Encoder:
 
     def is_set(self, field: Field, value: str) -> str:
         """Return the source of an expression: whether a field has another value than its default."""
+        if field.type == STRUCT and field.tag is not None and field.is_nullable(self.version):
+            return "True"  # Kafka's default is an empty struct, so null has to be written
         if field.default is None:
             return f"{value} is not None"
         if field.default == ():
@@ -268,7 +270,8 @@ class _Encoder:
         source.add(f"{local} = {value}")
         if nullable:
             self.flush()
-            source.add(f"if {local} is None:", f" {self.writer}(b'\\xff')", "else:")
+            null = b"\xff" if field.tag is None else b"\0"
+            source.add(f"if {local} is None:", f" {self.writer}({null!r})", "else:")
             source.depth += 1
             self.run.append(("1", "b"))
         self.write_struct(struct_of(field), local)
