@@ -10,7 +10,7 @@ from kbroker.observe import metrics as m
 from kbroker.observe.exposition import SeriesTable, label_value, render_labelled
 from kbroker.server.services import Services
 
-REBALANCING = ("PreparingRebalance", "CompletingRebalance")
+REBALANCING = ("PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling")
 STATES = ("Empty", "Stable", *REBALANCING)
 
 # Items of a `Pace` that a group and an offset count for: a step of a scrape is shorter than that of a request.
@@ -50,17 +50,17 @@ class GroupMetrics:
         yield from self._lags.render()
 
     def _read_groups(self) -> Work[None]:
-        _, groups = self._coordinator.list()
-        for group in groups:
-            self._by_state[group.state] += 1
-            members = 0
+        for hosted in list(self._coordinator.hosted_groups()):
+            if hosted.gone:
+                continue
+            group = hosted.group
+            self._by_state[str(group.state)] += 1
             if not self._groups.truncated:
                 label = label_value(group.group_id)
-                members = len(self._coordinator.describe(group.group_id).members)
-                self._groups.add((label,), members, int(group.state in REBALANCING))
+                self._groups.add((label,), group.members, int(group.state in REBALANCING))
                 if not self._offsets.truncated:
                     yield from self._read_offsets(group.group_id, label)
-            if self._pace.over(GROUP_WEIGHT + members):
+            if self._pace.over(GROUP_WEIGHT):
                 yield
 
     def _read_offsets(self, group_id: str, label: str) -> Work[None]:

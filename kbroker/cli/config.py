@@ -22,7 +22,7 @@ OF_A_LISTENER = (
 )
 TYPES = ("unknown", "boolean", "string", "int", "short", "long", "double", "list", "class", "password")
 
-KIND = click.Choice(["topic", "broker"])
+KIND = click.Choice(["topic", "broker", "group"])
 name_argument = click.argument("name", shell_complete=complete_topics, callback=refuse_dashes)
 
 
@@ -49,7 +49,7 @@ def refuse_set_and_unset(configs: Iterable[str], unset: Iterable[str]) -> None:
 
 @click.group()
 def config() -> None:
-    """Show and change configs of topics and brokers."""
+    """Show and change configs of topics, brokers and groups."""
 
 
 @config.command("get")
@@ -62,10 +62,10 @@ def config() -> None:
 async def get(
     session: Session, kind: str, name: str, keys: tuple[str, ...], everything: bool, docs: bool
 ) -> None:
-    """Show configs of a topic or a broker, and where they come from.
+    """Show configs of a topic, a broker or a group, and where they come from.
 
-    NAME is a topic or a broker's id; an empty one ("") means the default of all brokers. With one KEY and no terminal the
-    value alone is printed.
+    NAME is a topic, a group or a broker's id; an empty one ("") means the default of all brokers. With one KEY and no
+    terminal the value alone is printed.
     """
     from kbroker.client import admin
 
@@ -100,9 +100,9 @@ async def get(
 async def set_(
     session: Session, kind: str, name: str, assignments: dict[str, str], unset: tuple[str, ...]
 ) -> None:
-    """Change configs of a topic or a broker, without a restart.
+    """Change configs of a topic, a broker or a group, without a restart.
 
-    NAME is a topic or a broker's id; an empty one ("") means all brokers.
+    NAME is a topic, a group or a broker's id; an empty one ("") means all brokers.
     """
     if not assignments and not unset:
         raise click.UsageError("nothing to change: give KEY=VALUE or --unset KEY")
@@ -145,13 +145,19 @@ async def must_be_known(cluster: Cluster, resource: int, name: str, keys: Iterab
     try:
         known = await admin.describe_configs(cluster, resource, name)
     except KafkaError as error:
-        if error.code not in (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
+        if error.code not in (
+            ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+            ErrorCode.GROUP_AUTHORIZATION_FAILED,
+            ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+        ):
             raise
         return  # who may change configs need not be allowed to see them
     names = {each.name for each in known}
     for key in keys:
         if key not in names and not key.startswith(OF_A_LISTENER):
-            raise unknown_config(key, "topic" if resource == admin.TOPIC else "broker", known)
+            raise unknown_config(
+                key, {admin.TOPIC: "topic", admin.GROUP: "group"}.get(resource, "broker"), known
+            )
 
 
 def unknown_config(key: str, kind: str, known: Iterable[DescribeConfigsResourceResult]) -> Failure:
@@ -167,6 +173,10 @@ async def _resource(cluster: Cluster, kind: str, name: str) -> int:
     if kind == "topic":
         await cluster.topic(name)
         return admin.TOPIC
+    if kind == "group":
+        if not name:
+            raise click.UsageError("a group needs a name: the defaults of all groups are configs of brokers")
+        return admin.GROUP
     if name and not name.isdecimal():
         raise click.UsageError(f"a broker is named by its id, a number: {name!r} is none")
     return admin.BROKER

@@ -20,7 +20,7 @@ from kbroker.client.resets import NothingCommitted, obstacle_to_reset, shifted
 if TYPE_CHECKING:
     from kbroker.client.admin import Place
     from kbroker.client.cluster import Cluster
-    from kbroker.protocol.messages.groups import DescribedGroup
+    from kbroker.client.group_kinds import Description
 
 
 @click.group()
@@ -78,12 +78,16 @@ async def describe(session: Session, group: str) -> None:
                         "instance": member.group_instance_id,
                         "client": member.client_id,
                         "host": member.client_host,
+                        "protocol": member.protocol,
+                        "epoch": member.epoch,
                     }
                     for member in described.members
                 ],
                 "partitions": [
                     row._asdict() | {"held_by": _hold_as_json(held.get(_place(row)))} for row in rows
                 ],
+                "type": described.kind or None,
+                "epoch": described.epoch,
             }
         )
         return
@@ -149,7 +153,7 @@ def _plural_s(count: int) -> str:
     return "s" * (count != 1)
 
 
-def _without_partitions(described: DescribedGroup, rows: list[Progress]) -> list[Progress]:
+def _without_partitions(described: Description, rows: list[Progress]) -> list[Progress]:
     """Members that have none: as many as there may be, while a group rebalances all of them."""
     seen = {row.member for row in rows}
     return [

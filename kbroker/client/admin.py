@@ -19,6 +19,7 @@ from kbroker.protocol.messages.configs import (
     IncrementalAlterableConfig,
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource,
+    ListConfigResourcesRequest,
 )
 from kbroker.protocol.messages.list_offsets import (
     ListOffsetsPartition,
@@ -43,7 +44,7 @@ Place = tuple[str, int]  # topic and partition
 EARLIEST, LATEST = -2, -1  # ListOffsets' special timestamps
 TIMEOUT_MS = 30_000
 ASK_AGAIN_SECONDS = 0.25
-TOPIC, BROKER = 2, 4  # kinds of config resources
+TOPIC, BROKER, GROUP = 2, 4, 32  # kinds of config resources
 SET, DELETE = 0, 1  # IncrementalAlterConfigs' operations
 DEFAULTS = -1  # partitions or replicas: as the broker is configured (KIP-464)
 
@@ -112,7 +113,7 @@ async def add_partitions(cluster: Cluster, name: str, count: int) -> None:
 async def describe_configs(
     cluster: Cluster, kind: int, name: str, keys: list[str] | None = None
 ) -> list[DescribeConfigsResourceResult]:
-    """The configs of a topic or a broker, with sources, synonyms and words."""
+    """The configs of a topic, a broker or a group, with sources, synonyms and words."""
     request = DescribeConfigsRequest(
         resources=[DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys)],
         include_synonyms=True,
@@ -127,6 +128,13 @@ async def describe_configs(
             raise KafkaError(error.code, f"there is no topic {name!r}")
         raise error
     return list(result.configs)
+
+
+async def configured_groups(cluster: Cluster) -> list[str]:
+    """Return the groups that have configs of their own, whether they exist or not."""
+    answer = await (await cluster.any()).ask(ListConfigResourcesRequest(resource_types=[GROUP]), oldest=1)
+    raise_error(answer)
+    return [each.resource_name for each in answer.config_resources]
 
 
 async def alter_configs(

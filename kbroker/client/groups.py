@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import error_about, error_of, raise_error
+from kbroker.client.group_kinds import CONSUMER, DESCRIBERS, Describer, Description
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import (
     DeleteGroupsRequest,
-    DescribedGroup,
-    DescribeGroupsRequest,
     ListedGroup,
     ListGroupsRequest,
 )
@@ -28,7 +28,6 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequestTopic,
 )
 
-DEAD = "Dead"
 ONE_GROUP = 7  # the last version of OffsetFetch that is about one group
 TOPIC_NAMES = 9  # the last version of OffsetCommit that names topics
 
@@ -57,33 +56,36 @@ async def list_groups(cluster: Cluster) -> list[ListedGroup]:
     return sorted((group for groups in found.values() for group in groups), key=lambda group: group.group_id)
 
 
-async def describe_group(cluster: Cluster, group: str) -> DescribedGroup:
-    """State and members; KafkaError where there is no such group.
+async def list_all_groups(cluster: Cluster) -> list[ListedGroup]:
+    """Return the groups of all brokers, or raise the error of one that does not answer."""
+    found = await list_groups(cluster)
+    if cluster.silent:
+        raise next(iter(cluster.silent.values()))
+    return found
 
-    DescribeGroups is about classic groups. Of another kind we know what the list of groups says, and no members.
+
+def is_of_consumers(group: ListedGroup) -> bool:
+    """Tell whether a group is one of consumers, of either protocol, or only holds their offsets."""
+    return group.protocol_type in ("", CONSUMER)
+
+
+async def describe_group(cluster: Cluster, group: str) -> Description:
+    """Return the state and members of a group of any kind; KafkaError where there is no such group.
+
+    Each kind has its own API, and the others do not find the group. Of an unknown kind we know what the list says.
     """
-
-    async def describe() -> DescribedGroup:
-        answer = await (await cluster.coordinator(group)).ask(DescribeGroupsRequest(groups=[group]))
-        [described] = answer.groups
-        if described.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
-            described.error_code, described.group_state = (
-                ErrorCode.NONE,
-                DEAD,
-            )  # before v6 a broker says it so
-        raise_error(described)
-        assert isinstance(described, DescribedGroup)
-        return described
-
-    described = await cluster.retry(describe)
-    if described.group_state != DEAD:
-        return described
+    for describe in DESCRIBERS:
+        described = await cluster.retry(partial(_describe, cluster, group, describe))
+        if described is not None:
+            return described
     for listed in await list_groups(cluster):
         if listed.group_id == group:
-            return DescribedGroup(
-                group_id=group, group_state=listed.group_state, protocol_type=listed.protocol_type
-            )
+            return Description(group, listed.group_type.lower(), listed.group_state, listed.protocol_type)
     raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"there is no group {group!r}")
+
+
+async def _describe(cluster: Cluster, group: str, describe: Describer) -> Description | None:
+    return await describe(await cluster.coordinator(group), group)
 
 
 async def delete_group(cluster: Cluster, group: str) -> None:

@@ -6,10 +6,8 @@ from typing import NamedTuple
 
 from kbroker.client.admin import LATEST, Place, known_offsets
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError
+from kbroker.client.group_kinds import Description
 from kbroker.client.groups import committed
-from kbroker.client.membership import PROTOCOL_TYPE, parse_assignment
-from kbroker.protocol.messages.groups import DescribedGroup
 
 
 class Progress(NamedTuple):
@@ -34,7 +32,7 @@ def total_lag(rows: list[Progress]) -> int | None:
     return None if not lags or None in lags else sum(lag for lag in lags if lag is not None)
 
 
-async def progress_of(cluster: Cluster, described: DescribedGroup) -> list[Progress]:
+async def progress_of(cluster: Cluster, described: Description) -> list[Progress]:
     """Return a row for each partition that the group has committed in or is assigned."""
     owners = _owners(described)
     known = await committed(cluster, described.group_id)
@@ -49,15 +47,10 @@ async def progress_of(cluster: Cluster, described: DescribedGroup) -> list[Progr
     return rows
 
 
-def _owners(described: DescribedGroup) -> dict[Place, tuple[str, str, str]]:
+def _owners(described: Description) -> dict[Place, tuple[str, str, str]]:
     """Return the member that each partition is assigned to: its id, client id and host."""
-    found: dict[Place, tuple[str, str, str]] = {}
-    if described.protocol_type != PROTOCOL_TYPE:
-        return found
-    for member in described.members:
-        try:
-            assigned = parse_assignment(member.member_assignment)
-        except ClientError:
-            continue  # a client of its own kind: its members are shown without partitions
-        found |= dict.fromkeys(assigned, (member.member_id, member.client_id, member.client_host))
-    return found
+    return {
+        place: (member.member_id, member.client_id, member.client_host)
+        for member in described.members
+        for place in member.assigned
+    }

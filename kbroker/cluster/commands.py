@@ -353,6 +353,15 @@ class EnableTransactions(msgspec.Struct, frozen=True, array_like=True, tag="tran
     """
 
 
+class UseLevel(msgspec.Struct, frozen=True, array_like=True, tag="level"):
+    """Keep versions out that do not know a feature level. Result: None.
+
+    Precedes the first record of a partition that such a version would misread.
+    """
+
+    level: int
+
+
 Command = (
     FormCluster
     | RegisterBroker
@@ -367,6 +376,7 @@ Command = (
     | RaiseEpochs
     | RaiseTombstoneBounds
     | EnableTransactions
+    | UseLevel
     | AdoptTopics
     | AlterInSync
     | ElectLeaders

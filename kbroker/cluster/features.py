@@ -18,8 +18,9 @@ DAMAGED_LOGS = 4  # a registration tells damaged logs from lost ones
 REPAIR = 5  # the cluster works around damaged disks and broken paths
 TRANSACTIONS = 6  # transaction coordinators, markers, and calls between brokers
 MOVES = 7  # the controller balances, empties brokers, and rebuilds the replicas of gone ones
+CONSUMER_GROUPS = 8  # groups of the consumer protocol (KIP-848) and their records
 
-LEVEL = MOVES  # the highest that this version knows
+LEVEL = CONSUMER_GROUPS  # the highest that this version knows
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
 _LEVELS: dict[type, int] = {
@@ -51,6 +52,8 @@ def level_of(command: c.Command) -> int:
     if isinstance(command, c.CreateTopics | c.CreatePartitions):
         replicated = any(len(replicas) > 1 for topic in command.topics for replicas in topic.replicas)
         return REPLICATION if replicated else CLUSTER
+    if isinstance(command, c.UseLevel):
+        return command.level
     if isinstance(command, c.RegisterBroker) and command.damaged:
         return DAMAGED_LOGS
     return _LEVELS.get(type(command), CLUSTER)

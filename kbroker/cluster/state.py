@@ -445,6 +445,9 @@ class ClusterState:
         self.next_producer_id += command.count
         return first
 
+    def _use_level(self, command: c.UseLevel, change: Change) -> None:
+        """Do nothing more: `apply` notes the level of every command."""
+
     def _enable_transactions(self, command: c.EnableTransactions, change: Change) -> KafkaError | None:
         topic = self.topics.get(TRANSACTIONS_TOPIC)
         if topic is None:
@@ -586,6 +589,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.AllocateProducerIds: ClusterState._allocate_producer_ids,
     c.RaiseEpochs: ClusterState._raise_epochs,
     c.RaiseTombstoneBounds: ClusterState._raise_tombstone_bounds,
+    c.UseLevel: ClusterState._use_level,
     c.EnableTransactions: ClusterState._enable_transactions,
     c.AdoptTopics: ClusterState._adopt_topics,
     c.AlterInSync: ClusterState._alter_in_sync,

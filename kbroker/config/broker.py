@@ -471,6 +471,64 @@ class BrokerOptions:
         "group.initial.rebalance.delay.ms", INT, 3000, doc="How long a new group waits for more members."
     )
     group_max_size: int = option("group.max.size", INT, INT_MAX, at_least=1, doc="Most members of a group.")
+    group_coordinator_rebalance_protocols: tuple[str, ...] = option(
+        "group.coordinator.rebalance.protocols", LIST, ("classic", "consumer", "streams"),
+        choices=("consumer", "classic", "share", "streams"),
+        doc="Without `consumer`, members of the consumer protocol cannot join. Only that entry counts.",
+    )  # fmt: skip
+    group_consumer_session_timeout_ms: int = option(
+        "group.consumer.session.timeout.ms", INT, 45_000, at_least=1,
+        doc="A member of a consumer group that is silent for longer is removed.",
+    )  # fmt: skip
+    group_consumer_min_session_timeout_ms: int = option(
+        "group.consumer.min.session.timeout.ms", INT, 45_000, at_least=1,
+        doc="Lowest `consumer.session.timeout.ms` of a group.",
+    )  # fmt: skip
+    group_consumer_max_session_timeout_ms: int = option(
+        "group.consumer.max.session.timeout.ms", INT, 60_000, at_least=1,
+        doc="Highest `consumer.session.timeout.ms` of a group.",
+    )  # fmt: skip
+    group_consumer_heartbeat_interval_ms: int = option(
+        "group.consumer.heartbeat.interval.ms", INT, 5000, at_least=1,
+        doc="Time between two heartbeats of a member of a consumer group.",
+    )  # fmt: skip
+    group_consumer_min_heartbeat_interval_ms: int = option(
+        "group.consumer.min.heartbeat.interval.ms", INT, 5000, at_least=1,
+        doc="Lowest `consumer.heartbeat.interval.ms` of a group.",
+    )  # fmt: skip
+    group_consumer_max_heartbeat_interval_ms: int = option(
+        "group.consumer.max.heartbeat.interval.ms", INT, 15_000, at_least=1,
+        doc="Highest `consumer.heartbeat.interval.ms` of a group.",
+    )  # fmt: skip
+    group_consumer_assignment_interval_ms: int = option(
+        "group.consumer.assignment.interval.ms", INT, 1000, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Least time between two target assignments of a consumer group.",
+    )  # fmt: skip
+    group_consumer_min_assignment_interval_ms: int = option(
+        "group.consumer.min.assignment.interval.ms", INT, 0, at_least=0,
+        doc="Lowest `consumer.assignment.interval.ms` of a group.",
+    )  # fmt: skip
+    group_consumer_max_assignment_interval_ms: int = option(
+        "group.consumer.max.assignment.interval.ms", INT, 15_000, at_least=0,
+        doc="Highest `consumer.assignment.interval.ms` of a group.",
+    )  # fmt: skip
+    group_consumer_max_size: int = option(
+        "group.consumer.max.size", INT, INT_MAX, at_least=1,
+        doc="Most members of a consumer group.",
+    )  # fmt: skip
+    group_consumer_assignors: tuple[str, ...] = option(
+        "group.consumer.assignors", LIST, ("uniform", "range"),
+        doc="Assignors that members may name; the first is the default. Other names than these two are left out.",
+    )  # fmt: skip
+    group_consumer_migration_policy: str = option(
+        "group.consumer.migration.policy", STRING, "bidirectional",
+        choices=("DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"), ignores_case=True,
+        doc="Directions in which a group with members may change between the classic and the consumer protocol.",
+    )  # fmt: skip
+    group_consumer_regex_refresh_interval_ms: int = option(
+        "group.consumer.regex.refresh.interval.ms", INT, 10 * MINUTE_MS, at_least=10_000, internal=True,
+        doc="Time after which patterns are matched again although no topic was created or deleted.",
+    )  # fmt: skip
     offset_metadata_max_bytes: int = option(
         "offset.metadata.max.bytes", INT, 4096, doc="Longest metadata that is kept with a committed offset."
     )

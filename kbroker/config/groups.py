@@ -1,7 +1,7 @@
 """A group's configuration: the options of the resource GROUP. Each field is an option.
 
-They are read by groups of the new kinds (KIP-848 consumers, share and streams groups), which are not here yet: they are
-kept and checked, so that what is set is there when they come. Knows the options; does not know where values come from.
+The options of streams groups are kept and checked, and have no effect.
+Knows the options; does not know where values come from.
 """
 
 from __future__ import annotations
@@ -30,7 +30,9 @@ def check_offset_reset(value: str) -> str | None:
 
 def _row(name: str, *, at_least: int, doc: str) -> Any:
     """A number whose default is the broker's option of the same name behind "group."."""
-    words = f"{doc} Has no effect yet: groups of the kind are to come."
+    words = (
+        doc if name.startswith("consumer.") else f"{doc} Has no effect yet: groups of the kind are to come."
+    )
     return option(name, INT, None, at_least=at_least, falls_back_to=[(f"group.{name}", 1)], doc=words)
 
 

@@ -12,7 +12,7 @@ tell each other stays opaque, but for the topics they subscribe to.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import StrEnum
 from typing import Any, NamedTuple, Self
 
@@ -258,6 +258,10 @@ class ClassicGroup:
     def members(self) -> int:
         """The number of members."""
         return len(self._roster.members)
+
+    def each_member(self) -> Iterable[Member]:
+        """Return the members, to be read."""
+        return self._roster.members.values()
 
     def subscribed(self) -> frozenset[str] | None:
         """Return the topics that members of the last generation subscribe to; None: not known, or no consumer group."""

@@ -10,6 +10,7 @@ from kbroker.groups.answers import refusal, unknown_group
 from kbroker.groups.classic import ClassicGroup
 from kbroker.groups.events import Answer, GroupRecord, Heartbeat, Join, Leave, Now, Save, Sync
 from kbroker.groups.group import Group, GroupEnvironment, Opened
+from kbroker.groups.kinds import CONSUMER
 
 
 def open_group(
@@ -20,7 +21,7 @@ def open_group(
     now: Now,
 ) -> Opened | Answer:
     """Create a group for the JoinGroup of a new member. It takes the place of an empty consumer group."""
-    if found is not None and found.kind != "consumer" and type(request) is Join:
+    if found is not None and found.kind != CONSUMER and type(request) is Join:
         return refusal(request, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     if type(request) is not Join or request.member_id:
         return unknown_group(request)

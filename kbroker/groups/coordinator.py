@@ -23,12 +23,14 @@ from kbroker.coordination.shards import Shards, spread
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.answers import refusal, reply
 from kbroker.groups.events import (
+    NO_MEMBER,
     Commit,
     CommitResult,
     DeleteOffsets,
     DeleteOffsetsResult,
     Described,
     FetchedOffsets,
+    Fetcher,
     Listed,
     Offset,
     Request,
@@ -103,7 +105,7 @@ class GroupCoordinator:
             clock=clock,
             alarms=Alarms(clock, _tick_group),
             env=self.env,
-            feature_level=lambda: state.feature_level,
+            feature_level=lambda: max(state.feature_level, state.level_in_use),
             commit_timeout_ms=lambda: settings.offsets_commit_timeout_ms,
             loaders=RoundRobin(clock, partial(logger.exception, "reading groups broke")),
             work=RoundRobin(clock, partial(logger.exception, "work on groups ended")),
@@ -207,7 +209,9 @@ class GroupCoordinator:
         """Return committed offsets as `fetching` does, without pauses."""
         return run_now(self.fetching(group_id, partitions))
 
-    def fetching(self, group_id: str, partitions: list[tuple[str, int]] | None) -> Work[FetchedOffsets]:
+    def fetching(
+        self, group_id: str, partitions: list[tuple[str, int]] | None, member: Fetcher = NO_MEMBER
+    ) -> Work[FetchedOffsets]:
         """Return the committed offsets of these partitions (None: of all), without those of a deleted topic of the
         same name.
 
@@ -219,6 +223,8 @@ class GroupCoordinator:
             return FetchedOffsets(error.code, {})
         if hosted is None:
             return FetchedOffsets(ErrorCode.NONE, {})
+        if refused := hosted.group.check_fetch(*member):
+            return FetchedOffsets(refused, {})
         offsets, unstable = hosted.offsets.committed, hosted.offsets.unstable()
         wanted = offsets.partitions() if partitions is None else partitions
         if len(wanted) > FETCHED_PER_SLICE:

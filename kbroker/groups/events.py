@@ -246,6 +246,7 @@ class Commit(NamedTuple):
     instance_id: str | None
     offsets: tuple[tuple[str, int, Offset], ...]  # topic, partition, what to keep
     permit: Permit | None = None  # of the transaction that the offsets are part of (TxnOffsetCommit)
+    knows_member_epochs: bool = True  # OffsetCommit v9+: the client understands STALE_MEMBER_EPOCH
 
 
 class CommitResult(NamedTuple):
@@ -266,6 +267,16 @@ class DeleteOffsetsResult(NamedTuple):
 
     error: ErrorCode
     partitions: tuple[ErrorCode, ...] = ()
+
+
+class Fetcher(NamedTuple):
+    """The member that an OffsetFetch names."""
+
+    member_id: str | None
+    epoch: int
+
+
+NO_MEMBER = Fetcher(None, -1)
 
 
 class FetchedOffsets(NamedTuple):
@@ -307,6 +318,7 @@ class Described(NamedTuple):
     protocol_type: str = ""
     protocol_name: str = ""  # chosen; only of a Stable group
     members: tuple[MemberView, ...] = ()
+    message: str = ""  # of the error, for a group of another kind
 
 
 class Answer(typing.Protocol):

@@ -23,7 +23,7 @@ class GroupEnvironment(NamedTuple):
     limits: GroupLimits  # of classic groups
     topics: TopicCatalog
     config_of: Callable[[str], GroupConfig]  # by group id
-    new_member_id: Callable[[str], str]  # from a prefix, which may be empty
+    new_member_id: Callable[[str], str]  # from a prefix
     batch_bytes: Callable[[], int]  # of records that fit one batch of `__consumer_offsets`
 
 

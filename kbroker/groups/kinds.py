@@ -6,7 +6,10 @@ import importlib
 from functools import cache
 from typing import Any, NamedTuple
 
+from kbroker.cluster import features
+
 CLASSIC = "classic"
+CONSUMER = "consumer"
 
 
 class KindRow(NamedTuple):
@@ -19,6 +22,7 @@ class KindRow(NamedTuple):
 
 KINDS: dict[str, KindRow] = {
     CLASSIC: KindRow("classic_kind", (2,), 0),
+    CONSUMER: KindRow("consumer.kind", (3, 4, 5, 6, 7, 8, 16), features.CONSUMER_GROUPS),
 }
 
 KIND_OF_KEY_TYPE = {key_type: name for name, row in KINDS.items() for key_type in row.key_types}

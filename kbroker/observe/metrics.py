@@ -219,7 +219,7 @@ SCRUB_PASSES = _storage.add(
 _groups = Section("Consumer groups")
 GROUPS = _groups.add(
     Gauge, "kbroker_groups", "state",
-    help="Groups that this broker coordinates.",
+    help="Groups of all types that this broker coordinates.",
 )
 GROUP_MEMBERS = _groups.add(
     Gauge, "kbroker_group_members", "group",

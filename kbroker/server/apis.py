@@ -202,9 +202,15 @@ APIS: dict[int, Api] = {
     66: _api(
         "handlers.transaction_views.handle_list_transactions", 0, 2, on_each(Op.DESCRIBE, TRANSACTIONAL_ID)
     ),
-    # These two refuse every request. Kafka with group.version=0 does so before it looks at ACLs.
-    68: _api("handlers.consumer_groups.handle_consumer_group_heartbeat", 0, 1, NOTHING),
-    69: _api("handlers.consumer_groups.handle_consumer_group_describe", 0, 1, NOTHING),
+    68: _api(
+        "handlers.consumer_groups.handle_consumer_group_heartbeat",
+        0,
+        1,
+        on_group(Op.READ, topics=Op.DESCRIBE),
+    ),
+    69: _api(
+        "handlers.consumer_groups.handle_consumer_group_describe", 0, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)
+    ),
     74: _api("handlers.configs.handle_list_config_resources", 0, 1, on_cluster(Op.DESCRIBE_CONFIGS)),
     75: _api("handlers.topic_partitions.handle_describe_topic_partitions", 0, 0, on_each(Op.DESCRIBE, TOPIC)),
 }

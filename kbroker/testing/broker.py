@@ -38,6 +38,7 @@ TEST_CONFIG = {
     "listeners": "PLAINTEXT://127.0.0.1:0",
     "kbroker.fsync.before.ack": "false",
     "group.initial.rebalance.delay.ms": "0",
+    "group.consumer.assignment.interval.ms": "0",
     "log.segment.delete.delay.ms": "0",
 }
 

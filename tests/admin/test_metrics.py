@@ -36,8 +36,10 @@ from tests.admin.conftest import (
 )
 from tests.support import clients, raw_groups
 from tests.support.inside import Broker
+from tests.support.peers import Endpoint
 from tests.support.prometheus import eventually
 from tests.support.raw_client import RawClient, fetch_request, produce_request
+from tests.support.raw_consumers import RawConsumer, Scene
 from tools import metrics as docs
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
@@ -187,6 +189,26 @@ def test_topics_and_offsets_may_change_between_the_steps_of_a_scrape(broker, cli
 
     assert b"\nkbroker_offline_partitions 0.0\n" in b"".join(page)
     assert b'kbroker_group_lag{group="billing",topic="orders",partition="249"} 0\n' in page[-1]
+
+
+def test_a_group_of_the_consumer_protocol_has_its_state_members_and_lag():
+    with Broker(OPTIONS) as broker, Scene(Endpoint(broker.bootstrap_servers), "billing") as scene:
+        first = RawConsumer(scene, "a").join()
+        RawConsumer(scene, "b").join()
+        scene.commit("a", first.epoch, [0])
+
+        page = (
+            broker.call(lambda node: b"".join(GroupMetrics(node.services).render()))
+            .decode()
+            .replace(".0\n", "\n")
+        )
+
+    assert {
+        'kbroker_groups{state="Reconciling"} 1',
+        'kbroker_group_members{group="billing"} 2',
+        'kbroker_group_rebalancing{group="billing"} 1',
+        'kbroker_group_lag{group="billing",topic="billing",partition="0"} 0',
+    } <= set(page.splitlines())
 
 
 def test_series_beyond_the_limit_are_left_out_and_totals_stay_whole():

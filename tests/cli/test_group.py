@@ -9,6 +9,8 @@ import pytest
 
 from kbroker.cli.positions import AS_A_TIME
 from tests.cli.conftest import LIMIT_S, ending, on_terminal
+from tests.support.peers import Endpoint
+from tests.support.raw_consumers import RawConsumer, Scene
 
 _numbers = itertools.count(1)
 
@@ -235,3 +237,25 @@ def test_a_member_is_seen_holds_the_group_and_leaves_it_by_ctrl_c(cli, process, 
         told["lag"],
         [part["committed"] for part in told["partitions"]],
     )
+
+
+def test_a_group_of_the_consumer_protocol_is_described_with_its_members_and_has_configs(cli, broker, group):
+    """A tool that asks only DescribeGroups shows it as Dead."""
+    cli("config", "set", "group", group, "consumer.heartbeat.interval.ms=6000")
+    with Scene(Endpoint(broker.bootstrap_servers), group) as scene:
+        member = RawConsumer(scene, "a").join()
+        scene.commit("a", member.epoch, [0])
+        assert 6000 == member.beat().heartbeat_interval_ms
+
+    described = cli("group", "describe", group, "-o", "json").json
+
+    assert ("consumer", "Stable", "uniform", 2) == tuple(
+        described[key] for key in ("type", "state", "protocol", "epoch")
+    )
+    assert [("a", "consumer", 2)] == [
+        (each["member"], each["protocol"], each["epoch"]) for each in described["members"]
+    ]
+    assert [("a", 7), *[("a", None)] * 5] == [
+        (each["member"], each["committed"]) for each in described["partitions"]
+    ]
+    assert "6000\n" == cli("config", "get", "group", group, "consumer.heartbeat.interval.ms").out

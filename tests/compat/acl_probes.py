@@ -8,6 +8,7 @@ from kbroker.config import ResourceType
 from kbroker.protocol.messages import (
     cluster,
     configs,
+    consumer_groups,
     groups,
     metadata,
     offsets,
@@ -22,6 +23,7 @@ from tests.compat.test_versions_raw import REQUESTS
 from tests.support.acls import allow, creating, deleting
 
 NAME, MISSING = "shop.orders", "shop.missing"  # of a topic and of a group each
+CONSUMERS = "shop.consumers"  # a consumer group whose member has the partitions of the topic
 TOPIC, GROUP, CLUSTER = {Resource.TOPIC: NAME}, {Resource.GROUP: NAME}, {Resource.CLUSTER: CLUSTER_NAME}
 TRANSACTIONAL_ID = {Resource.TRANSACTIONAL_ID: NAME}
 # No coordinator knows this producer, so its requests change no transaction.
@@ -31,7 +33,7 @@ USUAL = {
     **dict.fromkeys((0, 1, 2, 3, 21, 23, 61, 75), TOPIC),
     **dict.fromkeys((10, 12, 13, 14, 15), GROUP),
     **dict.fromkeys((29, 35, 46, 48, 55, 57, 64, 74), CLUSTER),
-    **{key: {} for key in (18, 60, 68, 69)},
+    **{key: {} for key in (18, 60)},
 }
 CONFIGS = [
     (ResourceType.TOPIC, NAME, TOPIC),
@@ -89,6 +91,21 @@ def _of_groups(key, version, at):
             name=NAME, partitions=[offsets.OffsetDeleteRequestPartition(partition_index=1)]
         )
         yield Probe(offsets.OffsetDeleteRequest(group_id=NAME, topics=[topic]), GROUP | TOPIC)
+    if key == 68:
+        yield Probe(joining_consumers(), {Resource.GROUP: CONSUMERS} | TOPIC)
+    if key == 69:
+        request = consumer_groups.ConsumerGroupDescribeRequest(group_ids=[CONSUMERS])
+        yield Probe(request, {Resource.GROUP: CONSUMERS} | TOPIC)
+
+
+def joining_consumers():
+    return consumer_groups.ConsumerGroupHeartbeatRequest(
+        group_id=CONSUMERS,
+        member_id="member",
+        rebalance_timeout_ms=30_000,
+        subscribed_topic_names=[NAME],
+        topic_partitions=[],
+    )
 
 
 def fetching_offsets(version, at):

@@ -107,6 +107,16 @@ def peers(
             certificates,
             {"offsets.topic.num.partitions": "1"},
         ),
+        "consumer protocol": _Peers(
+            peer_kind,
+            tmp_path_factory.mktemp("consumers"),
+            certificates,
+            {
+                "group.consumer.min.heartbeat.interval.ms": "200",
+                "group.consumer.heartbeat.interval.ms": "200",
+                "group.consumer.assignment.interval.ms": "0",
+            },
+        ),
         "transactions": _Peers(
             peer_kind,
             tmp_path_factory.mktemp("transactions"),
@@ -129,6 +139,12 @@ def peer(peers: dict[str, _Peers]) -> Peer:
 def strict_peer(peers: dict[str, _Peers]) -> Peer:
     """A broker with auto.create.topics.enable=false."""
     return peers["strict"].get()
+
+
+@pytest.fixture
+def consumer_peer(peers: dict[str, _Peers]) -> Peer:
+    """A broker whose consumer groups rebalance within a second."""
+    return peers["consumer protocol"].get()
 
 
 @pytest.fixture

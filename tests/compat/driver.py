@@ -21,7 +21,7 @@ The operations (every one also has servers, ca, client_id and the fields of `Ide
 
 A member of a group lives from `join` to `leave`, under a name of the test's, and reads in the background:
     join            member, group, topic, instance_id, protocol (classic, consumer), cooperative, auto_commit,
-                    session_ms, heartbeat_ms                             -> {}
+                    session_ms, heartbeat_ms, pattern (null: the topic)  -> {}
     look            member, since (how many records are known)           -> records [[partition, offset]], revoked
                                                                             [partition, ever], error (null: none)
     commit          member, metadata (null: none): all that it read      -> {}
@@ -37,8 +37,8 @@ A transactional producer lives from `txn_open` to `txn_close`. Every operation h
     txn_open        transactional_id, timeout_ms: initialise the id      -> {}
     txn_begin                                                            -> {}
     txn_send        topic, values [{partition, value: a text}]           -> {}
-    txn_copy        group, topic, target, count: join the group, read committed records of partition 0, send them to
-                    the target in upper case, send their offsets, leave  -> {}
+    txn_copy        group, topic, target, count, protocol: join the group, read committed records of partition 0, send
+                    them to the target in upper case, send their offsets, leave -> {}
     txn_end         commit                                               -> {}
     txn_close                                                            -> {}
     txn_identity    Java only                                            -> producer_id, epoch

@@ -36,6 +36,7 @@ class Member:
         asked = {
             "instance_id": None,
             "protocol": "classic",
+            "pattern": None,
             "cooperative": False,
             "auto_commit": True,
             "session_ms": SESSION_MS,

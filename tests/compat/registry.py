@@ -262,7 +262,7 @@ CLIENTS = {
     ),
     "franz-go": Spec(
         _go("franz-go"),
-        can=EVERYTHING | RESTART | TRANSACTIONS | GROUPS,
+        can=EVERYTHING | RESTART | TRANSACTIONS | NEW_GROUPS | GROUPS,
         versions={"Produce": {13}, "Fetch": {18}, "Metadata": {13}},
         group_versions=_group_versions(10, 10, 6, 9, 4, 5, 5),
     ),

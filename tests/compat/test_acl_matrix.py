@@ -18,7 +18,8 @@ from kbroker.security.acls import Operation as Op
 from kbroker.server.apis import APIS, CLUSTER, GROUP, TOPIC, TRANSACTIONAL_ID
 from kbroker.server.needs import DENIAL_CODES
 from tests.compat import group_requests, transaction_requests
-from tests.compat.acl_probes import MISSING, NAME, STRANGER, probes
+from tests.compat.acl_probes import MISSING, NAME, STRANGER, joining_consumers, probes
+from tests.compat.scenario import eventually
 from tests.support.acls import allow, deny, logged_in, random_acl, set_acls, twin_allows
 from tests.support.raw import error_codes
 from tests.support.raw_client import RawClient, address_of
@@ -81,7 +82,14 @@ def expected_denials(may, needs, names):
     return {DENIAL_CODES[resource] for resource in denied[:1]}
 
 
+def has_partitions(joined):
+    return bool(joined.assignment and joined.assignment.topic_partitions)
+
+
 def differences(world, client, may, choose_versions):
+    eventually(
+        lambda: has_partitions(world.admin.ask(joining_consumers(), 1)), True
+    )  # its session may have ended
     for key, api in APIS.items():
         for version in choose_versions(range(api.served[0], api.served[1] + 1)):
             for request, names in probes(key, version, world.topic_id):

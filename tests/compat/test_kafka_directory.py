@@ -21,6 +21,7 @@ from tests.support.clients import require
 from tests.support.peers import Certificates, KbrokerPeer, free_ports
 from tests.support.peers import Endpoint as At
 from tests.support.raw_client import RawClient, address_of, fetch_request, stored
+from tests.support.raw_consumers import RawConsumer, Scene
 from tests.support.raw_members import Group
 from tools import kafka
 from tools.kafka import Kafka
@@ -29,6 +30,7 @@ MANY, SMALL, ONE = "many-partitions", "small.segments", "one_producer"
 PARTITIONS = {MANY: 3, SMALL: 1, ONE: 1}
 SEGMENT_BYTES = 1024 * 1024
 DELETED_BEFORE = 7
+DUMP = "org.apache.kafka.tools.DumpLogSegments"
 NOT_LED = {3, 5, 6}  # unknown topic or partition, leader not available, not leader
 
 
@@ -238,3 +240,60 @@ def test_groups_of_a_kafka_directory_resume_at_their_offsets(
     finally:
         successor.close()
         broker.close()
+
+
+def test_a_kafka_directory_with_consumer_groups_is_taken_over(
+    certificates: Certificates, tmp_path: Path
+) -> None:
+    """In the middle of a rebalance, with a pattern, a static member and offsets. Then Kafka reads what kbroker wrote."""
+    why = kafka.missing()
+    require("Apache Kafka", (why or "").partition(": ")[2], found=why is None)
+    at_once = {"group.consumer.assignment.interval.ms": "0"}
+    broker = Kafka(port=free_ports(1)[0], folder=tmp_path / "kafka", config=at_once)
+    at = At(broker.bootstrap_servers)
+    broker.start()
+    successor = Successor(tmp_path / "kbroker", certificates, broker.data_dir, broker.port)
+    successor.settings |= at_once
+    try:
+        with Scene(at, "orders") as scene:
+            a = RawConsumer(
+                scene, "a", instance_id="i", subscribed_topic_names=[], subscribed_topic_regex="ord.*"
+            ).join()
+            eventually(lambda: (a.beat().error_code, len(a.partitions)), (0, 6))
+            assert [0] == scene.commit("a", a.epoch, [0])
+            b = RawConsumer(scene, "b").join()
+            eventually(lambda: (a.beat().error_code, len(a.partitions)), (0, 3))
+            before, kept = scene.describe(), a.partitions
+        broker.stop()
+        successor.start()
+
+        with Scene(at, "orders") as scene:
+            a.scene = b.scene = scene
+            assert _members_of(before) == _members_of(scene.describe())
+            assert ((0, [7]), 0, []) == (scene.fetch(None, -1, 0), b.beat().error_code, b.partitions)
+            assert [0, 0] == [member.acknowledge().error_code for member in (a, b)]
+            assert (kept, [0, 1, 2, 3, 4, 5]) == (a.partitions, sorted(a.partitions + b.partitions))
+        successor.stop()
+        logs = [each for each in broker.data_dir.glob("__consumer_offsets-*/*.log") if each.stat().st_size]
+        dumped = kafka.run(DUMP, "--offsets-decoder", "--files", ",".join(map(str, logs))).stdout
+        assert '"classicMemberMetadata":null' in dumped
+        assert f'"assignmentEpochs":[{b.epoch},{b.epoch},{b.epoch}]' in dumped
+    finally:
+        successor.close()
+        broker.close()
+
+
+def _members_of(group: Any) -> dict[str, Any]:
+    def partitions(assignment: Any) -> list[int]:
+        return sorted(at for each in assignment.topic_partitions for at in each.partitions)
+
+    return {
+        each.member_id: (
+            each.instance_id,
+            each.member_epoch,
+            each.subscribed_topic_regex,
+            partitions(each.assignment),
+            partitions(each.target_assignment),
+        )
+        for each in group.members
+    }

@@ -6,12 +6,14 @@ import re
 import shlex
 import subprocess
 import sys
+from contextlib import contextmanager
 
 import pytest
 from confluent_kafka import Consumer, Producer
 
 from kbroker.cli.kafka_tools import main
 from tests.compat import registry
+from tests.compat.scenario import eventually
 from tests.compat.tools import RUN_LIMIT_S, Tools
 from tests.support.peers import start_peer
 
@@ -22,12 +24,14 @@ CLASSES = {
     "kafka-cluster": f"{PACKAGE}.ClusterTool",
     "kafka-configs": "kafka.admin.ConfigCommand",
     "kafka-console-consumer": f"{PACKAGE}.consumer.ConsoleConsumer",
+    "kafka-groups": f"{PACKAGE}.GroupsCommand",
     "kafka-consumer-groups": f"{PACKAGE}.consumer.group.ConsumerGroupCommand",
 }
 # Log entries with their stack traces. Kafka's start scripts send them to stderr; the driver has them on stdout.
 LOG_ENTRY = re.compile(
     r"^(\d{4}-\d\d-\d\d .*|\tat .*| \(org\.apache\..*|org\.apache\.\S*Exception.*)\n", re.MULTILINE
 )
+MIXED = "mixed-and-with-a-long-name"
 NOON_MS = 1_767_268_800_000  # 2026-01-01T12:00:00Z
 
 
@@ -39,7 +43,12 @@ def java():
 @pytest.fixture(scope="module")
 def servers(certificates, tmp_path_factory):
     """A kbroker of this module's own: the tools list all topics and groups, and change defaults."""
-    peer = start_peer("kbroker", tmp_path_factory.mktemp("kafka-tools"), certificates, {})
+    peer = start_peer(
+        "kbroker",
+        tmp_path_factory.mktemp("kafka-tools"),
+        certificates,
+        {"group.consumer.heartbeat.interval.ms": "200"},
+    )
     yield peer.plain.servers
     peer.close()
 
@@ -67,10 +76,11 @@ def ours(servers, capsys):
 
 @pytest.fixture(scope="module", autouse=True)
 def _contents(servers, theirs):
-    """Two topics, records, quotas, the group `idle` without members and the group `busy` with one."""
+    """Two topics, records, quotas, the group `idle` without members, `busy` with one, and one with both protocols."""
     for line in (
         "kafka-topics --create --topic orders --partitions 2 --config retention.ms=-1",
         "kafka-topics --create --topic numbers-with-a-long-name --partitions 1",
+        "kafka-configs --alter --group planned --add-config consumer.session.timeout.ms=50000",
         "kafka-configs --alter --client app --add-config producer_byte_rate=10240000,consumer_byte_rate=2048",
         "kafka-configs --alter --user ann --client-defaults --add-config producer_byte_rate=10000000",
     ):
@@ -85,8 +95,30 @@ def _contents(servers, theirs):
     member = Consumer({"bootstrap.servers": servers, "group.id": "busy", "auto.offset.reset": "earliest"})
     member.subscribe(["orders"])
     member.commit(member.poll(RUN_LIMIT_S), asynchronous=False)
-    yield
+    with mixed_members(servers):
+        yield
     member.close()
+
+
+@contextmanager
+def mixed_members(servers):
+    """Two members that share `orders`. librdkafka sends their heartbeats without a poll."""
+    settings = {"bootstrap.servers": servers, "group.id": MIXED, "enable.auto.commit": False}
+    classic = {"partition.assignment.strategy": "range", "heartbeat.interval.ms": 100}
+    members = [Consumer(settings | own) for own in ({"group.protocol": "consumer"}, classic)]
+
+    def shares():
+        for each in members:
+            each.poll(0.02)
+        return [len(each.assignment()) for each in members]
+
+    members[0].subscribe(["orders"])
+    eventually(shares, [2, 0])
+    members[1].subscribe(["orders"])
+    eventually(shares, [1, 1])
+    yield
+    for each in members:
+        each.close()
 
 
 def unordered(result):
@@ -189,6 +221,16 @@ def test_both_tools_print_the_same_bytes(theirs, ours, line):
             "--state --verbose",
         ),
         "kafka-consumer-groups --describe --all-groups",
+        "kafka-consumer-groups --list --type consumer",
+        *commands(
+            "kafka-configs --describe --entity-type groups", "", "--entity-name planned", "--entity-name none"
+        ),
+        *commands(
+            f"kafka-consumer-groups --describe --group {MIXED}", "--members --verbose", "--state --verbose"
+        ),
+        *commands(
+            "kafka-groups --list", "", "--consumer", "--group-type Classic --protocol consumer", "--share"
+        ),
         "kafka-consumer-groups --reset-offsets --group idle --topic orders --to-current",
         "kafka-consumer-groups --reset-offsets --group idle --group new --topic orders --to-latest --export",
     ],
@@ -230,6 +272,7 @@ def test_both_tools_print_the_same_versions_of_the_apis_that_the_broker_has(thei
             "--describe --group none",
             "--delete --group none",
             "--delete --group busy",
+            f"--delete --group {MIXED}",
             "--reset-offsets --group busy --all-topics --to-latest --execute",
             "--delete-offsets --group busy --topic orders",
         ),

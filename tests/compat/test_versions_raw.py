@@ -109,7 +109,7 @@ REFUSED = {
     64: ErrorCode.BROKER_ID_NOT_REGISTERED,
     **dict.fromkeys((17, 36), ILLEGAL_SASL_STATE),  # the listener has no SASL
     **dict.fromkeys((29, 30, 31), SECURITY_DISABLED),  # no authorizer is configured
-    **dict.fromkeys((68, 69), UNSUPPORTED_VERSION),  # groups of the new kind, with group.version=0
+    69: ErrorCode.GROUP_ID_NOT_FOUND,  # no member has joined
 }
 # LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE,
 # NOT_COORDINATOR: ask again

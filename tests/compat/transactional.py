@@ -60,9 +60,9 @@ class Transactional:
             "txn_send", topic=topic, values=[{"partition": at, "value": value} for at in range(partitions)]
         )
 
-    def copy(self, group: str, source: str, target: str, count: int) -> None:
+    def copy(self, group: str, source: str, target: str, count: int, protocol: str = "classic") -> None:
         """Read committed records as a new member of the group; send them in upper case, and their offsets."""
-        self._call("txn_copy", group=group, topic=source, target=target, count=count)
+        self._call("txn_copy", group=group, topic=source, target=target, count=count, protocol=protocol)
 
     def end(self, *, commit: bool) -> None:
         """Commit or abort."""

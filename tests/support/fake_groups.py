@@ -62,7 +62,7 @@ class FakeGroups:
         return FetchedOffsets(ErrorCode.NONE, {key: found[key] for key in partitions if key in found})
 
     def fetching(
-        self, group_id: str, partitions: list[tuple[str, int]] | None
+        self, group_id: str, partitions: list[tuple[str, int]] | None, member: Any = None
     ) -> Generator[int, None, FetchedOffsets]:
         yield 1
         return self.fetch(group_id, partitions)

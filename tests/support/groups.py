@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 from uuid import UUID
 
+from kbroker.cluster import features
 from kbroker.cluster.commands import (
     CreateTopics,
     DeleteTopics,
@@ -108,7 +109,9 @@ class GroupHouse:
         floors = [
             EpochFloor(each.topic_id, each.tp.partition, each.log.epochs.last + 1) for each in self.partitions
         ]
-        self.do(RegisterBroker(NODE, UUID(int=1), UUID(int=2), [], None, floors))
+        self.do(
+            RegisterBroker(NODE, UUID(int=1), UUID(int=2), [], None, floors, feature_level=features.LEVEL)
+        )
 
     def do(self, command: Any) -> Any:
         """Apply a command, and let everybody hear of it."""

@@ -197,7 +197,7 @@ class KbrokerPeer(Peer):
 
 
 class KafkaPeer(Peer):
-    """Apache Kafka in KRaft mode, broker and controller in one process; without groups of the new kind."""
+    """Apache Kafka in KRaft mode, broker and controller in one process."""
 
     name = "kafka"
 
@@ -207,9 +207,7 @@ class KafkaPeer(Peer):
 
     @cached_property
     def _kafka(self) -> Kafka:
-        return Kafka(
-            port=self.port, folder=self.folder, config=self._with_controller(), features={"group.version": 0}
-        )
+        return Kafka(port=self.port, folder=self.folder, config=self._with_controller())
 
     def _with_controller(self) -> dict[str, str]:
         protocols = self.settings["listener.security.protocol.map"]

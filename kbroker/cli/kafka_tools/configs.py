@@ -1,4 +1,4 @@
-"""kafka-configs: configs of topics and brokers, quotas of users, client ids and addresses, SCRAM credentials."""
+"""kafka-configs: configs of topics, brokers and groups, quotas of users, client ids and addresses, SCRAM credentials."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from kbroker.cli.common import Failure, check_text
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import Parser, given, one_of, pair
 from kbroker.cli.output import printable
-from kbroker.client import admin, quotas, users
+from kbroker.client import admin, groups, quotas, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.config_hints import with_cure
 from kbroker.errors import KafkaError
@@ -22,19 +22,20 @@ from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 from kbroker.security.sasl import scram
 
 # kind of entity -> its name in requests. --entity-type takes the plural of a kind.
-RESOURCES = {"topic": admin.TOPIC, "broker": admin.BROKER}
+RESOURCES = {"topic": admin.TOPIC, "broker": admin.BROKER, "group": admin.GROUP}
 QUOTA_TYPES = {"user": "user", "client": "client-id", "ip": "ip"}
 KINDS = (*RESOURCES, *QUOTA_TYPES)
 QUOTA_LABELS = {"user": "user-principal", "client-id": "client-id", "ip": "ip"}
 DEFAULT_ENTITY = ""
 
-OF_TOPIC, OF_BROKER, OF_ALL_BROKERS = 1, 2, 3
+OF_TOPIC, OF_BROKER, OF_ALL_BROKERS, OF_GROUP = 1, 2, 3, 8
 SOURCES = {
     OF_TOPIC: "DYNAMIC_TOPIC_CONFIG",
     OF_BROKER: "DYNAMIC_BROKER_CONFIG",
     OF_ALL_BROKERS: "DYNAMIC_DEFAULT_BROKER_CONFIG",
     4: "STATIC_BROKER_CONFIG",
     5: "DEFAULT_CONFIG",
+    OF_GROUP: "DYNAMIC_GROUP_CONFIG",
 }
 
 
@@ -66,14 +67,13 @@ def _parser() -> Parser:
     parser.flag("--entity-default", action="append_const", dest="entity_name", const=DEFAULT_ENTITY)
     for kind in KINDS:
         parser.flag(f"--{kind}", type=_name, help=f"short for --entity-type {kind}s --entity-name")
-        if kind != "topic":
+        if kind not in ("topic", "group"):
             parser.flag(f"--{kind}-defaults", action="store_const", dest=kind, const=DEFAULT_ENTITY)
     parser.flag("--add-config", action="extend", default=[], type=_configs, metavar="A=1,B=[2,3]")
     parser.flag("--add-config-file", type=Path, metavar="FILE", help="configs in a properties file")
     parser.flag("--delete-config", action="append", default=[], metavar="A,B")
     parser.ignored("--force")
     parser.unsupported(
-        "--group",
         "--client-metrics",
         "--broker-logger",
         cure="use Apache Kafka's kafka-configs for this entity",
@@ -110,8 +110,11 @@ def _entity(flags: Namespace) -> dict[str, str | None]:
     if len(named) != 1 and sorted(kind for kind, _ in named) != ["client", "user"]:
         raise Failure("give one --entity-type; only users and clients go together")
     entity = dict(named)
-    if entity.get("topic") == DEFAULT_ENTITY:
-        raise Failure("topics have no --entity-default: their defaults are configs of --entity-type brokers")
+    for kind in ("topic", "group"):
+        if entity.get(kind) == DEFAULT_ENTITY:
+            raise Failure(
+                f"{kind}s have no --entity-default: their defaults are configs of --entity-type brokers"
+            )
     if entity.get("broker") and not entity["broker"].isdecimal():
         raise Failure(f"{entity['broker']!r} is not a broker's id: give its number")
     return entity
@@ -168,6 +171,8 @@ async def _describe_configs(cluster: Cluster, flags: Namespace) -> None:
     [(kind, asked)] = flags.entity.items()
     if kind == "topic":
         names = sorted(topic.name or "" for topic in (await cluster.metadata(None)).topics)
+    elif kind == "group":
+        names = await _group_names(cluster, asked)
     else:
         names = [*map(str, sorted(cluster.brokers)), DEFAULT_ENTITY]
     if asked is not None and asked not in names:
@@ -178,12 +183,18 @@ async def _describe_configs(cluster: Cluster, flags: Namespace) -> None:
             source = OF_ALL_BROKERS
             print("Default configs for brokers in the cluster are:")
         else:
-            source = OF_TOPIC if kind == "topic" else OF_BROKER
+            source = {"topic": OF_TOPIC, "group": OF_GROUP}.get(kind, OF_BROKER)
             print(printable(f"{'All' if flags.all else 'Dynamic'} configs for {kind} {name} are:"))
         configs = await admin.describe_configs(cluster, RESOURCES[kind], name)
         for config in sorted(configs, key=lambda config: config.name):
             if flags.all or config.config_source == source:
                 print(printable(_config_line(config)))
+
+
+async def _group_names(cluster: Cluster, asked: str | None) -> list[str]:
+    """Return the groups that exist or have configs. Listing the latter needs a right on the cluster."""
+    names = {each.group_id for each in await groups.list_all_groups(cluster)}
+    return sorted(names if asked in names else names.union(await admin.configured_groups(cluster)))
 
 
 def _config_line(config: DescribeConfigsResourceResult) -> str:

@@ -17,10 +17,12 @@ from kbroker.cli.kafka_tools.flags import Parser, choose, given, number, one_of,
 from kbroker.cli.kafka_tools.tables import print_table
 from kbroker.cli.output import printable
 from kbroker.client import groups
+from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.lag import Progress, progress_of
+from kbroker.client.group_kinds import CONSUMER, Description
+from kbroker.client.lag import progress_of
 from kbroker.errors import KafkaError
-from kbroker.protocol.messages.groups import DescribedGroup, ListedGroup
+from kbroker.protocol.messages.groups import ListedGroup
 
 STATES = ("Stable", "Empty", "Dead", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling")
 TYPES = ("Classic", "Consumer")
@@ -49,6 +51,7 @@ MEMBER_COLUMNS = {
     "CURRENT-ASSIGNMENT": 20,
     "TARGET-EPOCH": 15,
     "TARGET-ASSIGNMENT": 20,
+    "UPGRADED": 0,
 }
 STATE_COLUMNS = {
     "GROUP": 15,
@@ -59,7 +62,7 @@ STATE_COLUMNS = {
     "TARGET-ASSIGNMENT-EPOCH": 25,
     "#MEMBERS": 0,
 }
-VERBOSE_ENDINGS = ("-EPOCH", "-ASSIGNMENT")  # of the headings that only --verbose prints
+VERBOSE_ENDINGS = ("-EPOCH", "-ASSIGNMENT", "UPGRADED")  # of the headings that only --verbose prints
 
 Row = dict[str, object]
 
@@ -125,10 +128,7 @@ def _check(flags: Namespace, action: str) -> None:
 
 
 async def _consumer_groups(cluster: Cluster) -> list[ListedGroup]:
-    found = await groups.list_groups(cluster)
-    if cluster.silent:  # as Kafka's tool: --all-groups must not mean some of them
-        raise next(iter(cluster.silent.values()))
-    return [each for each in found if each.protocol_type in ("", "consumer")]
+    return list(filter(groups.is_of_consumers, await groups.list_all_groups(cluster)))
 
 
 async def _list(cluster: Cluster, flags: Namespace) -> None:
@@ -173,13 +173,15 @@ async def _describe(cluster: Cluster, flags: Namespace) -> None:
         }
         if not any(member.group_instance_id for member in group.members):
             shown.pop("GROUP-INSTANCE-ID", None)
+        if len({member.protocol for member in group.members}) < 2:
+            shown.pop("UPGRADED", None)
         rows = [{"GROUP": name, **row} for row in await rows_of(cluster, group)]
         if rows or view == "--members":
             print()
             print_table(shown, rows)
 
 
-async def _offset_rows(cluster: Cluster, group: DescribedGroup) -> list[Row]:
+async def _offset_rows(cluster: Cluster, group: Description) -> list[Row]:
     committed = await groups.committed(cluster, group.group_id)
     epochs: dict[object, int] = {
         place: each.leader_epoch for place, each in committed.items() if each.leader_epoch >= 0
@@ -200,30 +202,30 @@ async def _offset_rows(cluster: Cluster, group: DescribedGroup) -> list[Row]:
     ]
 
 
-async def _member_rows(cluster: Cluster, group: DescribedGroup) -> list[Row]:
-    progress = await progress_of(cluster, group)
-    rows: list[Row] = []
-    for member in group.members:
-        assigned = [row for row in progress if row.member == member.member_id]
-        rows.append(
-            {
-                "CONSUMER-ID": member.member_id,
-                "GROUP-INSTANCE-ID": member.group_instance_id,
-                "HOST": member.client_host,
-                "CLIENT-ID": member.client_id,
-                "#PARTITIONS": len(assigned),
-                "CURRENT-ASSIGNMENT": _assignment(assigned) or None,
-            }
-        )
-    return rows
+async def _member_rows(cluster: Cluster, group: Description) -> list[Row]:
+    return [
+        {
+            "CONSUMER-ID": member.member_id,
+            "GROUP-INSTANCE-ID": member.group_instance_id,
+            "HOST": member.client_host,
+            "CLIENT-ID": member.client_id,
+            "#PARTITIONS": len(member.assigned),
+            "CURRENT-EPOCH": member.epoch,
+            "CURRENT-ASSIGNMENT": _assignment(member.assigned) or None,
+            "TARGET-EPOCH": group.target_epoch,
+            "TARGET-ASSIGNMENT": _assignment(member.target or ()) or None,
+            "UPGRADED": str(member.protocol == CONSUMER).lower(),
+        }
+        for member in group.members
+    ]
 
 
-def _assignment(assigned: list[Progress]) -> str:
-    by_topic = groupby(assigned, lambda row: row.topic)
-    return ";".join(f"{topic}:{','.join(str(row.partition) for row in rows)}" for topic, rows in by_topic)
+def _assignment(places: Sequence[Place]) -> str:
+    by_topic = groupby(places, lambda place: place[0])
+    return ";".join(f"{topic}:{','.join(str(index) for _, index in some)}" for topic, some in by_topic)
 
 
-async def _state_rows(cluster: Cluster, group: DescribedGroup) -> list[Row]:
+async def _state_rows(cluster: Cluster, group: Description) -> list[Row]:
     address = (await cluster.coordinator(group.group_id)).address
     node = next((node for node, known in cluster.brokers.items() if known == address), "-")
     return [
@@ -231,6 +233,8 @@ async def _state_rows(cluster: Cluster, group: DescribedGroup) -> list[Row]:
             "COORDINATOR (ID)": f"{address}  ({node})",
             "ASSIGNMENT-STRATEGY": group.protocol_data or None,
             "STATE": group.group_state,
+            "GROUP-EPOCH": group.epoch,
+            "TARGET-ASSIGNMENT-EPOCH": group.target_epoch,
             "#MEMBERS": len(group.members),
         }
     ]

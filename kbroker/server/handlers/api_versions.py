@@ -21,12 +21,14 @@ from kbroker.server.services import Services
 
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")  # KIP-511
 
-# The features spoken of, with Kafka 4.3's levels. Clients change what they do on sight of one: group.version comes with
-# the new groups.
+# The features spoken of, with Kafka 4.3's levels. Clients change what they do on sight of one.
 METADATA_VERSION = "metadata.version"
 METADATA_VERSION_MIN, METADATA_VERSION_MAX = 7, 30  # 3.3, the first of KRaft, and 4.3
-TRANSACTION_VERSION = "transaction.version"
-TRANSACTION_VERSION_MAX = 2
+# The features that begin at level 0, each with its level once all brokers have a feature level of ours.
+FOLLOWING_BROKERS = {
+    "transaction.version": (2, features.TRANSACTIONS),
+    "group.version": (1, features.CONSUMER_GROUPS),
+}
 LEVEL_ZERO_FROM = 4  # earlier versions of the response cannot name a supported feature that begins at 0
 
 
@@ -53,7 +55,10 @@ def handle_api_versions(
         )
     ]
     if call.version >= LEVEL_ZERO_FROM:
-        supported.append(SupportedFeatureKey(name=TRANSACTION_VERSION, max_version=TRANSACTION_VERSION_MAX))
+        supported += [
+            SupportedFeatureKey(name=name, max_version=level)
+            for name, (level, _) in FOLLOWING_BROKERS.items()
+        ]
     levels = finalized_levels(services)
     of_table = _WITH_OWN if request.client_software_name == OWN_SOFTWARE else _OF_TABLE
     return ApiVersionsResponse(
@@ -70,10 +75,9 @@ def handle_api_versions(
 
 def finalized_levels(services: Services) -> dict[str, int]:
     """Return the level of each feature that all registered brokers have."""
-    levels = {METADATA_VERSION: METADATA_VERSION_MAX}
-    if services.cluster.state.feature_level >= features.TRANSACTIONS:
-        levels[TRANSACTION_VERSION] = TRANSACTION_VERSION_MAX
-    return levels
+    known = services.cluster.state.feature_level
+    reached = {name: level for name, (level, needed) in FOLLOWING_BROKERS.items() if known >= needed}
+    return {METADATA_VERSION: METADATA_VERSION_MAX, **reached}
 
 
 def unsupported_version(ranges: Ranges) -> ApiVersionsResponse:

@@ -1,56 +1,309 @@
-"""Refuse ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848) as a Kafka with group.version=0 does.
-
-Groups of this kind are missing. Their APIs are advertised nevertheless: some clients would wait for ever for a broker that
-has them, and an error tells them why.
-"""
+"""ConsumerGroupHeartbeat, ConsumerGroupDescribe: groups of the consumer protocol (KIP-848)."""
 
 from __future__ import annotations
 
-from kbroker.errors import ErrorCode
+from functools import partial
+from typing import Any
+
+from kbroker.cluster import features
+from kbroker.cluster.commands import UseLevel
+from kbroker.cooperative import Pace, Work
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.consumer import assignors, patterns
+from kbroker.groups.consumer.events import (
+    JOIN_EPOCH,
+    STATIC_LEAVE_EPOCH,
+    ConsumerHeartbeat,
+    ConsumerHeartbeatResult,
+    Partitions,
+)
+from kbroker.groups.consumer.group import ConsumerGroup
+from kbroker.groups.consumer.kind import not_found
+from kbroker.groups.consumer.member import Member
+from kbroker.groups.kinds import CONSUMER
+from kbroker.groups.topic_catalog import TopicCatalog
+from kbroker.net.responses import Slot
 from kbroker.protocol.messages.consumer_groups import (
+    ConsumerGroupAssignment,
     ConsumerGroupDescribeRequest,
     ConsumerGroupDescribeResponse,
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
+    ConsumerGroupTopicPartitions,
     DescribedConsumerGroup,
+    DescribedConsumerGroupMember,
+    HeartbeatAssignment,
+    HeartbeatTopicPartitions,
 )
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED
+from kbroker.server.handlers.levels import use_level
+from kbroker.server.handlers.pending import PendingResponse
+from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often
+from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.needs import denial
 from kbroker.server.services import Services
+
+OWN_MEMBER_ID_FROM = 1  # the client makes its member id (KIP-1082)
+CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1  # types of members
+# Items of a `Pace` that describing a member counts for, beside its topics.
+MEMBER_ITEMS = 5
 
 
 def handle_consumer_group_heartbeat(
     services: Services, call: Call, request: ConsumerGroupHeartbeatRequest
-) -> ConsumerGroupHeartbeatResponse:
+) -> Answer[ConsumerGroupHeartbeatResponse] | Slot:
     """ConsumerGroupHeartbeat: v0-1.
 
-    Whatever is asked: UNSUPPORTED_VERSION, which every client takes as final.
-    v1 the member makes its id, subscriptions by pattern (KIP-848)
+    Answered once the group's changes so far are on disk. UNSUPPORTED_VERSION while an older broker is registered, or
+    where `group.coordinator.rebalance.protocols` lacks `consumer`.
+    v1 the member makes its id (KIP-1082), subscriptions by pattern
     """
-    services.unsupported_clients.tell(
-        call,
-        "consumer of the new group protocol refused",
-        group=request.group_id,
-        cure="that protocol (KIP-848) is not here yet: set group.protocol=classic in the consumer's configuration",
+    if services.cluster.state.level_in_use < features.CONSUMER_GROUPS or request.member_epoch == JOIN_EPOCH:
+        return in_slices(call, _join(services, call, request))
+    try:
+        _check(services, call, request)
+    except KafkaError as error:
+        return _refusal(error)
+    to = PendingResponse(_heartbeat_response, call.version)
+    services.groups.handle(request.group_id, _event(call, request, to), CONSUMER)
+    return to.outcome()
+
+
+def _join(
+    services: Services, call: Call, request: ConsumerGroupHeartbeatRequest
+) -> Work[ConsumerGroupHeartbeatResponse]:
+    """Handle a heartbeat that may create a group."""
+    try:
+        _check_enabled(services)
+        _check(services, call, request)
+        yield from use_level(services, features.CONSUMER_GROUPS)
+    except KafkaError as error:
+        if error.code is ErrorCode.UNSUPPORTED_VERSION:
+            services.unsupported_clients.tell(
+                call,
+                "consumer of the new group protocol refused",
+                group=request.group_id,
+                cure=f"{error.message} Or set group.protocol=classic in the consumer's configuration.",
+            )
+        return _refusal(error)
+    ended: Awaited[ConsumerHeartbeatResult] = Awaited()
+    services.groups.handle(request.group_id, _event(call, request, ended), CONSUMER)
+    yield ended
+    return _heartbeat_response(ended.value, call.version)
+
+
+def _check_enabled(services: Services) -> None:
+    if CONSUMER not in services.settings.group_coordinator_rebalance_protocols:
+        raise KafkaError(
+            ErrorCode.UNSUPPORTED_VERSION,
+            "The consumer protocol is off: add consumer to the broker's group.coordinator.rebalance.protocols.",
+        )
+    features.check(UseLevel(features.CONSUMER_GROUPS), services.cluster.state.brokers.values())
+
+
+def _check(services: Services, call: Call, request: ConsumerGroupHeartbeatRequest) -> None:
+    """Raise the error of a heartbeat that is wrong whatever the state of its group."""
+    for name in request.subscribed_topic_names or ():
+        if not call.allows(Resource.TOPIC, name):
+            raise denial(Resource.TOPIC)
+    if why := _why_invalid(request, call.version):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+    if request.server_assignor is not None:
+        enabled = assignors.enabled(services.settings.group_consumer_assignors)
+        if request.server_assignor not in enabled:
+            raise KafkaError(
+                ErrorCode.UNSUPPORTED_ASSIGNOR,
+                f"ServerAssignor {request.server_assignor[:200]} is not supported. "
+                f"Supported assignors: {', '.join(enabled)}.",
+            )
+    if request.subscribed_topic_regex:
+        patterns.compiled(request.subscribed_topic_regex)
+
+
+def _why_invalid(request: ConsumerGroupHeartbeatRequest, version: int) -> str | None:
+    epoch = request.member_epoch
+    needs_member_id = version >= OWN_MEMBER_ID_FROM or epoch not in (JOIN_EPOCH, STATIC_LEAVE_EPOCH)
+    for name, text in (
+        ("MemberId", request.member_id if needs_member_id else None),
+        ("GroupId", request.group_id),
+        ("InstanceId", request.instance_id),
+        ("RackId", request.rack_id),
+    ):
+        if text is not None and not text.strip():
+            return f"{name} can't be empty."
+    if epoch == JOIN_EPOCH:
+        return _why_no_join(request)
+    if epoch == STATIC_LEAVE_EPOCH and request.instance_id is None:
+        return "InstanceId can't be null."
+    return "MemberEpoch is invalid." if epoch < STATIC_LEAVE_EPOCH else None
+
+
+def _why_no_join(request: ConsumerGroupHeartbeatRequest) -> str | None:
+    if request.rebalance_timeout_ms == -1:
+        return "RebalanceTimeoutMs must be provided in first request."
+    if request.topic_partitions != []:
+        return "TopicPartitions must be empty when (re-)joining."
+    if request.subscribed_topic_names is None and request.subscribed_topic_regex is None:
+        return "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining."
+    return None
+
+
+def _event(call: Call, request: ConsumerGroupHeartbeatRequest, to: Any) -> ConsumerHeartbeat:
+    names = request.subscribed_topic_names
+    return ConsumerHeartbeat(
+        to,
+        request.member_id,
+        request.member_epoch,
+        call.client_id or "",
+        call.client_host,
+        request.instance_id,
+        request.rack_id,
+        request.rebalance_timeout_ms,
+        None if names is None else frozenset(names),
+        request.subscribed_topic_regex,
+        request.server_assignor,
+        None if request.topic_partitions is None else _owned(request.topic_partitions),
+        None if call.access is None else partial(call.shows, Resource.TOPIC),
     )
-    return ConsumerGroupHeartbeatResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
+
+
+def _owned(topics: list[HeartbeatTopicPartitions]) -> Partitions:
+    owned: dict[bytes, list[int]] = {}
+    for each in topics:
+        owned.setdefault(each.topic_id, []).extend(each.partitions)
+    return owned
+
+
+def _refusal(error: KafkaError) -> ConsumerGroupHeartbeatResponse:
+    return _heartbeat_response(ConsumerHeartbeatResult(error.code, error.message), 0)
+
+
+def _heartbeat_response(result: ConsumerHeartbeatResult, version: int) -> ConsumerGroupHeartbeatResponse:
+    assignment = None
+    if result.assignment is not None:
+        assignment = HeartbeatAssignment(
+            topic_partitions=[
+                HeartbeatTopicPartitions(topic_id=topic_id, partitions=sorted(partitions))
+                for topic_id, partitions in result.assignment.items()
+            ]
+        )
+    return ConsumerGroupHeartbeatResponse(
+        error_code=result.error,
+        error_message=_shortened(result.message),
+        member_id=result.member_id,
+        member_epoch=result.epoch,
+        heartbeat_interval_ms=result.interval_ms,
+        assignment=assignment,
+    )
+
+
+def _shortened(message: str | None) -> str | None:
+    """Cut a message that quotes a client's words, which may fill a string of the protocol by themselves."""
+    return message if message is None or len(message) <= 1000 else f"{message[:500]}...{message[-500:]}"
 
 
 def handle_consumer_group_describe(
     services: Services, call: Call, request: ConsumerGroupDescribeRequest
-) -> ConsumerGroupDescribeResponse:
+) -> Answer[ConsumerGroupDescribeResponse]:
     """ConsumerGroupDescribe: v0-1.
 
-    UNSUPPORTED_VERSION for each group that is named: admin clients then ask DescribeGroups.
+    GROUP_ID_NOT_FOUND for a group of another kind: admin clients then ask DescribeGroups. A group that is named too
+    often is refused, and so is one with a partition of a topic that the client may not describe.
     v1 the type of a member (KIP-1099)
     """
-    return ConsumerGroupDescribeResponse(
-        groups=[
-            DescribedConsumerGroup(
-                error_code=ErrorCode.UNSUPPORTED_VERSION,
+    return in_slices(call, _describe(services, call, request))
+
+
+def _describe(
+    services: Services, call: Call, request: ConsumerGroupDescribeRequest
+) -> Work[ConsumerGroupDescribeResponse]:
+    refused = named_too_often(request.group_ids)
+    response, pace = ConsumerGroupDescribeResponse(), Pace()
+    for group_id in request.group_ids:
+        try:
+            if group_id in refused:
+                raise KafkaError(ErrorCode.INVALID_REQUEST)
+            group = yield from _described(services, call, _find(services, call, group_id), pace)
+            if request.include_authorized_operations:
+                group.authorized_operations = call.operations(Resource.GROUP, group_id)
+        except KafkaError as error:
+            group = DescribedConsumerGroup(
+                error_code=error.code,
+                error_message=_shortened(error.message),
                 group_id=group_id,
                 authorized_operations=OPERATIONS_NOT_ASKED,
             )
-            for group_id in request.group_ids
-        ]
+        response.groups.append(group)
+        if pace.over():
+            yield None
+    return response
+
+
+def _find(services: Services, call: Call, group_id: str) -> ConsumerGroup:
+    if not call.allows(Resource.GROUP, group_id):
+        raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
+    if services.cluster.state.feature_level < features.CONSUMER_GROUPS:
+        raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
+    if not group_id:
+        raise KafkaError(ErrorCode.INVALID_GROUP_ID)
+    group = services.groups.group(group_id)
+    if not isinstance(group, ConsumerGroup):
+        raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, not_found(group_id, group))
+    return group
+
+
+def _described(
+    services: Services, call: Call, group: ConsumerGroup, pace: Pace
+) -> Work[DescribedConsumerGroup]:
+    view, catalog = group.description(), services.groups.env.topics
+    members = []
+    for member, target in view.members:
+        assigned = _assignment(call, catalog, member.current.held())
+        members.append(_member(member, assigned, _assignment(call, catalog, target)))
+        if pace.over(MEMBER_ITEMS + len(member.profile.topics) + len(member.current.assigned) + len(target)):
+            yield None
+    return DescribedConsumerGroup(
+        group_id=group.group_id,
+        group_state=view.state,
+        group_epoch=view.group_epoch,
+        assignment_epoch=view.assignment_epoch,
+        assignor_name=view.assignor,
+        members=members,
     )
+
+
+def _member(
+    member: Member, assigned: ConsumerGroupAssignment, target: ConsumerGroupAssignment
+) -> DescribedConsumerGroupMember:
+    profile = member.profile
+    return DescribedConsumerGroupMember(
+        member_id=member.id,
+        instance_id=profile.instance_id,
+        rack_id=profile.rack_id,
+        member_epoch=member.current.epoch,
+        client_id=profile.client_id,
+        client_host=profile.client_host,
+        subscribed_topic_names=sorted(profile.topics),
+        subscribed_topic_regex=profile.pattern,
+        assignment=assigned,
+        target_assignment=target,
+        member_type=CONSUMER_MEMBER if profile.classic is None else CLASSIC_MEMBER,
+    )
+
+
+def _assignment(call: Call, catalog: TopicCatalog, partitions: Partitions) -> ConsumerGroupAssignment:
+    """Return the partitions of topics that exist. KafkaError if the client may not describe one of them."""
+    topics = []
+    for topic_id, some in partitions.items():
+        if (name := catalog.name_of(topic_id)) is None:
+            continue
+        if not call.allows(Resource.TOPIC, name):
+            raise KafkaError(
+                ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+                "The group has described topic(s) that the client is not authorized to describe.",
+            )
+        topics.append(
+            ConsumerGroupTopicPartitions(topic_id=topic_id, topic_name=name, partitions=sorted(some))
+        )
+    return ConsumerGroupAssignment(topic_partitions=topics)

@@ -1,6 +1,6 @@
 """UpdateFeatures: change the levels of the cluster's features.
 
-metadata.version and transaction.version always have the newest level that all brokers know. A request for another level
+Each feature always has the newest level that all brokers know. A request for another level
 is refused.
 """
 
@@ -15,10 +15,10 @@ from kbroker.protocol.messages.cluster import (
 )
 from kbroker.server.call import Call
 from kbroker.server.handlers.api_versions import (
+    FOLLOWING_BROKERS,
     METADATA_VERSION,
     METADATA_VERSION_MAX,
     METADATA_VERSION_MIN,
-    TRANSACTION_VERSION,
     finalized_levels,
 )
 from kbroker.server.services import Services
@@ -59,8 +59,8 @@ def _refusal(services: Services, update: FeatureUpdateKey) -> str | None:
         return f"{invalid} The controller does not support the given upgrade type."
     if level < 0:
         return f"{invalid} A feature version cannot be less than 0."
-    if update.feature == TRANSACTION_VERSION:
-        current = finalized_levels(services).get(TRANSACTION_VERSION, 0)
+    if update.feature in FOLLOWING_BROKERS:
+        current = finalized_levels(services).get(update.feature, 0)
         why = f"{invalid} It is {current}, and follows the brokers' versions; clients of every level are served."
         return None if level == current else why
     if update.feature != METADATA_VERSION:

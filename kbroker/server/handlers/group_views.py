@@ -107,7 +107,7 @@ def _described(services: Services, call: Call, group_id: str, operations: bool) 
     error, message = view.error, None
     if error is ErrorCode.GROUP_ID_NOT_FOUND:
         if call.version >= NOT_FOUND_FROM:
-            message = f"Group {group_id} not found."
+            message = view.message or f"Group {group_id} not found."
         else:
             error = ErrorCode.NONE
     return DescribedGroup(

@@ -7,7 +7,7 @@ from uuid import UUID
 
 from kbroker.cooperative import Pace, Work, slices
 from kbroker.errors import ErrorCode
-from kbroker.groups.events import FetchedOffsets, Offset
+from kbroker.groups.events import NO_MEMBER, FetchedOffsets, Fetcher, Offset
 from kbroker.protocol.messages.offsets import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -39,8 +39,8 @@ def handle_offset_fetch(
     """OffsetFetch: v1-10.
 
     For each partition asked for, that it exists or not: the offset committed, else -1 and no error. Where all of a
-    group's are asked for: those that there are. A group or partitions that are named too often are refused. Member ids
-    and epochs are not looked at: only groups of the kinds that are not here have epochs. With `require_stable`, a
+    group's are asked for: those that there are. A group or partitions that are named too often are refused. A member
+    of a consumer group that names itself needs its current epoch. With `require_stable`, a
     partition with an offset in an open transaction gets UNSTABLE_OFFSET_COMMIT.
     v2 null for all, error of the whole · v5 leader epochs (KIP-320) · v6 flexible · v7 require stable (KIP-447) · v8
     many groups (KIP-709) · v9 member epochs (KIP-848) · v10 topic ids
@@ -116,10 +116,10 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
 
 
 def _fetch(
-    services: Services, group_id: str, asked: list[tuple[str, int]], pace: Pace
+    services: Services, group_id: str, asked: list[tuple[str, int]], pace: Pace, member: Fetcher = NO_MEMBER
 ) -> Generator[None, None, FetchedOffsets]:
     """Return the offsets of partitions. INVALID_REQUEST if they are named too often: each may have some KB of metadata."""
-    fetched = yield from pace.all_of(services.groups.fetching(group_id, asked))
+    fetched = yield from pace.all_of(services.groups.fetching(group_id, asked, member))
     found, most = fetched.offsets, TIMES_MAX * len(fetched.offsets)
     if len(asked) > most > 0 and sum(where in found for where in asked) > most:
         return FetchedOffsets(ErrorCode.INVALID_REQUEST, {})
@@ -148,11 +148,11 @@ def _by_topic(
 def _group(
     services: Services, call: Call, asked: OffsetFetchRequestGroup, pace: Pace, *, stable: bool
 ) -> Generator[None, None, OffsetFetchResponseGroup]:
-    by_id = call.version >= TOPIC_IDS_FROM
+    by_id, member = call.version >= TOPIC_IDS_FROM, Fetcher(asked.member_id, asked.member_epoch)
     # id and name as the answer says them, the name where it is known, partitions
     wanted: list[tuple[bytes, str, str | None, list[int]]] = []
     if asked.topics is None:
-        fetched = yield from pace.all_of(services.groups.fetching(asked.group_id, None))
+        fetched = yield from pace.all_of(services.groups.fetching(asked.group_id, None, member))
         by_topic = yield from _by_topic(call, fetched, pace)
         for name, indexes in by_topic:
             topic = services.cluster.state.topics.get(name) if by_id else None
@@ -170,7 +170,7 @@ def _group(
             if known_as is not None
             for index in indexes
         ]
-        fetched = yield from _fetch(services, asked.group_id, partitions, pace)
+        fetched = yield from _fetch(services, asked.group_id, partitions, pace, member)
     if fetched.error is not ErrorCode.NONE:
         return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=fetched.error)
     if not stable:

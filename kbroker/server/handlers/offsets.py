@@ -30,6 +30,7 @@ from kbroker.server.large_requests import Answer, Awaited, are_many, in_slices
 from kbroker.server.services import Services
 
 GROUP_NOT_FOUND_FROM = 9  # OffsetCommit answers GROUP_ID_NOT_FOUND; before, ILLEGAL_GENERATION
+MEMBER_EPOCHS_FROM = 9
 TOPIC_IDS_FROM = 10
 INT64_MAX = 2**63 - 1
 KEPT_AS_USUAL = -1  # retention time and expiry time: by the broker's offsets.retention.minutes
@@ -42,8 +43,8 @@ def handle_offset_commit(
 
     Answered when the offsets are on disk. Partitions that do not exist and metadata that is too long are refused one by
     one, and the rest is committed; the group accepts all of that or nothing. The group id may be empty.
-    v2-v4 retention time · v6 leader epochs (KIP-320) · v7 instance ids (KIP-345) · v8 flexible · v9 GROUP_ID_NOT_FOUND
-    (KIP-848) · v10 topic ids
+    v2-v4 retention time · v6 leader epochs (KIP-320) · v7 instance ids (KIP-345) · v8 flexible · v9 GROUP_ID_NOT_FOUND,
+    member epochs (KIP-848) · v10 topic ids
     """
     plan = _CommitPlan(services, call, request)
     if are_many(request.topics):
@@ -76,6 +77,8 @@ def _commit(request: OffsetCommitRequest, plan: _CommitPlan, to: Callable[[Commi
         request.member_id,
         request.group_instance_id,
         tuple(plan.offsets),
+        None,
+        plan.version >= MEMBER_EPOCHS_FROM,
     )
 
 
@@ -87,13 +90,13 @@ class _CommitPlan:
         self.known: list[OffsetCommitResponsePartition] = []  # what the group decides about
         self.offsets: list[tuple[str, int, Offset]] = []
         self._services = services
-        self._version = call.version
+        self.version = call.version
         self._access = call.access
         self._request = request
 
     def steps(self) -> Generator[None, None, None]:
         """Look at each partition of the request, with pauses."""
-        services, version, request = self._services, self._version, self._request
+        services, version, request = self._services, self.version, self._request
         known, offsets, access, pace = self.known, self.offsets, self._access, Pace()
         metadata_max = services.settings.offset_metadata_max_bytes
         now_ms = services.clock.wall_ms()

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.events import Join, Leave, LeavingMember, Protocol
+from kbroker.groups.consumer.events import RecallPartitions
+from kbroker.groups.consumer.group import ConsumerGroup
+from kbroker.groups.events import Join, Leave, LeavingMember, MemberView, Protocol
+from kbroker.groups.group import Group
 from kbroker.groups.group_shard import HostedGroup
 from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
@@ -16,13 +19,19 @@ VISITOR = "kbroker.testing"  # the client id and instance id of the member that 
 def rebalance(services: Services, group: str) -> None:
     """Have the members of a group join again. ValueError if it has none."""
     if not _hosted(services, group).group.members:
-        raise ValueError(f"group {group!r} has no members: wait_for('SyncGroup', group={group!r}) first")
+        raise _no_members(group)
     begin_rebalance(services, group)
 
 
 def begin_rebalance(services: Services, group: str) -> None:
-    """Let a member join a stable group and leave it at once. A group in another state is left alone."""
+    """Let a member join a stable group and leave it at once. A group in another state is left alone.
+
+    The members of a consumer group give up all their partitions, and get them again.
+    """
     described = services.groups.describe(group)
+    for hosted in services.groups.hosted_groups() if described.error else ():
+        if hosted.group.group_id == group and isinstance(hosted.group, ConsumerGroup):
+            return hosted.handle(RecallPartitions())
     if described.state != "Stable":
         return
     join = Join(
@@ -45,9 +54,9 @@ def begin_rebalance(services: Services, group: str) -> None:
 
 def expire_member(services: Services, group: str, client_id: str | None) -> str:
     """Remove the oldest member of a group, or the oldest with this client id. Return its member id."""
-    members = _hosted(services, group).group.described().members
+    members = _members(_hosted(services, group).group)
     if not members:
-        raise ValueError(f"group {group!r} has no members: wait_for('SyncGroup', group={group!r}) first")
+        raise _no_members(group)
     for member in members:
         if client_id in (None, member.client_id):
             leaving = LeavingMember(member.member_id, member.instance_id, "the test ends its session")
@@ -83,6 +92,21 @@ async def fence_producer(services: Services, transactional_id: str) -> None:
     await answered
     if answered.value.error:
         raise KafkaError(answered.value.error)
+
+
+def _no_members(group: str) -> ValueError:
+    return ValueError(
+        f"group {group!r} has no members: wait_for('SyncGroup', group={group!r}) first, or 'ConsumerGroupHeartbeat'"
+    )
+
+
+def _members(group: Group) -> list[MemberView]:
+    if not isinstance(group, ConsumerGroup):
+        return list(group.described().members)
+    return [
+        MemberView(member.id, member.profile.instance_id, member.profile.client_id, "", b"", b"")
+        for member, _ in group.description().members
+    ]
 
 
 def _hosted(services: Services, group: str) -> HostedGroup:

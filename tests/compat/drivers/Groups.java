@@ -24,6 +24,7 @@ import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
@@ -178,7 +179,11 @@ class Groups {
             settings.put("auto.commit.interval.ms", 200);
             settings.put("metadata.max.age.ms", 2_000);
             consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
-            consumer.subscribe(List.of(Driver.topic(ask)), this);
+            if (ask.hasNonNull("pattern")) {
+                consumer.subscribe(new SubscriptionPattern(ask.get("pattern").asText()), this);
+            } else {
+                consumer.subscribe(List.of(Driver.topic(ask)), this);
+            }
         }
 
         synchronized void fail(Throwable thrown) {

@@ -77,6 +77,7 @@ class Transactions {
     static void copy(KafkaProducer<String, String> producer, JsonNode ask) throws Exception {
         Properties settings = Driver.common(ask);
         settings.put("group.id", ask.get("group").asText());
+        settings.put("group.protocol", ask.get("protocol").asText());
         settings.put("enable.auto.commit", false);
         settings.put("auto.offset.reset", "earliest");
         settings.put("isolation.level", "read_committed");

@@ -64,7 +64,7 @@ class ConfluentMember(Member):
         def revoked(_: Any, partitions: list[TopicPartition]) -> None:
             self.revoked += [one.partition for one in partitions]
 
-        self.consumer.subscribe([ask["topic"]], on_revoke=revoked, on_lost=revoked)
+        self.consumer.subscribe([ask["pattern"] or ask["topic"]], on_revoke=revoked, on_lost=revoked)
 
     def poll(self) -> list[list[int]]:
         found = []

@@ -34,6 +34,7 @@ class ConfluentTransactional:
 
     def copy(self, ask: Ask) -> None:
         own = {"group.id": ask["group"], "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        own["group.protocol"] = ask["protocol"]
         consumer = Consumer(
             self._settings | own | {"isolation.level": "read_committed", "fetch.wait.max.ms": 100}
         )

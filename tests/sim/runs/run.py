@@ -19,6 +19,7 @@ from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL, STAYING
 from tests.sim.faults.schedule import overlapping_faults, staying_fault
+from tests.sim.runs import consumers
 from tests.sim.runs.admin import Balances, Moves, Quotas, Topics
 from tests.sim.runs.groups import Commits, Member
 from tests.sim.runs.liveness import SESSION_SECONDS
@@ -39,6 +40,7 @@ OPTIONS = {
     "broker.session.timeout.ms": "2000",
     "offsets.topic.num.partitions": "2",
     "transaction.state.log.num.partitions": "2",
+    **consumers.OPTIONS,
     "log.initial.task.delay.ms": "500",
     "log.flush.offset.checkpoint.interval.ms": "2000",
     "log.retention.check.interval.ms": "3000",
@@ -92,6 +94,7 @@ WORK = [
     "reads at followers",
     "offsets committed",
     "groups joined",
+    "partitions assigned by a coordinator",
     *(f"transactions that {end}" for end in ("commit", "abort", "die", "time out")),
     "topics created and configured",
     "topics deleted",
@@ -211,6 +214,8 @@ def _workloads(stage: Stage) -> list[Workload]:
         Commits(stage, "events"),
         Member(stage, "first", "events", 2, owners),
         Member(stage, "second", "events", 2, owners),
+        consumers.Consumer(stage, "third", {"events": 2, "table": 1}),
+        consumers.Bystander(stage, "fourth", {"events": 2, "table": 1}),
         Transactions(stage, version=1),
         Transactions(stage, version=2),
         Topics(stage),

@@ -14,6 +14,7 @@ from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.checks.decisions import DecisionCheck
 from tests.sim.checks.files import has_damaged_segment
 from tests.sim.checks.history import History
+from tests.sim.checks.holders import HolderCheck
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.client import SimClient, records_in
 from tests.sim.cluster import SimCluster
@@ -32,6 +33,7 @@ class Stage:
         self.states = StateCheck(sim)
         self.replicas = ReplicaCheck(sim)
         DecisionCheck(self.replicas)
+        self.holders = HolderCheck(self.replicas)
         self.counts: Counter[str] = Counter()  # of faults that took effect, and of what the cluster did
         self.repairs = Repairs(sim, self.states, self.replicas, self.counts)
         self.struck: list[SimBroker] = []  # a fault is at work on them

@@ -7,7 +7,9 @@ from kbroker.testing.faults.ageing import oldest_kept_ms
 from kbroker.testing.faults.script import Advance
 from tests.support import raw_groups
 from tests.support.orders import values, write
+from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of, fetch_request
+from tests.support.raw_consumers import RawConsumer, Scene
 from tests.support.raw_members import Group
 
 HOUR_MS = 3_600_000
@@ -44,6 +46,19 @@ def test_an_expired_member_can_commit_no_more_and_the_others_rebalance(kafka_fau
     assert members[expired].member_id == member_id
     assert UNKNOWN_MEMBER_ID == members[expired].commit("orders", 1)
     assert REBALANCE_IN_PROGRESS == members[1 - expired].beat()
+
+
+def test_a_consumer_group_gives_up_all_partitions_in_a_rebalance_and_loses_an_expired_member(kafka_faults):
+    with Scene(Endpoint(kafka_faults.bootstrap_servers), "billing") as scene:
+        member = RawConsumer(scene, "a").join()
+
+        kafka_faults.rebalance("billing")
+
+        assert [(2, 0), (3, 6)] == [
+            (member.acknowledge().member_epoch, len(member.partitions)) for _ in range(2)
+        ]
+        assert "a" == kafka_faults.expire_member("billing")
+        assert UNKNOWN_MEMBER_ID == member.beat().error_code
 
 
 def test_lost_offsets_stay_lost_and_the_member_stays(kafka_faults, connect, group):

@@ -21,7 +21,7 @@ func (m *franzMember) Notes() *Notes { return &m.notes }
 func (f franz) Join(ask *Ask) (Member, error) {
 	m := &franzMember{}
 	balancer := kgo.GroupBalancer(kgo.RangeBalancer())
-	if ask.Cooperative {
+	if ask.Cooperative || ask.Protocol == "consumer" {
 		balancer = kgo.CooperativeStickyBalancer()
 	}
 	// with a callback of one's own, committing before partitions go is one's own too
@@ -40,10 +40,17 @@ func (f franz) Join(ask *Ask) (Member, error) {
 		kgo.Balancers(balancer),
 		kgo.SessionTimeout(ms(ask.SessionMs)),
 		kgo.HeartbeatInterval(ms(ask.HeartbeatMs)),
+		kgo.FetchMaxWait(500 * time.Millisecond),
 		kgo.MetadataMinAge(200 * time.Millisecond),
 		kgo.MetadataMaxAge(2 * time.Second),
 		kgo.OnPartitionsRevoked(taken),
 		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { m.notes.lost(lost[ask.Topic]) }),
+	}
+	if ask.Protocol == "consumer" {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	if ask.Pattern != nil {
+		options = append(options, kgo.ConsumeTopics(*ask.Pattern), kgo.ConsumeRegex())
 	}
 	if ask.InstanceID != nil {
 		options = append(options, kgo.InstanceID(*ask.InstanceID))

@@ -75,7 +75,11 @@ func (p *franzTransactional) open(ctx context.Context) (err error) {
 }
 
 func (p *franzTransactional) copy(ctx context.Context, ask *Ask) error {
-	session, err := kgo.NewGroupTransactSession(append(p.options(),
+	options := p.options()
+	if ask.Protocol == "consumer" {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	session, err := kgo.NewGroupTransactSession(append(options,
 		kgo.ConsumerGroup(ask.Group),
 		kgo.ConsumeTopics(ask.Topic),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),

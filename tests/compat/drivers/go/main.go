@@ -67,6 +67,8 @@ type Ask struct {
 	Group       string  `json:"group"`
 	InstanceID  *string `json:"instance_id"`
 	Cooperative bool    `json:"cooperative"`
+	Protocol    string  `json:"protocol"`
+	Pattern     *string `json:"pattern"`
 	AutoCommit  bool    `json:"auto_commit"`
 	SessionMs   int     `json:"session_ms"`
 	HeartbeatMs int     `json:"heartbeat_ms"`

@@ -1,0 +1,113 @@
+"""`Description`: one form for groups of all kinds, and the request that describes each kind."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, NamedTuple
+
+from kbroker.client.admin import Place
+from kbroker.client.connection import Connection
+from kbroker.client.errors import raise_error
+from kbroker.errors import ErrorCode, ProtocolError
+from kbroker.protocol.messages import consumer_protocol
+from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
+from kbroker.protocol.messages.groups import DescribeGroupsRequest
+
+CLASSIC = "classic"
+CONSUMER = "consumer"  # a kind, and the protocol type of consumers in both kinds
+DEAD = "Dead"
+_MEMBER_PROTOCOLS = {0: CLASSIC, 1: CONSUMER}
+
+
+class Member(NamedTuple):
+    """A member of a group. None: its kind of group has no such thing."""
+
+    member_id: str
+    group_instance_id: str | None
+    client_id: str
+    client_host: str
+    assigned: Sequence[Place]  # sorted
+    protocol: str | None = None  # that it speaks: a consumer group may have classic members
+    epoch: int | None = None
+    target: Sequence[Place] | None = None  # the partitions that it is to have
+
+
+class Description(NamedTuple):
+    """A group. None: its kind has no such thing."""
+
+    group_id: str
+    kind: str  # classic, consumer, share, streams
+    group_state: str
+    protocol_type: str
+    protocol_data: str = ""  # the assignor
+    members: Sequence[Member] = ()
+    epoch: int | None = None
+    target_epoch: int | None = None
+
+
+# Asks a group's coordinator. None: it has no group of this kind and name.
+Describer = Callable[[Connection, str], Awaitable[Description | None]]
+
+
+async def _classic(coordinator: Connection, group: str) -> Description | None:
+    [found] = (await coordinator.ask(DescribeGroupsRequest(groups=[group]))).groups
+    if found.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
+        return None
+    raise_error(found)
+    if found.group_state == DEAD:  # before v6 a broker says it so
+        return None
+    members = [
+        Member(
+            each.member_id,
+            each.group_instance_id,
+            each.client_id,
+            each.client_host,
+            _classic_places(each.member_assignment) if found.protocol_type == CONSUMER else [],
+            CLASSIC,
+        )
+        for each in found.members
+    ]
+    return Description(group, CLASSIC, found.group_state, found.protocol_type, found.protocol_data, members)
+
+
+def _classic_places(assignment: bytes) -> list[Place]:
+    try:
+        read = consumer_protocol.read(consumer_protocol.ConsumerProtocolAssignment, assignment)
+    except ProtocolError:  # in a rebalance, or of a client with a format of its own
+        return []
+    return sorted((each.topic, index) for each in read.assigned_partitions for index in each.partitions)
+
+
+async def _consumer(coordinator: Connection, group: str) -> Description | None:
+    if not coordinator.offers(ConsumerGroupDescribeRequest):
+        return None
+    [found] = (await coordinator.ask(ConsumerGroupDescribeRequest(group_ids=[group]))).groups
+    if found.error_code in (
+        ErrorCode.GROUP_ID_NOT_FOUND,
+        ErrorCode.UNSUPPORTED_VERSION,
+        ErrorCode.INVALID_GROUP_ID,
+    ):
+        return None
+    raise_error(found)
+    members = [
+        Member(
+            each.member_id,
+            each.instance_id,
+            each.client_id,
+            each.client_host,
+            _places(each.assignment.topic_partitions),
+            _MEMBER_PROTOCOLS.get(each.member_type),
+            each.member_epoch,
+            _places(each.target_assignment.topic_partitions),
+        )
+        for each in found.members
+    ]
+    epochs = found.group_epoch, found.assignment_epoch
+    return Description(group, CONSUMER, found.group_state, CONSUMER, found.assignor_name, members, *epochs)
+
+
+def _places(topics: Iterable[Any]) -> list[Place]:
+    return sorted((each.topic_name, index) for each in topics for index in each.partitions)
+
+
+DESCRIBERS: tuple[Describer, ...] = (_classic, _consumer)

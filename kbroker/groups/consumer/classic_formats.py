@@ -1,0 +1,53 @@
+"""Read the subscriptions and assignments of classic consumers, and write their assignments. They name topics by name."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kbroker.errors import ProtocolError
+from kbroker.groups.consumer.events import Partitions
+from kbroker.groups.target import Assignment
+from kbroker.groups.topic_catalog import TopicCatalog
+from kbroker.protocol.messages import consumer_protocol as m
+
+
+class Subscription(NamedTuple):
+    """The metadata of a JoinGroup."""
+
+    topics: frozenset[str]
+    owned: Assignment  # an eager consumer owns nothing while it joins
+    rack_id: str | None
+
+
+def read_subscription(data: bytes, catalog: TopicCatalog) -> Subscription:
+    """Return a subscription. ProtocolError if the bytes are none."""
+    read = m.read(m.ConsumerProtocolSubscription, data)
+    return Subscription(frozenset(read.topics), _by_id(read.owned_partitions, catalog), read.rack_id or None)
+
+
+def read_assignment(data: bytes, catalog: TopicCatalog) -> Assignment:
+    """Return an assignment. ProtocolError if the bytes are none, or hold more than partitions."""
+    if not data:
+        return {}
+    read = m.read(m.ConsumerProtocolAssignment, data)
+    if read.user_data:
+        raise ProtocolError("a custom assignor has put user data into an assignment")
+    return _by_id(read.assigned_partitions, catalog)
+
+
+def assignment_bytes(partitions: Partitions, subscription: bytes, catalog: TopicCatalog) -> bytes:
+    """Return an assignment in the version of the member's subscription, without deleted topics."""
+    topics = [
+        m.TopicPartition(topic=name, partitions=sorted(some))
+        for topic_id, some in partitions.items()
+        if (name := catalog.name_of(topic_id)) is not None
+    ]
+    return m.write(m.ConsumerProtocolAssignment(assigned_partitions=topics), m.version_of(subscription))
+
+
+def _by_id(topics: list[m.TopicPartition], catalog: TopicCatalog) -> Assignment:
+    found: dict[bytes, set[int]] = {}
+    for each in topics:
+        if each.partitions and (shape := catalog.get(each.topic)) is not None:
+            found.setdefault(shape.id, set()).update(each.partitions)
+    return {topic_id: frozenset(some) for topic_id, some in found.items()}

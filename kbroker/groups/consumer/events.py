@@ -1,0 +1,57 @@
+"""The requests of a consumer group and their answers. Data only; knows no wire versions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, NamedTuple
+
+from kbroker.errors import ErrorCode
+
+JOIN_EPOCH = 0
+LEAVE_EPOCH = -1
+STATIC_LEAVE_EPOCH = -2  # the member keeps its partitions for the next one with its instance id
+
+Partitions = Mapping[bytes, Collection[int]]  # by topic id
+
+
+class ConsumerHeartbeat(NamedTuple):
+    """Event: a member joins, stays or leaves (ConsumerGroupHeartbeat). None, and a timeout of -1: unchanged."""
+
+    to: Any
+    member_id: str  # "": the group makes one
+    epoch: int
+    client_id: str = ""
+    client_host: str = ""
+    instance_id: str | None = None
+    rack_id: str | None = None
+    rebalance_timeout_ms: int = -1
+    topics: frozenset[str] | None = None
+    pattern: str | None = None  # "": none
+    assignor: str | None = None
+    owned: Partitions | None = None
+    may_describe: Callable[[str], bool] | None = None  # by topic name; None: all topics
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the member sent all fields, as it does after an error. It may have missed an assignment."""
+        subscribes = self.topics is not None or self.pattern is not None
+        return self.rebalance_timeout_ms != -1 and subscribes and self.owned is not None
+
+    def refused(self, error: ErrorCode) -> ConsumerHeartbeatResult:
+        """Return the answer with this error."""
+        return ConsumerHeartbeatResult(error)
+
+
+class ConsumerHeartbeatResult(NamedTuple):
+    """Answer to ConsumerHeartbeat."""
+
+    error: ErrorCode
+    message: str | None = None
+    member_id: str | None = None
+    epoch: int = 0
+    interval_ms: int = 0
+    assignment: Partitions | None = None  # None: unchanged
+
+
+class RecallPartitions(NamedTuple):
+    """Event: every member must give up all of its partitions, and then gets its target again."""

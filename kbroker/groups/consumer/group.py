@@ -1,0 +1,230 @@
+"""`ConsumerGroup`: the `Group` of the consumer protocol. Passes each event to its steps, and fences commits.
+
+  join, leave, new subscription or topics         the target is computed          all members have their target
+Empty, Stable ───────────────────► Assigning ──────────────────► Reconciling ───────────────────────► Stable
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.answers import refusal
+from kbroker.groups.classic import CONSUMER_PROTOCOL_TYPE
+from kbroker.groups.consumer import classic_members, heartbeats, migration
+from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult, RecallPartitions
+from kbroker.groups.consumer.member import Member
+from kbroker.groups.consumer.planning import Planned
+from kbroker.groups.consumer.state import GroupState, Matched
+from kbroker.groups.events import (
+    Answer,
+    Commit,
+    Described,
+    Effect,
+    Heartbeat,
+    Join,
+    Leave,
+    Listed,
+    Now,
+    Reply,
+    Sync,
+    Tick,
+)
+from kbroker.groups.kinds import CLASSIC, CONSUMER
+from kbroker.groups.records import Record
+from kbroker.groups.target import NOTHING, Assignment
+
+# Late members that are removed in one go: some milliseconds. The others follow in the next iteration of the loop.
+REMOVALS_PER_TICK = 100
+
+_SETTLED = ("Empty", "Stable")
+
+
+class Description(NamedTuple):
+    """A group in ConsumerGroupDescribe. Later changes of the group do not reach it."""
+
+    state: str
+    group_epoch: int
+    assignment_epoch: int
+    assignor: str
+    members: list[tuple[Member, Assignment]]  # each with its target
+
+
+class ConsumerGroup:
+    """One consumer group. Changes only in `handle`."""
+
+    __slots__ = ("_state", "alarm_at", "group_id", "state")
+
+    kind = CONSUMER
+    protocol_type = CONSUMER_PROTOCOL_TYPE
+    expires = True
+    state_timestamp_ms = -1  # offsets age from their commit, as in Kafka
+
+    def __init__(self, state: GroupState) -> None:
+        self.group_id = state.group_id
+        self.state = state.name
+        self.alarm_at = min(state.sessions.alarm_at, state.rebalances.alarm_at)
+        self._state = state
+
+    # -- events
+
+    def serves(self, kind: str, request: object) -> bool:
+        """Tell whether a request is of the consumer protocol, or of the classic one while there are members."""
+        return kind == CONSUMER or (kind == CLASSIC and not self.is_empty)
+
+    def handle(self, event: Any, now: Now) -> list[Effect]:
+        """Handle one event. Returns its effects, in the order in which they must be carried out."""
+        state, roster = self._state, self._state.roster
+        had_own_members = roster.classic < len(roster.members)
+        answer = self._decide(event, now)
+        downgrade = None
+        if had_own_members and 0 < roster.classic == len(roster.members):
+            downgrade = migration.downgrade(state, now)
+        if downgrade is None and (answer is None or not answer.error):
+            state.advance_epoch()
+            self._follow_state()
+        self.alarm_at = min(state.sessions.alarm_at, state.rebalances.alarm_at)
+        effects = state.take_effects()
+        if downgrade is not None:
+            effects += downgrade
+        if answer is not None:
+            effects.append(Reply(event.to, answer))
+        return effects
+
+    def _decide(self, event: Any, now: Now) -> Answer | None:
+        state = self._state
+        try:
+            match event:
+                case ConsumerHeartbeat():
+                    return heartbeats.heartbeat(state, event, now)
+                case Heartbeat():
+                    return classic_members.heartbeat(state, event, now)
+                case Join():
+                    return classic_members.join(state, event, now)
+                case Sync():
+                    return classic_members.sync(state, event, now)
+                case Leave():
+                    return classic_members.leave(state, event)
+                case Tick():
+                    self._remove_late_members(now)
+                case Planned():
+                    state.take_target(event, now)
+                case Matched():
+                    state.take_matches(event)
+                case RecallPartitions():
+                    state.recall_partitions()
+        except KafkaError as error:
+            if isinstance(event, ConsumerHeartbeat):
+                return ConsumerHeartbeatResult(error.code, error.message)
+            return refusal(event, error.code)
+        return None
+
+    def _remove_late_members(self, now: Now) -> None:
+        state = self._state
+        for deadlines, why in (
+            (state.sessions, "its session timed out"),
+            (state.rebalances, "it did not take part in the rebalance within its rebalance timeout"),
+        ):
+            due = deadlines.take_due(now.monotonic)
+            for member_id in due[REMOVALS_PER_TICK:]:
+                deadlines.set(member_id, now.monotonic)
+            for member_id in due[:REMOVALS_PER_TICK]:
+                member = state.roster.members[member_id]
+                state.remove(member)
+                state.log("member removed", member=member_id, client_id=member.profile.client_id, why=why)
+
+    def _follow_state(self) -> None:
+        """Take the new state. Log when a rebalance begins and when it has ended."""
+        state = self._state
+        was, self.state = self.state, state.name
+        if self.state != was and (was in _SETTLED or self.state in _SETTLED):
+            event = f"group {self.state.lower()}" if self.state in _SETTLED else "group rebalances"
+            state.log(event, epoch=state.target.group_epoch, members=self.members)
+
+    def close(self, error: ErrorCode, now: Now) -> list[Effect]:
+        """Return no effects: no request waits in a consumer group."""
+        return []
+
+    # -- offsets
+
+    def check_commit(self, commit: Commit, now: Now) -> ErrorCode:
+        """Return the error for a commit. An older epoch passes for partitions held since then (KIP-1251)."""
+        in_transaction = commit.permit is not None
+        if commit.generation < 0 and self.is_empty:
+            return ErrorCode.NONE  # an admin tool, or a consumer that assigns its partitions itself
+        if in_transaction and commit.generation < 0 and not commit.member_id and commit.instance_id is None:
+            return ErrorCode.NONE  # TxnOffsetCommit names no member before v3 (KIP-447)
+        member = self._state.roster.members.get(commit.member_id)
+        if member is None:
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        is_classic = member.profile.classic is not None
+        if not (is_classic or in_transaction or commit.knows_member_epochs):
+            return ErrorCode.UNSUPPORTED_VERSION
+        if commit.generation == member.current.epoch or (not is_classic and _held_all(member, commit)):
+            return ErrorCode.NONE
+        return ErrorCode.ILLEGAL_GENERATION if is_classic or in_transaction else ErrorCode.STALE_MEMBER_EPOCH
+
+    def check_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
+        """Return the error for an OffsetFetch. One that names a member needs its exact epoch."""
+        if not member_id and member_epoch < 0:
+            return ErrorCode.NONE
+        member = self._state.roster.members.get(member_id or "")
+        if member is None:
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        if member_epoch == member.current.epoch:
+            return ErrorCode.NONE
+        return (
+            ErrorCode.STALE_MEMBER_EPOCH if member.profile.classic is None else ErrorCode.ILLEGAL_GENERATION
+        )
+
+    def subscribed(self) -> frozenset[str]:
+        """Return the topics that members subscribe to, by name or by pattern."""
+        return self._state.target.subscribed()
+
+    # -- views
+
+    @property
+    def members(self) -> int:
+        """The number of members."""
+        return len(self._state.roster.members)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the group has no members."""
+        return not self._state.roster.members
+
+    def deletion_error(self) -> ErrorCode:
+        """Return NONE if the group may be deleted, else the error."""
+        return ErrorCode.NONE if self.is_empty else ErrorCode.NON_EMPTY_GROUP
+
+    def tombstones(self) -> list[Record]:
+        """Return the records that remove the group from the log."""
+        return self._state.tombstones()
+
+    def listed(self) -> Listed:
+        """Return the group for ListGroups."""
+        return Listed(self.group_id, self.protocol_type, self.state, self.kind)
+
+    def described(self) -> Described:
+        """Return the answer of DescribeGroups, which knows classic groups only."""
+        message = f"Group {self.group_id[:1000]} is not a classic group."
+        return Described(
+            ErrorCode.GROUP_ID_NOT_FOUND,
+            "Dead",
+            message=message,
+        )
+
+    def description(self) -> Description:
+        """Return the group for ConsumerGroupDescribe."""
+        state, target = self._state, self._state.target
+        members = [(each, target.assignments.get(each.id, NOTHING)) for each in state.roster.members.values()]
+        return Description(self.state, target.group_epoch, target.epoch, state.assignor, members)
+
+
+def _held_all(member: Member, commit: Commit) -> bool:
+    """Tell whether the member has held every partition of a commit since the commit's epoch."""
+    held_since, epoch = member.current.held_since, commit.generation
+    return epoch < member.current.epoch and all(
+        (since := held_since(offset.topic_id, partition)) is not None and since <= epoch
+        for _, partition, offset in commit.offsets
+    )

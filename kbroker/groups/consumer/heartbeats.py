@@ -1,0 +1,111 @@
+"""ConsumerGroupHeartbeat in a consumer group: a member joins, stays or leaves. A refused request changes nothing."""
+
+from __future__ import annotations
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.consumer.events import (
+    JOIN_EPOCH,
+    STATIC_LEAVE_EPOCH,
+    ConsumerHeartbeat,
+    ConsumerHeartbeatResult,
+)
+from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, held_from, is_within
+from kbroker.groups.consumer.state import GroupState
+from kbroker.groups.events import Now
+from kbroker.groups.limits import MEMBER_ID_PREFIX_MAX
+
+# A member hears of its partitions only in answers to its heartbeats. One that waits for some is told to ask this often.
+WAITING_INTERVAL_MS = 500
+
+
+def heartbeat(state: GroupState, request: ConsumerHeartbeat, now: Now) -> ConsumerHeartbeatResult:
+    """Handle a heartbeat. KafkaError refuses it."""
+    if request.epoch < JOIN_EPOCH:
+        return _leave(state, request, now)
+    member = _join(state, request, now) if request.epoch == JOIN_EPOCH else _stay(state, request)
+    if member.profile.pattern:
+        state.match(member.profile.pattern, request.may_describe, now)
+    state.update_target(now)
+    before, member = member.current, state.reconcile(member, request.owned, now)
+    state.renew_session(member, now)
+    current = member.current
+    interval_ms = state.env.config_of(state.group_id).consumer_heartbeat_interval_ms
+    if current.state is MemberState.UNRELEASED or state.awaits_target(member):
+        interval_ms = min(interval_ms, WAITING_INTERVAL_MS)
+    is_news = request.is_full or (current is not before and current.assigned != before.assigned)
+    assignment = current.assigned if is_news or request.epoch == JOIN_EPOCH else None
+    return ConsumerHeartbeatResult(ErrorCode.NONE, None, member.id, current.epoch, interval_ms, assignment)
+
+
+def _join(state: GroupState, request: ConsumerHeartbeat, now: Now) -> Member:
+    """Add a member. A known one joins again after it was fenced, and owns nothing (KAFKA-19233)."""
+    member_id = request.member_id or state.env.new_member_id(request.client_id[:MEMBER_ID_PREFIX_MAX])
+    known, holder = state.roster.members.get(member_id), state.roster.holder_of(request.instance_id)
+    if holder is not None and holder is not known:
+        has_left = holder.current.epoch == STATIC_LEAVE_EPOCH or holder.profile.classic is not None
+        if known is not None or not has_left:
+            raise KafkaError(
+                ErrorCode.UNRELEASED_INSTANCE_ID,
+                f"Static member {member_id} with instance id {request.instance_id} cannot join the group because "
+                f"the instance id is owned by {holder.id} member.",
+            )
+    before = known or holder
+    if before is None:
+        state.check_room()
+    profile = _updated(Profile() if before is None else before.profile, request)
+    state.check_size(member_id, profile)
+    if known is None and holder is not None:
+        state.replace(holder, member_id, now)
+    return state.set_profile(member_id, profile)
+
+
+def _stay(state: GroupState, request: ConsumerHeartbeat) -> Member:
+    member = state.roster.find(request.member_id, request.instance_id)
+    if request.epoch != member.current.epoch:
+        _check_lost_answer(member.current, request)
+    profile = _updated(member.profile, request)
+    if profile == member.profile:
+        return member
+    state.check_size(member.id, profile)
+    return state.set_profile(member.id, profile)
+
+
+def _check_lost_answer(current: Current, request: ConsumerHeartbeat) -> None:
+    """Raise FENCED_MEMBER_EPOCH unless the member has only missed the answer with its epoch."""
+    is_previous = request.epoch == current.previous_epoch < current.epoch
+    if not is_previous or request.owned is None or not is_within(request.owned, current.assigned):
+        raise KafkaError(
+            ErrorCode.FENCED_MEMBER_EPOCH,
+            f"The consumer group member has a {'greater' if request.epoch > current.epoch else 'smaller'} member "
+            f"epoch ({request.epoch}) than the one known by the group coordinator ({current.epoch}). The member must "
+            "abandon all its partitions and rejoin.",
+        )
+
+
+def first_profile(request: ConsumerHeartbeat) -> Profile:
+    """Return the profile of a new member."""
+    return _updated(Profile(), request)
+
+
+def _updated(profile: Profile, request: ConsumerHeartbeat) -> Profile:
+    return Profile(
+        request.instance_id or profile.instance_id,
+        request.rack_id or profile.rack_id,
+        request.client_id,
+        request.client_host,
+        profile.topics if request.topics is None else request.topics,
+        profile.pattern if request.pattern is None else request.pattern,
+        profile.rebalance_timeout_ms if request.rebalance_timeout_ms == -1 else request.rebalance_timeout_ms,
+        request.assignor or profile.assignor,
+    )
+
+
+def _leave(state: GroupState, request: ConsumerHeartbeat, now: Now) -> ConsumerHeartbeatResult:
+    member = state.roster.find(request.member_id, request.instance_id)
+    if request.epoch == STATIC_LEAVE_EPOCH:
+        # The successor may commit to these partitions at any of its epochs.
+        kept = held_from(member.current.assigned, JOIN_EPOCH)
+        state.set_current(member, Current(STATIC_LEAVE_EPOCH, member.current.epoch, assigned=kept), now)
+    else:
+        state.remove(member)
+    return ConsumerHeartbeatResult(ErrorCode.NONE, None, member.id, request.epoch)

@@ -1,0 +1,55 @@
+"""Create and restore consumer groups: the `Kind` of `ConsumerGroup`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kbroker.cooperative import Pace, Work
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.classic import ClassicGroup
+from kbroker.groups.consumer import heartbeats, migration
+from kbroker.groups.consumer.events import JOIN_EPOCH, ConsumerHeartbeat, ConsumerHeartbeatResult
+from kbroker.groups.consumer.group import ConsumerGroup
+from kbroker.groups.consumer.records import StoredGroup
+from kbroker.groups.consumer.state import GroupState
+from kbroker.groups.events import Answer, Now, Save
+from kbroker.groups.group import Group, GroupEnvironment, Opened
+
+# Items of a `Pace` that restoring a member counts for, beside its topics.
+_MEMBER_ITEMS = 10
+
+
+def open_group(
+    group_id: str, found: Group | None, request: ConsumerHeartbeat, env: GroupEnvironment, now: Now
+) -> Opened | Answer:
+    """Create a group for a member that joins. It takes the place of a classic group, with its members and offsets."""
+    if request.epoch != JOIN_EPOCH or not (found is None or isinstance(found, ClassicGroup)):
+        return ConsumerHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, not_found(group_id, found))
+    state = GroupState(group_id, StoredGroup(), env)
+    try:
+        state.check_size(request.member_id, heartbeats.first_profile(request))
+        if found is None or not found.members:
+            return Opened(ConsumerGroup(state), [] if found is None else [Save(found.tombstones())])
+        state, effects = migration.upgrade(found, env, now)
+    except KafkaError as error:
+        return ConsumerHeartbeatResult(error.code, error.message)
+    return Opened(ConsumerGroup(state), effects)
+
+
+def not_found(group_id: str, found: Group | None) -> str:
+    """Return the message for a request about a consumer group that does not exist, or is of another kind."""
+    return f"Group {group_id} not found." if found is None else f"Group {group_id} is not a consumer group."
+
+
+def restore_group(
+    group_id: str, records: Mapping[bytes, bytes], env: GroupEnvironment, now: Now
+) -> Work[Group]:
+    """Create a group from its records. Of two members with one instance id, the later epoch has it."""
+    stored, pace = StoredGroup(), Pace()
+    yield from stored.read(records)
+    state = GroupState(group_id, stored, env)
+    for member in sorted(stored.members.values(), key=lambda each: each.current.epoch):
+        state.restore(member, now)
+        if pace.over(_MEMBER_ITEMS + len(member.profile.topics) + len(member.current.assigned)):
+            yield
+    return ConsumerGroup(state)

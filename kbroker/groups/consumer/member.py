@@ -1,0 +1,129 @@
+"""A member of a consumer group as two values, and `reconcile`, its next step towards the target assignment."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from enum import IntEnum
+from typing import NamedTuple
+
+from kbroker.groups.consumer.events import Partitions
+from kbroker.groups.events import Protocol
+from kbroker.groups.target import Assignment
+
+# By topic id and partition: the member epoch at which the member got it (KIP-1251). Never changed in place.
+Held = Mapping[bytes, Mapping[int, int]]
+NOTHING_HELD: Held = {}
+
+
+class ClassicProfile(NamedTuple):
+    """The part of a profile that only a member of the classic protocol has."""
+
+    session_timeout_ms: int
+    protocols: tuple[Protocol, ...]
+
+
+class Profile(NamedTuple):
+    """A member's client and subscription."""
+
+    instance_id: str | None = None
+    rack_id: str | None = None
+    client_id: str = ""
+    client_host: str = ""
+    topics: frozenset[str] = frozenset()
+    pattern: str = ""
+    rebalance_timeout_ms: int = -1
+    assignor: str | None = None
+    classic: ClassicProfile | None = None
+
+
+class MemberState(IntEnum):
+    """The states of a member, with Kafka's numbers."""
+
+    STABLE = 0
+    UNREVOKED = 1  # must give up partitions before it gets the next epoch
+    UNRELEASED = 2  # waits for partitions that others have
+
+
+class Current(NamedTuple):
+    """A member's epoch and partitions. No other member gets a partition that is assigned or being revoked here."""
+
+    epoch: int = 0
+    previous_epoch: int = -1
+    state: MemberState = MemberState.STABLE
+    assigned: Held = NOTHING_HELD
+    revoking: Held = NOTHING_HELD
+
+    def held(self) -> Partitions:
+        """Return the assigned partitions, and those that are being revoked."""
+        return {
+            **self.assigned,
+            **{id: [*self.assigned.get(id, ()), *some] for id, some in self.revoking.items()},
+        }
+
+    def held_since(self, topic_id: bytes, partition: int) -> int | None:
+        """Return the epoch at which the member got a partition; None if it does not hold it."""
+        since = self.assigned.get(topic_id, {}).get(partition)
+        return self.revoking.get(topic_id, {}).get(partition) if since is None else since
+
+
+class Member(NamedTuple):
+    """A member at one moment."""
+
+    id: str
+    profile: Profile = Profile()
+    current: Current = Current()
+
+
+def reconcile(
+    current: Current,
+    target_epoch: int,
+    target: Assignment,
+    owned: Partitions | None,
+    is_held: Callable[[bytes, int], bool],
+) -> Current:
+    """Return a member's state after a heartbeat that says which partitions it owns (None: as before).
+
+    A member gives up partitions first, at its old epoch. Then it gets the target's epoch, and each partition of the
+    target as soon as no other member holds it.
+    """
+    if current.state is MemberState.UNREVOKED and _owns_any(owned, current.revoking):
+        return current
+    kept, revoked = _split(current.assigned, target)
+    if revoked and _owns_any(owned, revoked):
+        return Current(current.epoch, current.epoch, MemberState.UNREVOKED, kept, revoked)
+    state = MemberState.STABLE
+    for topic_id, partitions in target.items():
+        given_up = current.revoking.get(topic_id, ())
+        for partition in partitions.difference(kept.get(topic_id, ())):
+            if partition in given_up or not is_held(topic_id, partition):
+                kept.setdefault(topic_id, {})[partition] = target_epoch
+            else:
+                state = MemberState.UNRELEASED
+    return Current(target_epoch, current.epoch, state, kept)
+
+
+def is_within(owned: Partitions, held: Held) -> bool:
+    """Tell whether all owned partitions are among the held ones."""
+    return all(held.get(topic_id, {}).keys() >= set(partitions) for topic_id, partitions in owned.items())
+
+
+def held_from(partitions: Partitions, epoch: int) -> Held:
+    """Return partitions as held since one epoch."""
+    return {topic_id: dict.fromkeys(some, epoch) for topic_id, some in partitions.items() if some}
+
+
+def _owns_any(owned: Partitions | None, held: Held) -> bool:
+    if owned is None:
+        return True
+    return any(not some.keys().isdisjoint(owned.get(topic_id, ())) for topic_id, some in held.items())
+
+
+def _split(held: Held, target: Assignment) -> tuple[dict[bytes, dict[int, int]], Held]:
+    """Return the held partitions that are in the target, and the others."""
+    inside: dict[bytes, dict[int, int]] = {}
+    outside: dict[bytes, dict[int, int]] = {}
+    for topic_id, some in held.items():
+        wanted = target.get(topic_id, ())
+        for partition, since in some.items():
+            (inside if partition in wanted else outside).setdefault(topic_id, {})[partition] = since
+    return inside, outside

@@ -1,0 +1,153 @@
+"""Turn a running classic group into a consumer group, and back, as `group.consumer.migration.policy` allows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kbroker.cooperative import run_now
+from kbroker.coordination.record_building import size_of
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.groups import classic_kind, members
+from kbroker.groups.classic import CONSUMER_PROTOCOL_TYPE, ClassicGroup
+from kbroker.groups.consumer import classic_formats
+from kbroker.groups.consumer.member import ClassicProfile, Current, Member, Profile, held_from
+from kbroker.groups.consumer.records import StoredGroup
+from kbroker.groups.consumer.state import GroupState
+from kbroker.groups.events import (
+    Become,
+    Effect,
+    GroupRecord,
+    Leave,
+    LeavingMember,
+    Log,
+    MemberRecord,
+    Now,
+    Save,
+)
+from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.records import group_key, group_value
+from kbroker.groups.target import FIRST_EPOCH, Assignment
+
+UPGRADES = ("upgrade", "bidirectional")
+DOWNGRADES = ("downgrade", "bidirectional")
+
+# Stands in the record of a downgraded group for the member that has left. As after any LeaveGroup, a coordinator that
+# loads this record waits for its session to end, and rebalances: its partitions are not forgotten.
+DEPARTED = "departed-member"
+
+
+def upgrade(classic: ClassicGroup, env: GroupEnvironment, now: Now) -> tuple[GroupState, list[Effect]]:
+    """Return a classic group's members as a consumer group, and its effects. KafkaError if it cannot be one."""
+    settings = env.settings
+    if settings.group_consumer_migration_policy.lower() not in UPGRADES:
+        raise _refusal(classic, "group.consumer.migration.policy allows no online upgrade")
+    if classic.protocol_type != CONSUMER_PROTOCOL_TYPE:
+        raise _refusal(classic, "the group does not use the consumer embedded protocol")
+    if classic.members >= settings.group_consumer_max_size:
+        raise _refusal(classic, "the group size exceeds the consumer group maximum size")
+    try:
+        stored = _stored(classic, env)
+    except ProtocolError as error:
+        raise _refusal(classic, str(error)) from None
+    state = GroupState(classic.group_id, stored, env)
+    for member in stored.members.values():
+        state.restore(member, now)
+    records = classic.tombstones() + state.all_records()
+    if size_of(records) > env.batch_bytes():
+        raise _refusal(
+            classic, "its members do not fit one batch: raise max.message.bytes of __consumer_offsets"
+        )
+    return state, [
+        Save(records),
+        Log("group upgraded to the consumer protocol", {"members": classic.members}),
+    ]
+
+
+def _refusal(classic: ClassicGroup, why: str) -> KafkaError:
+    return KafkaError(
+        ErrorCode.GROUP_ID_NOT_FOUND,
+        f"Cannot upgrade classic group {classic.group_id} to consumer group: {why}.",
+    )
+
+
+def _stored(classic: ClassicGroup, env: GroupEnvironment) -> StoredGroup:
+    """Return the members that have been in a generation. The others hold nothing, and join again."""
+    stored = StoredGroup(max(classic.generation, FIRST_EPOCH))
+    old = [each for each in classic.each_member() if not each.is_new]
+    assigned = {each.member_id: classic_formats.read_assignment(each.assignment, env.topics) for each in old}
+    taken = _places(assigned.values())
+    for each in old:
+        subscription = classic_formats.read_subscription(each.protocols[0].metadata, env.topics)
+        # A cooperative member may still be giving up partitions that its assignment lacks.
+        held = dict(assigned[each.member_id])
+        for topic_id, partition in _places([subscription.owned]) - taken:
+            held[topic_id] = held.get(topic_id, frozenset()) | {partition}
+        epoch = stored.group_epoch
+        current = Current(epoch, epoch, assigned=held_from(held, epoch))
+        stored.members[each.member_id] = Member(each.member_id, _profile(each, subscription), current)
+        stored.targets[each.member_id] = held
+    return stored
+
+
+def _places(assignments: Iterable[Assignment]) -> set[tuple[bytes, int]]:
+    return {(topic_id, at) for each in assignments for topic_id, some in each.items() for at in some}
+
+
+def _profile(member: members.Member, subscription: classic_formats.Subscription) -> Profile:
+    return Profile(
+        instance_id=member.instance_id,
+        rack_id=subscription.rack_id,
+        client_id=member.client_id,
+        client_host=member.client_host,
+        topics=subscription.topics,
+        rebalance_timeout_ms=member.rebalance_timeout_ms,
+        classic=ClassicProfile(member.session_timeout_ms, member.protocols),
+    )
+
+
+def downgrade(state: GroupState, now: Now) -> list[Effect] | None:
+    """Return the effects that make a group of classic members a classic group, which rebalances; None if it stays."""
+    env, group_id = state.env, state.group_id
+    allowed = env.settings.group_consumer_migration_policy.lower() in DOWNGRADES
+    record = _classic_record(state, now) if allowed else None
+    if record is None or len(state.roster.members) > env.limits.size_max:
+        return None
+    records = [*state.tombstones(), (group_key(group_id), run_now(group_value(record)))]
+    if size_of(records) > env.batch_bytes():
+        return None
+    classic = classic_kind.from_record(group_id, record, env, now)
+    effects = classic.handle(Leave(_ignore, (LeavingMember(DEPARTED, None),)), now)
+    line = Log("group downgraded to the classic protocol", {"members": classic.members})
+    return [Save(records), Become(classic), line, *effects]
+
+
+def _classic_record(state: GroupState, now: Now) -> GroupRecord | None:
+    written: list[MemberRecord] = []
+    protocol = None
+    for member_id, profile, current in state.roster.members.values():
+        assert profile.classic is not None
+        offered = dict(profile.classic.protocols)
+        protocol = protocol or state.roster.common_protocol(offered)
+        if protocol is None:
+            return None
+        written.append(
+            MemberRecord(
+                member_id,
+                profile.instance_id,
+                profile.client_id,
+                profile.client_host,
+                profile.rebalance_timeout_ms,
+                profile.classic.session_timeout_ms,
+                offered[protocol],
+                classic_formats.assignment_bytes(current.assigned, offered[protocol], state.env.topics),
+            )
+        )
+    written.append(written[0]._replace(member_id=DEPARTED, instance_id=None, assignment=b""))
+    leader = written[0].member_id
+    return GroupRecord(
+        CONSUMER_PROTOCOL_TYPE, state.target.epoch, protocol, leader, now.wall_ms, tuple(written)
+    )
+
+
+def _ignore(answer: object) -> None:
+    """Drop an answer that no client waits for."""

@@ -1,0 +1,189 @@
+"""Encode and decode the records of one consumer group, as Kafka 4.3 writes them. Knows no log."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from kbroker.cooperative import Pace, Work
+from kbroker.groups.consumer.member import ClassicProfile, Current, Held, Member, MemberState, Profile
+from kbroker.groups.consumer.patterns import Matches
+from kbroker.groups.events import Protocol
+from kbroker.groups.records import Record, decoded, key_of, value_of
+from kbroker.groups.target import FIRST_EPOCH, Assignment
+from kbroker.protocol.messages import consumer_group_records as m
+from kbroker.protocol.messages.group_records import GroupMetadataKey
+
+_STATES = {state.value: state for state in MemberState}
+# Items of a `Pace` that decoding a record counts for, beside its size.
+_RECORD_ITEMS = 10
+
+
+def group_epoch(group_id: str, epoch: int, metadata_hash: int) -> Record:
+    """Return the record of the group epoch."""
+    value = m.GroupEpochValue(epoch=epoch, metadata_hash=metadata_hash)
+    return _group_key(m.GROUP_EPOCH, group_id), value_of(value)
+
+
+def target_epoch(group_id: str, epoch: int, assigned_ms: int) -> Record:
+    """Return the record of the assignment epoch."""
+    value = m.TargetEpochValue(assignment_epoch=epoch, assignment_timestamp=assigned_ms)
+    return _group_key(m.TARGET_EPOCH, group_id), value_of(value)
+
+
+def profile(group_id: str, member_id: str, of: Profile) -> Record:
+    """Return the record of a member's profile."""
+    classic = None
+    if of.classic is not None:
+        classic = m.ClassicMemberMetadata(
+            session_timeout_ms=of.classic.session_timeout_ms,
+            supported_protocols=[
+                m.ClassicProtocol(name=name, metadata=metadata) for name, metadata in of.classic.protocols
+            ],
+        )
+    value = m.MemberValue(
+        instance_id=of.instance_id,
+        rack_id=of.rack_id,
+        client_id=of.client_id,
+        client_host=of.client_host,
+        subscribed_topic_names=sorted(of.topics),
+        subscribed_topic_regex=of.pattern,
+        rebalance_timeout_ms=of.rebalance_timeout_ms,
+        server_assignor=of.assignor,
+        classic_member_metadata=classic,
+    )
+    return _member_key(m.MEMBER, group_id, member_id), value_of(value)
+
+
+def target(group_id: str, member_id: str, assignment: Assignment) -> Record:
+    """Return the record of a member's part of the target."""
+    topics = [m.TargetPartitions(topic_id=id, partitions=sorted(some)) for id, some in assignment.items()]
+    return _member_key(m.TARGET, group_id, member_id), value_of(m.TargetValue(topic_partitions=topics))
+
+
+def current(group_id: str, member_id: str, of: Current) -> Record:
+    """Return the record of a member's epoch and partitions."""
+    value = m.CurrentValue(
+        member_epoch=of.epoch,
+        previous_member_epoch=of.previous_epoch,
+        state=of.state,
+        assigned_partitions=_held_partitions(of.assigned),
+        partitions_pending_revocation=_held_partitions(of.revoking),
+    )
+    return _member_key(m.CURRENT, group_id, member_id), value_of(value)
+
+
+def pattern(group_id: str, regex: str, matches: Matches | None) -> Record:
+    """Return the record of a pattern's topics, or its tombstone."""
+    key = key_of(m.PATTERN, m.PatternKey(group_id=group_id, regular_expression=regex))
+    if matches is None:
+        return key, None
+    return key, value_of(m.PatternValue(topics=sorted(matches.topics), timestamp=matches.at_ms))
+
+
+def member_tombstones(group_id: str, member_id: str) -> list[Record]:
+    """Return the records that remove a member."""
+    return [
+        (_member_key(key_type, group_id, member_id), None) for key_type in (m.CURRENT, m.TARGET, m.MEMBER)
+    ]
+
+
+def group_tombstones(group_id: str) -> list[Record]:
+    """Return the records that remove a group without members and patterns."""
+    key_types = (m.TARGET_EPOCH, m.PARTITION_METADATA, m.GROUP_EPOCH)
+    return [(_group_key(key_type, group_id), None) for key_type in key_types]
+
+
+def _group_key(key_type: int, group_id: str) -> bytes:
+    return key_of(key_type, GroupMetadataKey(group=group_id))
+
+
+def _member_key(key_type: int, group_id: str, member_id: str) -> bytes:
+    return key_of(key_type, m.MemberKey(group_id=group_id, member_id=member_id))
+
+
+def _held_partitions(held: Held) -> list[m.HeldPartitions]:
+    return [
+        m.HeldPartitions(topic_id=topic_id, partitions=list(some), assignment_epochs=list(some.values()))
+        for topic_id, some in held.items()
+    ]
+
+
+class StoredGroup:
+    """The content of a group's records. A member that lacks some of its three has defaults in their place."""
+
+    def __init__(self, epoch: int = FIRST_EPOCH) -> None:
+        self.group_epoch = self.target_epoch = epoch
+        self.metadata_hash = self.assigned_ms = 0
+        self.members: dict[str, Member] = {}
+        self.targets: dict[str, Assignment] = {}
+        self.patterns: dict[str, Matches] = {}
+
+    def read(self, records: Mapping[bytes, bytes]) -> Work[None]:
+        """Take the newest value of each key, in any order. ProtocolError if one is damaged."""
+        pace = Pace()
+        for key, value in records.items():
+            if int.from_bytes(key[:2], "big") != m.PARTITION_METADATA:
+                self._take(*decoded(m.TYPES, key, value))
+            if pace.over(_RECORD_ITEMS + len(value) // 50):
+                yield
+
+    def _take(self, key: Any, value: Any) -> None:
+        match value:
+            case m.GroupEpochValue():
+                self.group_epoch, self.metadata_hash = value.epoch, value.metadata_hash
+            case m.TargetEpochValue():
+                self.target_epoch, self.assigned_ms = value.assignment_epoch, value.assignment_timestamp
+            case m.PatternValue():
+                self.patterns[key.regular_expression] = Matches(frozenset(value.topics), value.timestamp)
+            case _:
+                self._take_of_member(self.members.get(key.member_id) or Member(key.member_id), value)
+
+    def _take_of_member(self, member: Member, value: Any) -> None:
+        if isinstance(value, m.MemberValue):
+            member = member._replace(profile=_read_profile(value))
+        elif isinstance(value, m.CurrentValue):
+            member = member._replace(current=_read_current(value))
+        else:
+            topics = [each for each in value.topic_partitions if each.partitions]
+            self.targets[member.id] = {each.topic_id: frozenset(each.partitions) for each in topics}
+        self.members[member.id] = member
+
+
+def _read_profile(value: m.MemberValue) -> Profile:
+    classic = None
+    if (stored := value.classic_member_metadata) is not None:
+        protocols = tuple(Protocol(each.name, each.metadata) for each in stored.supported_protocols)
+        classic = ClassicProfile(stored.session_timeout_ms, protocols) if protocols else None
+    return Profile(
+        value.instance_id,
+        value.rack_id,
+        value.client_id,
+        value.client_host,
+        frozenset(value.subscribed_topic_names),
+        value.subscribed_topic_regex or "",
+        value.rebalance_timeout_ms,
+        value.server_assignor,
+        classic,
+    )
+
+
+def _read_current(value: m.CurrentValue) -> Current:
+    epoch = value.member_epoch
+    return Current(
+        epoch,
+        value.previous_member_epoch,
+        _STATES.get(value.state, MemberState.UNREVOKED),  # of a later Kafka: the member must say what it owns
+        _read_held(value.assigned_partitions, max(epoch, 0)),
+        _read_held(value.partitions_pending_revocation, max(epoch, 0)),
+    )
+
+
+def _read_held(topics: list[m.HeldPartitions], epoch: int) -> Held:
+    """Return held partitions. Kafka before 4.3 wrote no epochs: they count from the member's."""
+    return {
+        each.topic_id: dict.fromkeys(each.partitions, epoch)
+        | dict(zip(each.partitions, each.assignment_epochs or (), strict=False))
+        for each in topics
+        if each.partitions
+    }

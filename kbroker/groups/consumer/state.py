@@ -1,0 +1,325 @@
+"""`GroupState`: the members, target and timers of a consumer group, and the steps that requests of both protocols share.
+
+Each step changes memory and notes its records. `take_effects` hands out those of one event as one `Save`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from kbroker.cooperative import Work
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.consumer import assignors, patterns, planning, records
+from kbroker.groups.consumer.events import Partitions
+from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, reconcile
+from kbroker.groups.consumer.patterns import Matches
+from kbroker.groups.consumer.roster import Roster
+from kbroker.groups.consumer.subscriptions import Subscriptions
+from kbroker.groups.deadlines import Deadlines
+from kbroker.groups.events import Effect, Log, Now, Run, Save
+from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.records import Record
+from kbroker.groups.target import NOTHING, Assignment, Target
+
+# Slices of a computation that are done within the heartbeat that needs it. The rest follows between other requests.
+SLICES_AT_ONCE = 4
+
+_NO_PROFILE = Profile()
+
+
+class Matched(NamedTuple):
+    """Event: a pattern was matched against all topics."""
+
+    pattern: str
+    matches: Matches
+
+
+class GroupState:
+    """Everything that a consumer group remembers."""
+
+    def __init__(self, group_id: str, stored: records.StoredGroup, env: GroupEnvironment) -> None:
+        self.group_id = group_id
+        self.env = env
+        self.roster = Roster()
+        self.target = Target(
+            env.topics,
+            group_epoch=stored.group_epoch,
+            metadata_hash=stored.metadata_hash,
+            epoch=stored.target_epoch,
+            assigned_ms=stored.assigned_ms,
+            assignments=stored.targets,
+        )
+        self.sessions = Deadlines()
+        self.rebalances = Deadlines()  # to give up partitions; of a classic member also to join and to sync
+        self._subscriptions = Subscriptions(self.target, stored.patterns)
+        self._needs_epoch = False  # a change of this event calls for a new target
+        self._plan: planning.Plan | None = None  # being computed
+        self._matching: set[str] = set()  # patterns that are being matched
+        self._recalled: set[str] = set()  # members that must give up all partitions once
+        self._records: list[Record] = []
+        self._effects: list[Effect] = []
+
+    @property
+    def name(self) -> str:
+        """The group's state, by Kafka's names."""
+        if not self.roster.members:
+            return "Empty"
+        if self.target.is_outdated:
+            return "Assigning"
+        return "Stable" if self.roster.is_stable_at(self.target.epoch) else "Reconciling"
+
+    @property
+    def assignor(self) -> str:
+        """The assignor that most members name, else the broker's first."""
+        enabled = assignors.enabled(self.env.settings.group_consumer_assignors)
+        return max(enabled, key=self.roster.assignors.__getitem__)
+
+    def take_effects(self) -> list[Effect]:
+        """Return the effects of the steps since the last call."""
+        effects, self._effects = self._effects, []
+        if self._records:
+            effects.insert(0, Save(self._records))
+            self._records = []
+        return effects
+
+    def log(self, event: str, **fields: object) -> None:
+        """Note a line for the broker's log."""
+        self._effects.append(Log(event, fields))
+
+    # -- members
+
+    def restore(self, member: Member, now: Now) -> None:
+        """Add a member that the log has. Its timers begin again."""
+        self._subscriptions.change(_NO_PROFILE, member.profile)
+        self.roster.put(member)
+        self.renew_session(member, now)
+        self._time_revocation(member, now)
+
+    def check_room(self) -> None:
+        """Raise GROUP_MAX_SIZE_REACHED unless one more member may join."""
+        size_max = self.env.settings.group_consumer_max_size
+        if len(self.roster.members) >= size_max:
+            raise KafkaError(
+                ErrorCode.GROUP_MAX_SIZE_REACHED,
+                f"The consumer group has reached its maximum capacity of {size_max} members.",
+            )
+
+    def check_size(self, member_id: str, profile: Profile) -> None:
+        """Raise INVALID_REQUEST if a member's record would take more than half of a batch."""
+        _, value = records.profile(self.group_id, member_id, profile)
+        if len(value or b"") > (bytes_max := self.env.batch_bytes() // 2):
+            raise KafkaError(
+                ErrorCode.INVALID_REQUEST,
+                f"The subscription takes more than {bytes_max} bytes: subscribe by a pattern, or raise "
+                "max.message.bytes of __consumer_offsets.",
+            )
+
+    def set_profile(self, member_id: str, profile: Profile) -> Member:
+        """Add a member, or change the profile of one."""
+        before = self.roster.members.get(member_id)
+        if before is not None and before.profile == profile:
+            return before
+        old, assignor = _NO_PROFILE if before is None else before.profile, self.assignor
+        member = Member(member_id, profile, Current() if before is None else before.current)
+        self.roster.put(member)
+        self._records.append(records.profile(self.group_id, member_id, profile))
+        self._resubscribe(old, profile)
+        if before is None or not _subscribe_alike(old, profile) or assignor != self.assignor:
+            self._needs_epoch = True
+        return member
+
+    def set_current(self, member: Member, current: Current, now: Now) -> Member:
+        """Change a member's epoch and partitions."""
+        member = Member(member.id, member.profile, current)
+        self.roster.put(member)
+        self._records.append(records.current(self.group_id, member.id, current))
+        self._time_revocation(member, now)
+        return member
+
+    def replace(self, old: Member, member_id: str, now: Now) -> Member:
+        """Give the place of a static member to a new member id, without a new group epoch."""
+        target = self.target.assignments.get(old.id, NOTHING)
+        self._drop(old)
+        member = Member(member_id, old.profile)
+        self.target.assignments[member_id] = target
+        self._records.append(records.profile(self.group_id, member_id, old.profile))
+        self._records.append(records.target(self.group_id, member_id, target))
+        self._plan = None  # it knows the old id
+        return self.set_current(member, Current(assigned=old.current.assigned), now)
+
+    def remove(self, member: Member) -> None:
+        """Remove a member. Its partitions are free at once."""
+        self._drop(member)
+        self._resubscribe(member.profile, _NO_PROFILE)
+        self._needs_epoch = True
+
+    def renew_session(self, member: Member, now: Now) -> None:
+        """Let a member's session begin again."""
+        classic = member.profile.classic
+        if classic is None:
+            timeout_ms = self.env.config_of(self.group_id).consumer_session_timeout_ms
+        else:
+            timeout_ms = classic.session_timeout_ms
+        self.sessions.set(member.id, now.monotonic + timeout_ms / 1000)
+
+    def await_rebalance(self, member: Member, now: Now) -> None:
+        """Give a member its rebalance timeout for its next step."""
+        self.rebalances.set(member.id, now.monotonic + member.profile.rebalance_timeout_ms / 1000)
+
+    def recall_partitions(self) -> None:
+        """Have every member give up all of its partitions once."""
+        self._recalled = set(self.roster.members)
+        self._needs_epoch = True
+
+    def _drop(self, member: Member) -> None:
+        self.roster.remove(member)
+        self.target.assignments.pop(member.id, None)
+        self.sessions.drop(member.id)
+        self.rebalances.drop(member.id)
+        self._recalled.discard(member.id)
+        self._records += records.member_tombstones(self.group_id, member.id)
+
+    def _resubscribe(self, before: Profile, after: Profile) -> None:
+        if self._subscriptions.change(before, after):
+            self._records.append(records.pattern(self.group_id, before.pattern, None))
+
+    def _time_revocation(self, member: Member, now: Now) -> None:
+        if member.current.state is MemberState.UNREVOKED:
+            self.await_rebalance(member, now)
+        else:
+            self.rebalances.drop(member.id)
+
+    # -- patterns
+
+    def match(self, pattern: str, may_describe: Callable[[str], bool] | None, now: Now) -> None:
+        """Match a pattern against all topics, if that is due, with the rights of the member that subscribes to it."""
+        version = self.env.topics.names_version
+        refresh_ms = self.env.settings.group_consumer_regex_refresh_interval_ms
+        if pattern in self._matching or not self._subscriptions.is_due(
+            pattern, version, now.wall_ms, refresh_ms
+        ):
+            return
+
+        def work(names: list[str]) -> Work[Matched]:
+            topics = yield from patterns.matching(pattern, names, may_describe)
+            topics = self._subscriptions.matched(pattern) if topics is None else topics
+            return Matched(pattern, Matches(topics, now.wall_ms, version))
+
+        self._matching.add(pattern)
+        if (matched := self._begin(work(self.env.topics.names()))) is not None:
+            self.take_matches(matched)
+
+    def take_matches(self, matched: Matched) -> None:
+        """Subscribe the members with a pattern to the topics that it matched."""
+        self._matching.remove(matched.pattern)
+        if self._subscriptions.set_matches(*matched):
+            self._records.append(records.pattern(self.group_id, *matched))
+            self._needs_epoch = True
+
+    # -- epochs and assignments
+
+    def advance_epoch(self) -> None:
+        """Raise the group epoch if members, subscriptions or subscribed topics have changed."""
+        target = self.target
+        if target.advance(changed=self._needs_epoch):
+            self._needs_epoch = False
+            self._records.append(records.group_epoch(self.group_id, target.group_epoch, target.metadata_hash))
+
+    def update_target(self, now: Now) -> None:
+        """Raise the group epoch if needed, and compute its target unless the last one is too young."""
+        self.advance_epoch()
+        target = self.target
+        if not target.is_outdated or self._plan is not None:
+            return
+        if target.wait_ms(now.wall_ms, self.env.config_of(self.group_id).consumer_assignment_interval_ms):
+            return
+        self._plan = planning.Plan(
+            self.group_id,
+            target.group_epoch,
+            list(self.roster.members.values()),
+            dict(self._subscriptions.matches),
+            dict(target.assignments),
+            assignors.ASSIGNORS[self.assignor],
+        )
+        if (planned := self._begin(planning.compute(self._plan, self.env.topics))) is not None:
+            self.take_target(planned, now)
+
+    def take_target(self, planned: planning.Planned, now: Now) -> None:
+        """Install a computed target, without the members that have left meanwhile."""
+        if planned.plan is not self._plan:
+            return
+        self._plan = None
+        members = self.roster.members
+        changed = {id: assignment for id, assignment in planned.changed.items() if id in members}
+        self.target.install(planned.plan.epoch, changed, now.wall_ms)
+        self._records += [planned.records[member_id] for member_id in changed]
+        self._records.append(records.target_epoch(self.group_id, self.target.epoch, now.wall_ms))
+
+    def reconcile(self, member: Member, owned: Partitions | None, now: Now) -> Member:
+        """Move a member one step towards the target."""
+        current, target = member.current, self.target
+        if member.id in self._recalled:
+            self._recalled.remove(member.id)
+            after = reconcile(current, current.epoch, NOTHING, owned, self.roster.is_held)
+            if after.state is MemberState.UNREVOKED:
+                return self.set_current(member, after, now)
+        if current.state is MemberState.STABLE and current.epoch == target.epoch == target.group_epoch:
+            return member
+        after = reconcile(current, target.epoch, self._wanted(member), owned, self.roster.is_held)
+        if after._replace(previous_epoch=current.previous_epoch) == current:
+            return member
+        return self.set_current(member, after, now)
+
+    def awaits_target(self, member: Member) -> bool:
+        """Tell whether a new target for a member is about to come."""
+        return self.target.is_outdated or member.profile.pattern in self._matching
+
+    def _wanted(self, member: Member) -> Assignment:
+        """Return a member's target. An outdated one may name topics to which the member subscribes no more."""
+        wanted = self.target.assignments.get(member.id, NOTHING)
+        if not self.target.is_outdated:
+            return wanted
+        topics, matched = member.profile.topics, self._subscriptions.matched(member.profile.pattern)
+        names = {topic_id: self.env.topics.name_of(topic_id) for topic_id in wanted}
+        return {id: wanted[id] for id, name in names.items() if name in topics or name in matched}
+
+    def _begin(self, work: Work[Any]) -> Any:
+        """Return the result of short work. Longer work goes on as an effect, and None is returned."""
+        try:
+            for _ in range(SLICES_AT_ONCE):
+                next(work)
+        except StopIteration as end:
+            return end.value
+        self._effects.append(Run(work))
+        return None
+
+    # -- the whole group
+
+    def all_records(self) -> list[Record]:
+        """Return the records of a group without patterns."""
+        group_id, target, members = self.group_id, self.target, self.roster.members.values()
+        return [
+            *(records.profile(group_id, each.id, each.profile) for each in members),
+            records.group_epoch(group_id, target.group_epoch, target.metadata_hash),
+            *(records.target(group_id, *each) for each in target.assignments.items()),
+            records.target_epoch(group_id, target.epoch, target.assigned_ms),
+            *(records.current(group_id, each.id, each.current) for each in members),
+        ]
+
+    def tombstones(self) -> list[Record]:
+        """Return the records that remove the group."""
+        group_id = self.group_id
+        return [
+            *(
+                each
+                for member_id in self.roster.members
+                for each in records.member_tombstones(group_id, member_id)
+            ),
+            *(records.pattern(group_id, pattern, None) for pattern in self._subscriptions.matches),
+            *records.group_tombstones(group_id),
+        ]
+
+
+def _subscribe_alike(one: Profile, other: Profile) -> bool:
+    return one.pattern == other.pattern and one.topics == other.topics

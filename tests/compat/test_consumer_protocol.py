@@ -1,0 +1,138 @@
+"""Stock clients with `group.protocol=consumer` (KIP-848): sharing, static members, patterns, transactions, migration."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from kbroker.protocol.messages.groups import ListGroupsRequest
+from tests.compat.driver import Client, Record
+from tests.compat.group import Member, offsets, places, settled, until, write
+from tests.compat.scenario import each_client, eventually
+from tests.compat.transactional import Transactional
+from tests.support.peers import Endpoint, Peer
+from tests.support.raw_client import RawClient, address_of
+from tests.support.routing import coordinator_of
+
+PARTITIONS = 4
+each_consumer = each_client("new groups")
+NewMember = partial(Member, protocol="consumer")
+
+
+@pytest.fixture
+def at(consumer_peer: Peer, helper: Client, topic: str) -> Endpoint:
+    """The broker, with five records in each partition of the test's topic."""
+    helper.create(consumer_peer.plain, topic, partitions=PARTITIONS)
+    write(helper, consumer_peer.plain, topic, PARTITIONS, 5)
+    return consumer_peer.plain
+
+
+def type_of(at: Endpoint, group: str) -> str | None:
+    with RawClient(address_of(coordinator_of(at, group).servers)) as raw:
+        listed = raw.ask(ListGroupsRequest(), 5).groups
+    return next((each.group_type for each in listed if each.group_id == group), None)
+
+
+def read_all(helper: Client, at: Endpoint, topic: str, end: int, *members: Member) -> None:
+    """Wait until the group has committed `end` in every partition."""
+    until(
+        "all is committed",
+        lambda: offsets(helper, at, topic, topic, PARTITIONS),
+        [end] * PARTITIONS,
+        *members,
+    )
+
+
+@each_consumer
+def test_members_share_partitions_and_go_on_at_each_others_offsets(
+    client: Client, helper: Client, at: Endpoint, topic: str
+) -> None:
+    first = NewMember(client, at, topic, topic)
+    read_all(helper, at, topic, 5, first)
+    second = NewMember(client, at, topic, topic)
+    settled(helper, at, topic, PARTITIONS, [first, second])
+    write(helper, at, topic, PARTITIONS, 5)
+    read_all(helper, at, topic, 10, first, second)
+
+    assert (30, 10, "consumer") == (len(first.look()), len(second.look()), type_of(at, topic))
+    assert 2 == len(first.revoked), "the first member reads on in the partitions that it keeps"
+
+    first.leave()
+    write(helper, at, topic, PARTITIONS, 5)
+    read_all(helper, at, topic, 15, second)
+    assert sorted(places(PARTITIONS, 0, 15)) == sorted(first.read + second.look())
+
+
+# franz-go 1.22 closes without naming its instance id, which Apache Kafka refuses too.
+@pytest.mark.parametrize("client", ["confluent", "java"], indirect=True)
+def test_a_static_member_restarts_without_a_rebalance(
+    client: Client, helper: Client, at: Endpoint, topic: str
+) -> None:
+    static, other = (
+        NewMember(client, at, topic, topic, instance_id="one"),
+        NewMember(client, at, topic, topic),
+    )
+    settled(helper, at, topic, PARTITIONS, [static, other])
+    read_all(helper, at, topic, 5, static, other)
+    other.look()
+    revoked = list(other.revoked)
+
+    static.leave()
+    successor = NewMember(client, at, topic, topic, instance_id="one")
+    write(helper, at, topic, PARTITIONS, 5)
+    read_all(helper, at, topic, 10, successor, other)
+
+    other.look()
+    assert (10, revoked) == (len(successor.look()), other.revoked)
+
+
+@each_consumer
+def test_a_member_reads_the_topics_that_its_pattern_matches(
+    client: Client, helper: Client, at: Endpoint, topic: str
+) -> None:
+    member = NewMember(client, at, topic, topic, pattern=f"^{topic}[[:space:]]*$")
+
+    read_all(helper, at, topic, 5, member)
+
+    assert (places(PARTITIONS, 0, 5), "consumer") == (member.places(), type_of(at, topic))
+
+
+@each_consumer
+@pytest.mark.parametrize("cooperative", [False, True], ids=["eager", "cooperative"])
+def test_a_classic_group_is_upgraded_and_downgraded_while_it_reads(
+    client: Client, cooperative: bool, helper: Client, at: Endpoint, topic: str
+) -> None:
+    old = Member(client, at, topic, topic, cooperative=cooperative)
+    read_all(helper, at, topic, 5, old)
+
+    new = NewMember(client, at, topic, topic)
+    write(helper, at, topic, PARTITIONS, 5)
+    settled(helper, at, topic, PARTITIONS, [old, new])
+    write(helper, at, topic, PARTITIONS, 5)
+    read_all(helper, at, topic, 15, old, new)
+    assert ("consumer", True) == (type_of(at, topic), len(new.look()) >= 10)
+
+    new.leave()
+    write(helper, at, topic, PARTITIONS, 5)
+    settled(helper, at, topic, PARTITIONS, [old])
+    read_all(helper, at, topic, 20, old)
+    assert ("classic", places(PARTITIONS, 0, 20)) == (type_of(at, topic), old.places() | set(new.read))
+
+
+@each_consumer
+def test_a_member_commits_its_offsets_in_a_transaction(
+    client: Client, helper: Client, consumer_peer: Peer, topic: str
+) -> None:
+    at, target = consumer_peer.plain, f"{topic}-out"
+    for name in (topic, target):
+        helper.create(at, name)
+    helper.produce(at, topic, [Record(value=b"a"), Record(value=b"b")])
+
+    with Transactional(client, at, topic).open() as producer:
+        producer.begin()
+        producer.copy(topic, topic, target, 2, protocol="consumer")
+        producer.end(commit=True)
+
+    eventually(lambda: offsets(helper, at, topic, topic, 1), [2])
+    assert "consumer" == type_of(at, topic)

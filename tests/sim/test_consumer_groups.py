@@ -1,0 +1,90 @@
+"""Groups of the consumer protocol in a cluster: failovers, and brokers of an older version."""
+
+from unittest.mock import patch
+
+import pytest
+
+from kbroker.cluster import features
+from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.errors import ErrorCode as E
+from kbroker.errors import StartError
+from kbroker.protocol.messages import consumer_groups as cg
+from kbroker.protocol.messages.api_versions import ApiVersionsRequest
+from tests.sim.checks.holders import HolderCheck, places_of
+from tests.sim.checks.replicas import ReplicaCheck
+from tests.sim.cluster import SimCluster
+
+JOIN = {"rebalance_timeout_ms": 60_000, "subscribed_topic_names": ["t"], "topic_partitions": []}
+
+
+def heartbeat(member, epoch=0, **fields):
+    return cg.ConsumerGroupHeartbeatRequest(
+        group_id="g", member_id=member, member_epoch=epoch, **JOIN | fields
+    )
+
+
+def send(sim, request):
+    return sim.wait(sim.client.call(request, route=lambda: sim.client.coordinator("g")))
+
+
+def start_older(sim, broker):
+    with patch.object(features, "LEVEL", features.CONSUMER_GROUPS - 1):
+        sim.start(broker)
+
+
+def group_version(sim):
+    request = ApiVersionsRequest(client_software_name="a", client_software_version="1")
+    found = sim.wait(sim.client.ask(sim[0], request)).finalized_features
+    return {each.name: each.max_version_level for each in found}.get("group.version")
+
+
+def test_no_new_record_is_written_while_an_older_broker_is_registered(sim):
+    sim.stop(sim[2])
+    start_older(sim, sim[2])
+    sim.run(0.5)
+    coordinator = sim.wait(sim.client.retry(lambda: sim.client.coordinator("g")))
+
+    refused = sim.wait(sim.client.ask(coordinator, heartbeat("a")))
+
+    assert (E.UNSUPPORTED_VERSION, None) == (refused.error_code, group_version(sim))
+    assert "upgrade or unregister broker 2" in refused.error_message
+    assert not any(
+        each.log.end for one in sim.brokers for each in one.node.partitions if each.tp.topic == GROUPS_TOPIC
+    )
+
+    sim.stop(sim[2])
+    sim.start()
+    sim.run(0.5)
+    assert (1, 2) == (group_version(sim), send(sim, heartbeat("a")).member_epoch)
+
+
+def test_an_older_broker_cannot_return_after_the_first_consumer_group(sim):
+    send(sim, heartbeat("a"))
+    sim.stop(sim[2])
+
+    with pytest.raises(StartError, match="the cluster uses feature level 8"):
+        start_older(sim, sim[2])
+
+
+@pytest.mark.parametrize("seconds", [0.0005, 0.002, 0.005, 0.05])
+def test_a_failover_never_finds_half_of_a_change(seconds):
+    with SimCluster(5, voters=3, options={"group.consumer.assignment.interval.ms": "0"}) as sim:
+        holders = HolderCheck(ReplicaCheck(sim))
+        sim.start()
+        sim.wait(sim.client.create_topic("t", 4, 3))
+        first = send(sim, heartbeat("a"))
+        coordinator = sim.wait(sim.client.coordinator("g"))
+        joining = sim.spawn(sim.client.call(heartbeat("b"), route=lambda: sim.client.coordinator("g")))
+        sim.run(seconds)
+
+        coordinator.power_cut()
+
+        assert [] == sim.wait(joining).assignment.topic_partitions
+        kept = send(sim, heartbeat("a", 2, topic_partitions=first.assignment.topic_partitions)).assignment
+        send(sim, heartbeat("a", 2, topic_partitions=kept.topic_partitions))
+        given = places_of(send(sim, heartbeat("b", 3)).assignment.topic_partitions)
+        holders.check_told("g", "b", 3, given)
+        assert (2, places_of(first.assignment.topic_partitions)) == (
+            len(given),
+            given | places_of(kept.topic_partitions),
+        )
