@@ -164,6 +164,20 @@ METRICS = (
     ),
     _less("rebalance_cpu", "one member more, and one less again: server CPU", "ms", digits=1),
     _less(
+        "heartbeat_cpu",
+        "consumer protocol, 5,000 heartbeats/s: server CPU",
+        "us/request",
+        0.7,
+        digits=1,
+    ),
+    _less(
+        "assignment_turn",
+        "10,000 partitions to 1,000 members: CPU of the longest turn",
+        "ms",
+        limit=50.0,
+        digits=1,
+    ),
+    _less(
         "commit_cpu",
         "1,000 groups that commit 10 partitions each second: server CPU",
         "us/commit",

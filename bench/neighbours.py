@@ -36,12 +36,12 @@ def neighbours(bench: Bench, name: str) -> None:
         with running(bench.new_peer(name, fsync=fsync, turns=turns)) as peer:
             _warm(peer, bench.seconds * (8 if name == "kafka" else 0.5))
             if turns is not None:
-                _longest_turn(peer, turns)  # of the start, which imports modules
+                longest_turn(peer, turns)  # of the start, which imports modules
             for _ in range(bench.rounds):
                 for row, rate in LOUD.items():
                     _round(bench, peer, f"{prefix}_{row}", rate, fsync=fsync)
             if turns is not None:
-                bench.put(name, f"{prefix}_turn", _longest_turn(peer, turns) * 1e3)
+                bench.put(name, f"{prefix}_turn", longest_turn(peer, turns) * 1e3)
         bench.told(name, *(key for key in bench.values if key.startswith(prefix)))
 
 
@@ -106,7 +106,7 @@ def _result(process: subprocess.Popen[str]) -> dict[str, Any]:
     return json.loads(output)
 
 
-def _longest_turn(peer: Peer, turns: Path) -> float:
+def longest_turn(peer: Peer, turns: Path) -> float:
     """Return the CPU seconds of the longest turn since the last call; see `bench.turns`."""
     turns.unlink(missing_ok=True)
     os.kill(peer.pid, signal.SIGUSR1)
