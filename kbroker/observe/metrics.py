@@ -181,7 +181,7 @@ PARTITION_SYNCS = _storage.add(
 )
 JOURNAL_LIVE = _storage.add(
     Gauge, "kbroker_journal_live_bytes",
-    help="Bytes in the journal that a start after a crash would replay. At kbroker.journal.bytes the journal is full.",
+    help="Bytes in the journal that a start after a crash would replay. Near kbroker.journal.bytes the journal is full.",
 )
 DISK_FREE = _storage.add(
     Gauge, "kbroker_log_dir_free_bytes",

@@ -68,6 +68,7 @@ RESERVE_BYTES_PER_LOG = 1 << 10
 _STRAYS_NAMED_MAX = 10  # folders named in one log line
 _FOLDER = re.compile(r"(.+)-(\d+)")
 _DELETED = re.compile(r".+\.[0-9a-f]{32}-delete")
+_DELETED_PARTITION = re.compile(r".+-(\d+)\.[0-9a-f]{32}-delete")
 _REPLACED = re.compile(r".+-(\d+)\.[0-9a-f]{32}-damaged")
 _NOT_OURS = frozenset({"__cluster_metadata"})  # Kafka's own Raft log: no topic
 
@@ -178,9 +179,8 @@ class LogDirectory:
         self._lost: set[TopicPartition] = set()  # they had records, their folders are gone
         self._nameless: list[TopicPartition] = []  # folders without a topic id, as a power cut may leave them
         self._doomed: set[TopicPartition] = set()  # deleted, and their folders could not be renamed
-        self._replayed_ends: dict[
-            TopicPartition, int
-        ] = {}  # as the journal had them, until each log is opened
+        # the logs' ends as the journal had them, until each log is opened
+        self._replayed_ends: dict[TopicPartition, int] = {}
         # topic ids of the folders that were there when it was opened, until each is opened: not read again
         self._seen: dict[TopicPartition, UUID] = {}
 
@@ -254,10 +254,10 @@ class LogDirectory:
         partitions = yield from self._partitions(names)
         if self.identity.journal_id or any(name in names for name in JOURNAL_FILES):
             try:
-                yield from self._replay(partitions)
+                yield from self._replay(partitions, names)
             except OSError as error:
                 if not passes(error) and not isinstance(error, NotOpened | PermissionError):
-                    self.health.fail(f"its journal was not replayed: {error}", error)
+                    self.health.fsync_failed(error)
                 raise
         for match in filter(None, map(_REPLACED.fullmatch, names)):
             if topic_id := read_partition_metadata(disk, f"{path}/{match[0]}"):
@@ -290,7 +290,7 @@ class LogDirectory:
             frozenset(missing),
         )
 
-    def _replay(self, partitions: Mapping[TopicPartition, UUID]) -> Work[None]:
+    def _replay(self, partitions: Mapping[TopicPartition, UUID], names: list[str]) -> Work[None]:
         """Put into the segments what only the journal had synced, with or without fsync in this run."""
         from kbroker.storage.journal.replay import replay
 
@@ -301,12 +301,17 @@ class LogDirectory:
                 self.path,
                 marked_id,
                 partitions=partitions,
+                deleted={
+                    (topic_id, int(match[1]))
+                    for match in filter(None, map(_DELETED_PARTITION.fullmatch, names))
+                    if (topic_id := read_partition_metadata(self.disk, f"{self.path}/{match[0]}"))
+                },
                 reserve=self.health.reserve,
                 alone=self._alone,
             )
         self._replayed_ends = {} if replayed is None else replayed.ends
         if replayed is not None and marked_id:
-            self.journal.go_on(replayed.journal_id, replayed.next_sequence)
+            self.journal.take_over(replayed.journal_id, replayed.next_sequence)
             return
         for name in JOURNAL_FILES:  # a crash came before the mark was raised, or after it was lowered
             if self.disk.exists(f"{self.path}/{name}"):
@@ -569,7 +574,7 @@ class LogDirectory:
         """
         if self.health.failed is None and self._lock is not None and self.idle and self.flusher.error is None:
             saver = Saver(self.logs.values(), done, threads=self.threads, health=self.health)
-            self.journal.retire(lambda error: saver.start())
+            self.journal.retire(lambda error: saver.start() if error is None else done())
         else:
             done()
 
@@ -629,7 +634,7 @@ class LogDirectory:
     def replace(self, tp: TopicPartition) -> None:
         """Rename a damaged log's folder to `-damaged`: the partition begins empty. Durable when this returns. OSError."""
         if (old := self.logs.get(tp)) is not None:
-            self.journal.leave(old.topic_id, tp.partition)
+            self.journal.void_entries_of(old.topic_id, tp.partition)
             if self.disk.exists(old.folder):
                 name = name_beside(tp, "-damaged", self.random)
                 self.disk.rename(old.folder, f"{self.path}/{name}")
@@ -680,7 +685,11 @@ class LogDirectory:
         self._doomed.discard(tp)
         if gone is not None:
             gone.moved(f"{self.path}/{name}")
-        self._remove_folder(name, delay_ms, gone)
+        if gone is not None and self.journal.first_offset(gone.topic_id, tp.partition) is not None:
+            # Until its entries are void, the folder tells a replay that they are of a deleted log and not of a lost one.
+            self.journal.retire(lambda error: self._remove_folder(name, delay_ms, gone))
+        else:
+            self._remove_folder(name, delay_ms, gone)
 
     def _remove_folder(self, name: str, delay_ms: int | None, gone: PartitionLog | None = None) -> None:
         self.removals.add_folder(f"{self.path}/{name}", delay_ms, partial(self._prepare_removal, gone))

@@ -7,6 +7,7 @@ import errno
 # Of the process or the system, not of the disk: it passes, and says nothing of what was written.
 SCARCE = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
+OF_DAMAGE = frozenset({errno.EIO, errno.EBADMSG})  # a bad sector, or a wrong checksum of the file system
 
 _GONE = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
 _FORBIDDEN = frozenset({errno.EACCES, errno.EPERM})

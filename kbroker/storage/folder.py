@@ -43,9 +43,8 @@ class LogFolder:
         """Make the folder where it is missing. Returns its `partition.metadata`, not synced, nor are the names."""
         disk, path = self.context.disk, f"{self.path}/{METADATA_FILE}"
         self.context.checkpoints.prepare_new(self.tp)
-        self.context.journal.leave(
-            self.topic_id, self.tp.partition
-        )  # entries of a replica that was here before
+        # A replica that was here before may have entries.
+        self.context.journal.void_entries_of(self.topic_id, self.tp.partition)
         if not disk.exists(self.path):
             disk.mkdir(self.path)
         if not disk.exists(path):

@@ -14,7 +14,7 @@ from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, NotOpened
 from kbroker.storage.checkpoints import replace_file
-from kbroker.storage.failures import SCARCE, cure_of, passes
+from kbroker.storage.failures import OF_DAMAGE, SCARCE, cure_of, passes
 from kbroker.storage.reserve import Reserve
 
 logger = logs.get_logger("storage")
@@ -25,7 +25,6 @@ FREE_SHARE_AGAIN = 100  # or that fraction of a small disk
 CHECK_S = 1.0  # how often a directory that refuses writes is checked
 
 RESERVE_FILE = "disk.reserve"
-_OF_DAMAGE = (errno.EIO, errno.EBADMSG)  # a bad sector, or a wrong checksum of the file system
 
 FSYNC_FAILED_FILE = ".fsync_failed"  # written, if it can be, when an fsync failed; see `recovery.recover`
 
@@ -150,7 +149,7 @@ class DirectoryHealth:
         Other segments can mostly still be read. A removal that no replica can repair fails the directory: the next
         start finds out what is left, and readers learn where the log begins.
         """
-        if (removed or error.errno in _OF_DAMAGE) and self._repair(tp):
+        if (removed or error.errno in OF_DAMAGE) and self._repair(tp):
             self.damage_found(tp, 0, str(error))
         elif removed:
             self.file_removed(error.filename)

@@ -1,6 +1,7 @@
 """The log of one partition: append, read, flush, truncate, save. Knows nothing of leaders, replicas or sockets.
 
-Truth is the .log files. Indexes, epochs and producer snapshots are rebuilt from them when missing or older.
+Truth is the .log files, once a start has replayed the journal into them.
+Indexes, epochs and producer snapshots are rebuilt from them when missing or older.
 `start <= flushed <= written <= end`: flushed is on the disk for good, written is in the file, end was appended.
 """
 
@@ -666,7 +667,7 @@ class PartitionLog:
     def _lower_checkpoints(self, offset: int) -> None:
         """Make recovery look at the log from `offset` on, and replay nothing, before records are taken out. KafkaError."""
         try:
-            self.context.journal.leave(self.topic_id, self.tp.partition)
+            self.context.journal.void_entries_of(self.topic_id, self.tp.partition)
             self.context.checkpoints.lower(self.tp, offset)
         except OSError as error:
             raise self.write_failed(error) from error
@@ -805,7 +806,7 @@ class PartitionLog:
             # A checkpoint has retired what the cleaner reads, so the loop does not wait here.
             last = cleaned.replaced[-1][0]
             after = next((each.base for each in self.segments if each.base > last), None)
-            self.context.journal.leave(self.topic_id, self.tp.partition, below=after)
+            self.context.journal.void_entries_of(self.topic_id, self.tp.partition, below=after)
         except OSError:
             return done(False)
         self.installation = Installation(self, self._folder, self._segments, cleaned, truncations, done)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Sequence
+from functools import partial
 from threading import Lock
 
 from kbroker.seams import Disk, File
+from kbroker.storage.failures import OF_DAMAGE
 from kbroker.storage.journal.format import (
     BLOCK_BYTES,
     FILES,
@@ -16,6 +18,7 @@ from kbroker.storage.journal.format import (
     encode_group,
     encode_header,
 )
+from kbroker.storage.reserve import Reserve
 
 # A file grows by its own size, up to this much at a time. A sync within the file then writes no metadata.
 GROWTH_BYTES_MAX = 256 << 10
@@ -23,18 +26,19 @@ GROWTH_BYTES_MAX = 256 << 10
 FREE_BYTES_MIN = 16 << 20
 
 
-class NotWritten(Exception):
-    """A write failed before any fsync. Its cause is the OSError; it has none if the files were released."""
+class NotWritten(OSError):
+    """A write failed before any fsync."""
 
 
 class JournalFiles:
     """Writes groups, and makes them void."""
 
-    def __init__(self, disk: Disk, folder: str, journal_id: int) -> None:
+    def __init__(self, disk: Disk, folder: str, journal_id: int, reserve: Reserve) -> None:
         self.paths = [f"{folder}/{name}" for name in FILES]
         self.journal_id = journal_id
         self._disk = disk
         self._folder = folder
+        self._reserve = reserve
         self._files: list[File] = []
         self._locks = [Lock() for _ in FILES]  # one for the content of each file
         self._newest = [(0, BLOCK_BYTES) for _ in FILES]  # each file's last group: sequence number and end
@@ -46,9 +50,10 @@ class JournalFiles:
     def begin(self, first: int) -> None:
         """Open or create the files, durably and without live groups. The next group is `first`."""
         with self._header_lock:
-            if self._released:
-                return
-            self._files = [self._disk.open(path, create=True) for path in self.paths]
+            self._check_held()
+            self._files = [
+                self._reserve.spend(partial(self._disk.open, path, create=True)) for path in self.paths
+            ]
             self._order.sort(key=lambda number: self._has_header(self._files[number]))
             self._write_headers(first)
             self._erase()
@@ -57,12 +62,16 @@ class JournalFiles:
     def write(
         self, number: int, at: int, sequence: int, parts: Sequence[bytes], size: int, limit: int
     ) -> None:
-        """Write a group at position `at` of a file, which may grow to `limit` bytes, and sync it. NotWritten, OSError."""
-        file, blocks = self._files[number], encode_group(self.journal_id, sequence, parts, size)
+        """Write a group at position `at` of a file, which may grow to `limit` bytes, and sync it. OSError."""
+        try:
+            file, blocks = self._files[number], encode_group(self.journal_id, sequence, parts, size)
+        except MemoryError as error:
+            raise NotWritten(errno.ENOMEM, "out of memory") from error
         end = at + sum(map(len, blocks))
         with self._locks[number]:
-            if self._released:
-                raise NotWritten("the log directory is closed")
+            self._check_held()
+            if sequence < self._first:  # retired meanwhile, so its segments are synced
+                return
             if end > file.size:
                 self.check_space()
                 blocks.append(bytes(min(end, GROWTH_BYTES_MAX, limit - end)))
@@ -72,36 +81,40 @@ class JournalFiles:
 
     def check_space(self) -> None:
         """Raise NotWritten if the disk is nearly full."""
-        try:
-            if self._disk.free_bytes(self._folder) < FREE_BYTES_MIN:
-                raise OSError(errno.ENOSPC, "the disk is nearly full")
-        except OSError as error:
-            raise NotWritten from error
+        if self._disk.free_bytes(self._folder) < FREE_BYTES_MIN:
+            raise NotWritten(errno.ENOSPC, "the disk is nearly full")
 
     def void(self, first: int, *, erase: bool) -> None:
         """Make the groups below sequence number `first` void, durably. `erase` also gives their space back."""
         with self._header_lock:
-            if self._released:
-                return
             if first > self._first:
                 self._write_headers(first)
             if erase:
                 self._erase()
 
     def _write_headers(self, first: int) -> None:
-        """Write both headers in place, which needs no space. One alone could be lost, and void groups be replayed."""
+        """Write both headers: one alone could be lost, and void groups be replayed.
+
+        A write in place needs space only on a copy-on-write file system.
+        """
         block = encode_header(Header(self.journal_id, first))
         for number in self._order[:]:
             self._order.sort(key=number.__ne__)
             with self._locks[number]:
-                _write(self._files[number], [block], 0)
+                self._check_held()
+                self._reserve.spend(partial(_write, self._files[number], [block], 0), after=NotWritten)
                 self._files[number].sync()
         self._first = first
 
     def _has_header(self, file: File) -> bool:
         """Tell whether a file has a whole header of this journal. A killed broker's is synced now."""
         start = bytearray(HEADER_BYTES)
-        header = decode_header(bytes(start[: file.read_into(memoryview(start), 0)]))
+        try:
+            header = decode_header(bytes(start[: file.read_into(memoryview(start), 0)]))
+        except OSError as error:
+            if error.errno not in OF_DAMAGE:
+                raise
+            return False
         if header is None or header.journal_id != self.journal_id:
             return False
         file.sync()
@@ -110,14 +123,20 @@ class JournalFiles:
     def _erase(self) -> None:
         for number, file in enumerate(self._files):
             with self._locks[number]:
+                self._check_held()
                 sequence, end = self._newest[number]
                 size = end if sequence >= self._first else BLOCK_BYTES
                 if file.size > size:
                     file.truncate(size)
                     file.sync()
 
+    def _check_held(self) -> None:
+        if self._released:
+            raise NotWritten(errno.ECANCELED, "the log directory is closed")
+
     def remove(self) -> None:
         """Remove the files, in which all groups are void."""
+        self._check_held()
         self._close()
         for path in self.paths:
             if self._disk.exists(path):
@@ -137,4 +156,4 @@ def _write(file: File, parts: Sequence[bytes], at: int) -> None:
     try:
         file.write_at(parts, at)
     except OSError as error:
-        raise NotWritten from error
+        raise NotWritten(error.errno, error.strerror, file.path) from error

@@ -22,9 +22,8 @@ _MAGIC: Final = b"kbjournl"
 _CRC: Final = Struct(">I")  # of all that follows it in a header or a group
 _HEADER: Final = Struct(">8sBQQ")  # magic, version, journal id, first live sequence number
 _GROUP: Final = Struct(">QQI")  # journal id, sequence number, bytes of the entries
-ENTRY: Final = Struct(
-    ">16siqIqI"
-)  # topic id, partition, segment's base, position, end offset, bytes of the batches
+# topic id, partition, segment's base, position, end offset, bytes of the batches
+ENTRY: Final = Struct(">16siqIqI")
 HEADER_BYTES: Final = _CRC.size + _HEADER.size
 GROUP_HEAD_BYTES: Final = _CRC.size + _GROUP.size
 ENTRY_HEAD_BYTES: Final = ENTRY.size
@@ -115,6 +114,9 @@ class Contents:
 def decode(files: dict[str, bytes], journal_id: int) -> Contents:
     """Find the live groups of the journal `journal_id` in the files that exist, by name. ValueError: a newer version."""
     damage = [f"{name} is missing" for name in FILES if name not in files]
+    damage += [
+        f"{name} is shorter than its header" for name, data in files.items() if len(data) < BLOCK_BYTES
+    ]
     headers = [header for data in files.values() if (header := decode_header(data)) is not None]
     for header in headers:
         if header.version != VERSION:

@@ -6,6 +6,7 @@ segments that its entries stand in for, and then make the entries void. Knows fi
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -51,9 +52,8 @@ class _Generation:
         self.end = BLOCK_BYTES  # the position of the next group
         self.segments: dict[Segment, JournalledLog] = {}
         self.places: dict[Segment, tuple[bytes, int]] = {}  # topic id and partition, as entries name them
-        self.offsets: dict[
-            tuple[UUID, int], int
-        ] = {}  # by topic id and partition: where a log's entries begin
+        # by topic id and partition: where a log's entries begin
+        self.offsets: dict[tuple[UUID, int], int] = {}
 
 
 class NewGroup:
@@ -116,6 +116,7 @@ class Journal:
         self._erased_to = 1  # the groups before are not in the files any more
         self._active = _Generation(0)
         self._retiring: _Generation | None = None
+        self._stalled = False  # its retirement has failed, and may be tried again
         self._retiring_to = 0  # the sequence number behind its groups
         # each waits for the groups before a sequence number to be void, or erased too
         self._waiters: list[tuple[int, bool, Done]] = []
@@ -124,7 +125,7 @@ class Journal:
     @property
     def idle(self) -> bool:
         """Whether no thread makes the files or retires one."""
-        return not self._making and self._retiring is None
+        return not self._making and (self._retiring is None or self._stalled)
 
     @property
     def live_bytes(self) -> int:
@@ -155,18 +156,19 @@ class Journal:
             if self._made:
                 self._state = _READY
             else:
-                self._files = self._files or JournalFiles(
-                    self._disk, self._path, self._random.getrandbits(63) + 1
-                )
+                self._files = self._files or self._open(self._random.getrandbits(63) + 1)
                 self._making = True
                 self._threads.run(partial(self._make, self._files), self._was_made)
         return self._state == _READY
+
+    def _open(self, journal_id: int) -> JournalFiles:
+        return JournalFiles(self._disk, self._path, journal_id, self._health.reserve)
 
     def _make(self, files: JournalFiles) -> None:
         files.check_space()
         try:
             files.begin(1)
-        except (OSError, NotWritten):
+        except OSError:
             files.remove()
             raise
         self._mark(files.journal_id)  # rule 9
@@ -175,14 +177,14 @@ class Journal:
         self._making = False
         if error is None:
             self._made, self._state = True, _READY
-        else:
-            self._health.not_written("journal", _cause(error))
+        elif not _is_released(error):
+            self._health.not_written("journal", error)
 
-    def go_on(self, journal_id: int, sequence: int) -> None:
+    def take_over(self, journal_id: int, sequence: int) -> None:
         """Take over the files of the last run, whose entries were replayed and synced. The next group is `sequence`."""
-        files = self._files = JournalFiles(self._disk, self._path, journal_id)
+        files = self._files = self._open(journal_id)
         try:
-            self._health.reserve.spend(partial(_unwrapped, partial(files.begin, sequence)))
+            files.begin(sequence)
         except OSError:
             self._files = None
             files.release()
@@ -196,8 +198,8 @@ class Journal:
         if files is not None:
             self.retire_now(erase=True)
             self._health.reserve.spend(partial(self._mark, 0))
-            files.release()
             files.remove()
+            files.release()
             self._files, self._made, self._state = None, False, _PAUSED
 
     def release(self) -> None:
@@ -238,11 +240,10 @@ class Journal:
         if error is None:
             self.groups += 1
             return None
-        cause = _cause(error)
         if not _passes(error):
-            return cause
+            return error
         # No group may follow one that is not whole, until that one is void.
-        logger.warning("journal not used until the next checkpoint", path=self._path, error=str(cause))
+        logger.warning("journal not used until the next checkpoint", path=self._path, error=str(error))
         self._state = _PAUSED
         self.retire(_nobody_waits, erase=True)
         return None
@@ -259,7 +260,7 @@ class Journal:
         done(error)
 
     def retire(self, done: Done, *, erase: bool = False) -> None:
-        """Call `done` once all entries so far are void and their segments synced. `erase`: and gone from the files."""
+        """Call `done` once all entries so far are void, and with `erase` gone from the files; or with an error."""
         if self._health.failed is not None or self._is_over(self._sequence, erase):
             done(self._health.failed)
         else:
@@ -269,8 +270,8 @@ class Journal:
     def _is_over(self, sequence: int, erase: bool) -> bool:
         return sequence <= (self._erased_to if erase else self._first)
 
-    def _serve_waiters(self) -> None:
-        failure, waiters, self._waiters = self._health.failed, self._waiters, []
+    def _serve_waiters(self, error: BaseException | None = None) -> None:
+        failure, waiters, self._waiters = self._health.failed or error, self._waiters, []
         served = []
         for sequence, erase, done in waiters:
             if failure is not None or self._is_over(sequence, erase):
@@ -295,6 +296,7 @@ class Journal:
 
     def _sync_segments(self, old: _Generation) -> None:
         if old is self._retiring:
+            self._stalled = False
             SegmentSyncs(old.segments, self._threads, partial(self._segments_synced, old)).start()
 
     def _segments_synced(self, old: _Generation, error: BaseException | None) -> None:
@@ -316,15 +318,19 @@ class Journal:
             self._serve_waiters()
 
     def _not_retired(self, old: _Generation, error: BaseException | None) -> None:
-        if error is not None and _passes(error) and self._health.failed is None:
-            self._health.try_again("journal not retired", partial(self._sync_segments, old), _cause(error))
+        """Keep the entries, and tell the waiters: a stop must not wait for space or descriptors."""
+        if error is not None and not _passes(error):
+            self._health.fsync_failed(error)
+        if old is not self._retiring:
             return
-        if error is not None:
-            self._health.fsync_failed(_cause(error))
-        self._state = _PAUSED
-        self._serve_waiters()
+        self._stalled = True
+        if self._health.failed is not None:
+            self._state = _PAUSED
+        elif error is not None and not _is_released(error):
+            self._health.try_again("journal not retired", partial(self._sync_segments, old), error)
+        self._serve_waiters(error)
 
-    def leave(self, topic_id: UUID, partition: int, *, below: int | None = None) -> None:
+    def void_entries_of(self, topic_id: UUID, partition: int, *, below: int | None = None) -> None:
         """Make sure that a log has no live entry, or none below an offset, before its files change (rule 4). OSError.
 
         The loop waits for the disk if it has one. Callers that can wait themselves call `retire` first.
@@ -343,32 +349,23 @@ class Journal:
             if self._health.failed is not None:
                 raise OSError(str(self._health.failed))
             files.void(self._sequence, erase=erase)
-        except (OSError, NotWritten) as error:
+        except OSError as error:
             if not _passes(error) and self._health.failed is None:
-                self._health.fsync_failed(_cause(error))
-            raise _cause(error) from None
+                self._health.fsync_failed(error)
+            raise
         self._first, self._retiring = self._sequence, None
         self._active = _Generation(self._active.number)
         if self._waiters:  # not from inside the caller's change
             self._threads.run(_nothing, lambda result, error: self._serve_waiters())
 
 
-def _cause(error: BaseException) -> BaseException:
-    return error.__cause__ or error if isinstance(error, NotWritten) else error
-
-
 def _passes(error: BaseException) -> bool:
-    """Tell whether space, memory or descriptors were lacking, and no fsync has failed."""
-    if isinstance(error, NotWritten):
-        return error.__cause__ is None or passes(error.__cause__)
-    return isinstance(error, NotOpened) and passes(error)
+    """Tell whether no fsync has failed: space, memory or descriptors were lacking, or the directory is closed."""
+    return _is_released(error) or (isinstance(error, NotWritten | NotOpened) and passes(error))
 
 
-def _unwrapped(call: Callable[[], None]) -> None:
-    try:
-        call()
-    except NotWritten as error:
-        raise _cause(error) from None
+def _is_released(error: BaseException) -> bool:
+    return isinstance(error, NotWritten) and error.errno == errno.ECANCELED
 
 
 def _nobody_waits(error: BaseException | None) -> None:

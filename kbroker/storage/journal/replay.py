@@ -1,13 +1,13 @@
 """Writes the live entries of a journal into their segments, at a start and before any log is recovered (rule 3).
 
-A replay creates and shortens no file, and the journal stays as it is meanwhile: it can be interrupted and repeated.
+A replay creates and shortens no segment, and the journal stays as it is meanwhile: it can be interrupted and repeated.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from uuid import UUID
 
@@ -15,10 +15,12 @@ from kbroker.cooperative import Work
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
+from kbroker.protocol.records import RecordBatch
 from kbroker.seams import Disk
+from kbroker.storage.failures import OF_DAMAGE
 from kbroker.storage.journal import format
 from kbroker.storage.reserve import Reserve
-from kbroker.storage.segment import segment_name
+from kbroker.storage.segment import STRAY, segment_name
 
 logger = logs.get_logger("storage")
 
@@ -51,13 +53,14 @@ def replay(
     journal_id: int,
     *,
     partitions: Mapping[TopicPartition, UUID],
+    deleted: Collection[tuple[UUID, int]],
     reserve: Reserve,
     alone: bool,
 ) -> Work[Replayed | None]:
     """Replay the journal of the directory `path`, and sync its segments. None: there is no journal.
 
     `journal_id` is the one in meta.properties, or 0. Where no file has it, the files' own id counts: it is more
-    likely that the one small file is wrong.
+    likely that the one small file is wrong. `deleted`: the topic ids and numbers of folders that wait for removal.
     """
     contents = _read(disk, path, journal_id)
     if contents is None:
@@ -76,7 +79,11 @@ def replay(
     written = []
     for (topic_id, partition, base), each in runs.items():
         tp = names.get((topic_id, partition))
-        if tp is None:  # deleted, or lost: the roster and the checkpoints tell which (rule 5)
+        if tp is None:  # rule 5: the folder is not made again
+            if (UUID(bytes=topic_id), partition) not in deleted:
+                same = f"{contents.journal_id:016x}{contents.next_sequence:016x}"  # for a replay that is repeated
+                folder = f"{path}/{topic_id.hex()}-{partition}.{same}{STRAY}"
+                reserve.spend(partial(_put_aside, disk, folder, each))
             continue
         file = f"{path}/{tp}/{segment_name(base)}.log"
         if disk.exists(file):
@@ -91,16 +98,36 @@ def replay(
 
 
 def _read(disk: Disk, path: str, journal_id: int) -> format.Contents | None:
-    files = {name: disk.read(f"{path}/{name}") for name in format.FILES if disk.exists(f"{path}/{name}")}
+    names = [name for name in format.FILES if disk.exists(f"{path}/{name}")]
+    bad_blocks: list[str] = []
+    files = {name: _readable(disk, f"{path}/{name}", bad_blocks) for name in names}
     ids = [header.journal_id for header in map(format.decode_header, files.values()) if header is not None]
     if ids and journal_id not in ids:
         journal_id = ids[0]
     if not journal_id:
         return None
     try:
-        return format.decode(files, journal_id)
+        contents = format.decode(files, journal_id)
     except ValueError as error:
         raise StartError(f"the journal in {path} {error}: start the version that wrote it") from error
+    return replace(contents, damage=contents.damage + bad_blocks[:1])
+
+
+def _readable(disk: Disk, path: str, bad_blocks: list[str]) -> bytes:
+    """Read a file. Blocks that the disk cannot read become zeros, and are described in `bad_blocks`."""
+    try:
+        return disk.read(path)
+    except OSError as error:
+        if error.errno not in OF_DAMAGE:
+            raise
+    blocks = []
+    for at in range(0, disk.size(path), format.BLOCK_BYTES):
+        try:
+            blocks.append(disk.read_uncached(path, at, format.BLOCK_BYTES))
+        except OSError as error:
+            blocks.append(bytes(format.BLOCK_BYTES))
+            bad_blocks.append(f"{path} cannot be read at byte {at} ({error.strerror})")
+    return b"".join(blocks)
 
 
 def _tell_of_damage(path: str, damage: list[str], *, alone: bool) -> None:
@@ -139,6 +166,24 @@ def _write(disk: Disk, path: str, runs: list[_Run]) -> int:
             size += run.end_position - run.position
     disk.write_back(path)  # the disk works on all files at once, and the syncs find little left
     return size
+
+
+def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:
+    """Keep the entries of a folder that is gone, or has lost its topic id: it may come back, and lack them."""
+    first = RecordBatch(runs[0].batches[0]).base_offset
+    if not disk.exists(folder):
+        disk.mkdir(folder)
+    with closing(disk.open(f"{folder}/{segment_name(first)}.log", create=True)) as file:
+        file.write_at([batches for run in runs for batches in run.batches], 0)
+        file.sync()
+    disk.sync_dir(folder)
+    disk.sync_dir(folder.rpartition("/")[0])
+    logger.error(
+        "records of a lost folder put aside",
+        folder=folder,
+        offsets=f"{first}-{runs[-1].end - 1}",
+        cure="if the partition has no other replica, read them with kbroker dump-log and produce them again",
+    )
 
 
 def _sync(disk: Disk, paths: list[str]) -> Iterator[int]:

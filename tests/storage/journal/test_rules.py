@@ -11,7 +11,7 @@ from kbroker.errors import StartError
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.storage import flusher, unwritten
 from kbroker.storage.checkpoints import read_properties
-from kbroker.storage.journal import format
+from kbroker.storage.journal import files, format
 from tests.support.compacting import compact, records
 from tests.support.journalled import JOURNAL_BYTES, JOURNAL_FILES, LARGE, Logs, segment, tp
 from tests.support.memory_disk import MemoryDisk
@@ -331,6 +331,34 @@ def test_a_lost_folder_of_a_replica_is_reported_although_the_journal_has_its_tai
     assert 0 == logs.logs[0].end
 
 
+@pytest.mark.parametrize("lost", ["/data/orders-0", "/data/orders-0/partition.metadata"])
+def test_the_entries_of_a_lost_folder_are_put_aside(logs, caplog, lost):
+    value = logs.append(0)
+    logs.settle()
+    logs.lose(lost)
+
+    logs.power_cut()
+    logs.disk.crash()
+
+    (folder,) = [name for name in logs.disk.list("/data") if name.startswith(f"{TOPIC_ID.hex}-0.")]
+    assert value in logs.disk.read(f"/data/{folder}/{1:020}.log")
+    assert f"folder=/data/{folder} offsets=1-1" in caplog.text
+
+
+def test_the_entries_of_a_deleted_partition_are_not_put_aside_whenever_the_power_goes():
+    for steps in range(5):
+        logs = Logs().start()
+        logs.write()
+        logs.directory.delete(tp(0))
+        for _ in range(steps):
+            logs.broker.threads.waiting.reverse()
+            logs.step()
+
+        logs.power_cut("all")
+
+        assert [] == [name for name in logs.disk.list("/data") if name.endswith("-stray")]
+
+
 def test_a_segment_that_retention_has_deleted_is_not_missed(logs):
     logs.write()
     logs.logs[0].roll()
@@ -426,6 +454,34 @@ def test_a_missing_journal_is_reported_and_made_again(logs, caplog, lost):
     logs.check()
 
 
+def test_an_emptied_file_is_damage(logs, caplog):
+    logs.write()
+    logs.disk.find(JOURNAL_FILES[0]).stable = b""
+
+    logs.power_cut()
+
+    assert "flush-journal.0 is shorter than its header" in caplog.text
+
+
+def test_a_bad_sector_is_damage_and_the_other_blocks_are_replayed(logs, caplog, monkeypatch):
+    logs.write(0)
+    logs.write(1)
+    read, read_uncached = logs.disk.read, logs.disk.read_uncached
+
+    def unless_bad(path, at=None, size=None):
+        if path == JOURNAL_FILES[0] and at in (None, format.BLOCK_BYTES):
+            raise OSError(errno.EIO, "Input/output error")
+        return read(path) if at is None else read_uncached(path, at, size)
+
+    monkeypatch.setattr(logs.disk, "read", unless_bad)
+    monkeypatch.setattr(logs.disk, "read_uncached", unless_bad)
+
+    logs.power_cut()
+
+    assert [1, 2] == [log.end for log in logs.logs[:2]]
+    assert "flush-journal.0 cannot be read at byte 4096" in caplog.text
+
+
 @pytest.mark.parametrize("path", JOURNAL_FILES)
 def test_one_damaged_header_neither_loses_entries_nor_revives_void_ones(logs, caplog, path):
     logs.write()
@@ -512,7 +568,69 @@ def test_a_retirement_without_descriptors_is_tried_again(logs):
     logs.broker.clock.advance(1000)
     logs.settle()
 
-    assert (None, 2) == (logs.directory.health.failed, logs.directory.checkpoints.recovery[tp(0)])
+    assert (None, []) == (logs.directory.health.failed, logs.live_groups())
+
+
+def test_a_stop_does_not_wait_for_a_retirement_that_has_failed(logs):
+    logs.write()
+    logs.directory.checkpoint()
+    fail(logs, errno.EIO, "sync", segment(1))
+
+    logs.settle()
+
+    assert logs.directory.idle
+
+
+def test_a_stop_ends_and_keeps_the_journal_if_a_copy_on_write_disk_has_no_room_for_a_header(logs):
+    logs.write()
+    fail(logs, errno.ENOSPC, "write", *JOURNAL_FILES)
+
+    logs.directory.save(logs.directory.close)
+    logs.settle()
+
+    assert (False, "2") == (logs.directory.taken, meta_version(logs))
+    logs.power_cut()
+    logs.check()
+
+
+def test_the_reserve_gives_a_copy_on_write_disk_room_for_a_header(logs):
+    logs.directory.keep_reserve()
+    logs.write()
+    whole = logs.disk.size("/data/disk.reserve")
+    logs.disk.fail = lambda what, path: (
+        errno.ENOSPC if what == "write" and logs.disk.size("/data/disk.reserve") == whole else None
+    )
+
+    logs.truncate(0, 1, as_follower=True)
+
+    assert [] == logs.live_groups()
+
+
+def test_logs_sync_their_own_files_if_memory_for_a_group_is_lacking(logs, monkeypatch):
+    def no_memory(*_):
+        raise MemoryError
+
+    monkeypatch.setattr(files, "encode_group", no_memory)
+
+    logs.write()
+
+    assert (None, [2, 2, 2]) == (logs.directory.health.failed, logs.acknowledged)
+
+
+def test_a_late_thread_of_a_closed_directory_leaves_the_journal_of_the_next_broker_alone(logs):
+    logs.write()
+    logs.directory.checkpoint()
+    logs.step()
+    late = logs.broker.threads
+    logs.directory.abandon()
+    logs.reopen()
+    logs.write()
+    logs.write()
+
+    assert late.step()
+
+    logs.power_cut()
+    logs.check()
 
 
 # -- 9: the mark in meta.properties
@@ -588,6 +706,21 @@ def test_a_checkpoint_erases_all_records_from_the_journal(logs):
     logs.settle()
 
     assert [] == [value for value in values if in_journal(logs, value)]
+
+
+def test_a_group_that_a_checkpoint_overtakes_is_acknowledged_and_not_left_in_the_journal(logs):
+    value = logs.append(0)
+    logs.broker.turn.run()
+    group = logs.broker.threads.waiting.pop()
+    logs.directory.checkpoint()
+    logs.settle()
+
+    logs.broker.threads.waiting.append(group)
+    logs.settle()
+
+    assert (2, False) == (logs.acknowledged[0], in_journal(logs, value))
+    logs.power_cut()
+    logs.check()
 
 
 def test_logs_sync_their_own_files_while_the_journal_is_full(logs):
