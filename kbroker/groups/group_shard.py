@@ -222,7 +222,7 @@ class HostedGroup:
             waiter(ErrorCode.NONE)
 
     def _write(self, group: Group, token: int, value: bytes, error: ErrorCode) -> None:
-        if error:
+        if error or group is not self.group:  # the record of a replaced group would supersede its successor's
             return self._written(group, token, error)
         record = (group_key(group.group_id), value)
         self.shard.state_log.append([record], partial(self._written, group, token), _nothing)

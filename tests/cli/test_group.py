@@ -259,3 +259,11 @@ def test_a_group_of_the_consumer_protocol_is_described_with_its_members_and_has_
         (each["member"], each["committed"]) for each in described["partitions"]
     ]
     assert "6000\n" == cli("config", "get", "group", group, "consumer.heartbeat.interval.ms").out
+
+
+def test_consume_joins_a_group_of_the_consumer_protocol_as_a_classic_member(cli, broker, filled, group):
+    with Scene(Endpoint(broker.bootstrap_servers), group) as scene:
+        RawConsumer(scene, "a").join()
+
+        assert 9 == len(cli("consume", filled, "-g", group, "-e").out.split())
+        assert ["a"] == [each.member_id for each in scene.describe().members]

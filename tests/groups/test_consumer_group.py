@@ -139,6 +139,7 @@ def test_a_member_that_does_not_give_up_partitions_is_removed_after_its_rebalanc
     b.beat()
     assert (E.UNKNOWN_MEMBER_ID, 6) == (a.beat().error, len(b.partitions))
     assert "within its rebalance timeout" in caplog.text
+    assert "(b) joins" in caplog.text
 
 
 def test_a_static_member_that_does_not_return_loses_its_partitions_after_a_session(house):
@@ -166,6 +167,16 @@ def test_targets_are_an_assignment_interval_apart():
 
     converge(a, b)
     assert (4, 6) == (b.epoch, len(b.partitions))
+
+
+def test_the_brokers_assignment_interval_changes_while_a_group_runs(house):
+    Consumer(house, "a").join()
+    name = "group.consumer.assignment.interval.ms"
+
+    house.settings.apply_dynamic("", {name: "5000"})
+    house.do(AlterConfigs([ConfigChange(ResourceType.BROKER, "", [ConfigOp(name, SET, "5000")])]))
+
+    assert (2, "Assigning") == (Consumer(house, "b").join().epoch, state_of(house))
 
 
 def test_members_follow_topics_that_are_created_grown_and_deleted(house):

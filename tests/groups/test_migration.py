@@ -3,7 +3,7 @@
 import pytest
 
 from kbroker.errors import ErrorCode as E
-from kbroker.groups.events import Heartbeat, Protocol, Sync
+from kbroker.groups.events import Heartbeat, Leave, LeavingMember, Protocol, Sync
 from kbroker.protocol.messages import consumer_protocol as m
 from tests.support.consumer_groups import Consumer, consumer_house, converge, state_of
 
@@ -153,6 +153,19 @@ def test_a_group_rebalances_although_its_coordinator_ends_right_after_the_downgr
     house.clock.advance(31_000)
 
     assert E.REBALANCE_IN_PROGRESS == old.beat()
+
+
+def test_a_downgrade_and_an_upgrade_behind_one_write_leave_a_consumer_group_in_the_log(house):
+    old, first = Classic(house).rejoin(assignment(ALL)), Consumer(house, "first").join()
+    second = Consumer(house, "second")
+
+    first.send(rack_id="a write that is under way")
+    first.send(epoch=-1)
+    house.groups.handle("g", Leave(lambda _: None, (LeavingMember(old.id, None),)))
+    second.send(**second.join_fields())
+    house.settle()
+
+    assert (ALL, "consumer") == (second.partitions, kind_of(house.again()))
 
 
 def test_a_static_member_changes_its_protocol_in_both_directions_and_keeps_its_partitions(house):

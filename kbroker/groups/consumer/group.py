@@ -30,6 +30,7 @@ from kbroker.groups.events import (
     Sync,
     Tick,
 )
+from kbroker.groups.group_logging import REASON_LENGTH_MAX
 from kbroker.groups.kinds import CLASSIC, CONSUMER
 from kbroker.groups.records import Record
 from kbroker.groups.target import NOTHING, Assignment
@@ -137,9 +138,12 @@ class ConsumerGroup:
         """Take the new state. Log when a rebalance begins and when it has ended."""
         state = self._state
         was, self.state = self.state, state.name
-        if self.state != was and (was in _SETTLED or self.state in _SETTLED):
-            event = f"group {self.state.lower()}" if self.state in _SETTLED else "group rebalances"
-            state.log(event, epoch=state.target.group_epoch, members=self.members)
+        if self.state == was:
+            return
+        if self.state in _SETTLED:
+            state.log(f"group {self.state.lower()}", epoch=state.target.group_epoch, members=self.members)
+        elif was in _SETTLED:
+            state.log("group rebalances", epoch=state.target.group_epoch, why=state.cause[:REASON_LENGTH_MAX])
 
     def close(self, error: ErrorCode, now: Now) -> list[Effect]:
         """Return no effects: no request waits in a consumer group."""

@@ -9,7 +9,7 @@ from kbroker.groups.consumer.events import (
     ConsumerHeartbeat,
     ConsumerHeartbeatResult,
 )
-from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, held_from, is_within
+from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, is_within
 from kbroker.groups.consumer.state import GroupState
 from kbroker.groups.events import Now
 from kbroker.groups.limits import MEMBER_ID_PREFIX_MAX
@@ -103,9 +103,7 @@ def _updated(profile: Profile, request: ConsumerHeartbeat) -> Profile:
 def _leave(state: GroupState, request: ConsumerHeartbeat, now: Now) -> ConsumerHeartbeatResult:
     member = state.roster.find(request.member_id, request.instance_id)
     if request.epoch == STATIC_LEAVE_EPOCH:
-        # The successor may commit to these partitions at any of its epochs.
-        kept = held_from(member.current.assigned, JOIN_EPOCH)
-        state.set_current(member, Current(STATIC_LEAVE_EPOCH, member.current.epoch, assigned=kept), now)
+        state.keep_for_successor(member, now)
     else:
         state.remove(member)
     return ConsumerHeartbeatResult(ErrorCode.NONE, None, member.id, request.epoch)

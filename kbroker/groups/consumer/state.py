@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer import assignors, patterns, planning, records
-from kbroker.groups.consumer.events import Partitions
-from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, reconcile
+from kbroker.groups.consumer.events import JOIN_EPOCH, STATIC_LEAVE_EPOCH, Partitions
+from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, held_from, reconcile
 from kbroker.groups.consumer.patterns import Matches
 from kbroker.groups.consumer.roster import Roster
 from kbroker.groups.consumer.subscriptions import Subscriptions
@@ -53,7 +53,8 @@ class GroupState:
         self.sessions = Deadlines()
         self.rebalances = Deadlines()  # to give up partitions; of a classic member also to join and to sync
         self._subscriptions = Subscriptions(self.target, stored.patterns)
-        self._needs_epoch = False  # a change of this event calls for a new target
+        self.cause = ""  # of the last rebalance, for the log
+        self._new_cause = ""  # a change of this event that calls for a new target
         self._plan: planning.Plan | None = None  # being computed
         self._matching: set[str] = set()  # patterns that are being matched
         self._recalled: set[str] = set()  # members that must give up all partitions once
@@ -125,8 +126,10 @@ class GroupState:
         self.roster.put(member)
         self._records.append(records.profile(self.group_id, member_id, profile))
         self._resubscribe(old, profile)
-        if before is None or not _subscribe_alike(old, profile) or assignor != self.assignor:
-            self._needs_epoch = True
+        if before is None:
+            self._new_cause = f"{_name_of(member)} joins"
+        elif not _subscribe_alike(old, profile) or assignor != self.assignor:
+            self._new_cause = f"{_name_of(member)} changes its subscription"
         return member
 
     def set_current(self, member: Member, current: Current, now: Now) -> Member:
@@ -148,11 +151,20 @@ class GroupState:
         self._plan = None  # it knows the old id
         return self.set_current(member, Current(assigned=old.current.assigned), now)
 
+    def keep_for_successor(self, member: Member, now: Now) -> None:
+        """Let a static member leave with its partitions. Its successor may commit to them at any of its epochs."""
+        kept = held_from(member.current.assigned, JOIN_EPOCH)
+        self.set_current(member, Current(STATIC_LEAVE_EPOCH, member.current.epoch, assigned=kept), now)
+        self.cause = f"{_name_of(member)} has left, and keeps its partitions"
+
     def remove(self, member: Member) -> None:
         """Remove a member. Its partitions are free at once."""
         self._drop(member)
         self._resubscribe(member.profile, _NO_PROFILE)
-        self._needs_epoch = True
+        self._new_cause = f"{_name_of(member)} has left"
+        if not self.roster.members:  # the group may be deleted before work for it ends
+            self._plan = None
+            self._matching.clear()
 
     def renew_session(self, member: Member, now: Now) -> None:
         """Let a member's session begin again."""
@@ -170,7 +182,7 @@ class GroupState:
     def recall_partitions(self) -> None:
         """Have every member give up all of its partitions once."""
         self._recalled = set(self.roster.members)
-        self._needs_epoch = True
+        self._new_cause = "all partitions are recalled"
 
     def _drop(self, member: Member) -> None:
         self.roster.remove(member)
@@ -212,18 +224,18 @@ class GroupState:
 
     def take_matches(self, matched: Matched) -> None:
         """Subscribe the members with a pattern to the topics that it matched."""
-        self._matching.remove(matched.pattern)
+        self._matching.discard(matched.pattern)
         if self._subscriptions.set_matches(*matched):
             self._records.append(records.pattern(self.group_id, *matched))
-            self._needs_epoch = True
+            self._new_cause = "a pattern matches other topics"
 
     # -- epochs and assignments
 
     def advance_epoch(self) -> None:
         """Raise the group epoch if members, subscriptions or subscribed topics have changed."""
         target = self.target
-        if target.advance(changed=self._needs_epoch):
-            self._needs_epoch = False
+        if target.advance(changed=bool(self._new_cause)):
+            self.cause, self._new_cause = self._new_cause or "subscribed topics have changed", ""
             self._records.append(records.group_epoch(self.group_id, target.group_epoch, target.metadata_hash))
 
     def update_target(self, now: Now) -> None:
@@ -319,6 +331,11 @@ class GroupState:
             *(records.pattern(group_id, pattern, None) for pattern in self._subscriptions.matches),
             *records.group_tombstones(group_id),
         ]
+
+
+def _name_of(member: Member) -> str:
+    profile = member.profile
+    return profile.instance_id or f"{profile.client_id} ({member.id})"
 
 
 def _subscribe_alike(one: Profile, other: Profile) -> bool:

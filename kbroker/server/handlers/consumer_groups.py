@@ -48,6 +48,10 @@ OWN_MEMBER_ID_FROM = 1  # the client makes its member id (KIP-1082)
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1  # types of members
 # Items of a `Pace` that describing a member counts for, beside its topics.
 MEMBER_ITEMS = 5
+# Topics that one member may name. They are checked and counted without a pause; more get INVALID_REQUEST.
+SUBSCRIBED_NAMES_MAX = 20_000
+# An error's message quotes the client's words, which may fill a string of the protocol by themselves. It is cut to this.
+MESSAGE_LENGTH_MAX = 1000
 
 
 def handle_consumer_group_heartbeat(
@@ -104,7 +108,11 @@ def _check_enabled(services: Services) -> None:
 
 def _check(services: Services, call: Call, request: ConsumerGroupHeartbeatRequest) -> None:
     """Raise the error of a heartbeat that is wrong whatever the state of its group."""
-    for name in request.subscribed_topic_names or ():
+    names = request.subscribed_topic_names or ()
+    if len(names) > SUBSCRIBED_NAMES_MAX:
+        why_many = f"A member may name {SUBSCRIBED_NAMES_MAX} topics: subscribe by a pattern."
+        raise KafkaError(ErrorCode.INVALID_REQUEST, why_many)
+    for name in names:
         if not call.allows(Resource.TOPIC, name):
             raise denial(Resource.TOPIC)
     if why := _why_invalid(request, call.version):
@@ -114,7 +122,7 @@ def _check(services: Services, call: Call, request: ConsumerGroupHeartbeatReques
         if request.server_assignor not in enabled:
             raise KafkaError(
                 ErrorCode.UNSUPPORTED_ASSIGNOR,
-                f"ServerAssignor {request.server_assignor[:200]} is not supported. "
+                f"ServerAssignor {request.server_assignor} is not supported. "
                 f"Supported assignors: {', '.join(enabled)}.",
             )
     if request.subscribed_topic_regex:
@@ -199,8 +207,10 @@ def _heartbeat_response(result: ConsumerHeartbeatResult, version: int) -> Consum
 
 
 def _shortened(message: str | None) -> str | None:
-    """Cut a message that quotes a client's words, which may fill a string of the protocol by themselves."""
-    return message if message is None or len(message) <= 1000 else f"{message[:500]}...{message[-500:]}"
+    if message is None or len(message) <= MESSAGE_LENGTH_MAX:
+        return message
+    half = MESSAGE_LENGTH_MAX // 2
+    return f"{message[:half]}...{message[-half:]}"
 
 
 def handle_consumer_group_describe(

@@ -1,0 +1,59 @@
+"""ConsumerGroupHeartbeat and ConsumerGroupDescribe where they differ from Kafka's: limits and options."""
+
+import pytest
+
+from kbroker.errors import ErrorCode as E
+from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
+from kbroker.server.handlers.consumer_groups import SUBSCRIBED_NAMES_MAX
+from kbroker.testing import Broker
+from tests.support.peers import Endpoint
+from tests.support.raw_consumers import RawConsumer, Scene
+
+LONGEST = "x" * 32_767
+
+
+def join(scene, **fields):
+    member = RawConsumer(scene, "a", **fields)
+    return member.beat(**member.joining)
+
+
+@pytest.fixture(scope="module")
+def scene():
+    with (
+        Broker({"group.consumer.assignors": "range"}) as broker,
+        Scene(Endpoint(broker.bootstrap_servers), "g") as made,
+    ):
+        yield made
+
+
+@pytest.mark.parametrize(
+    ("fields", "error", "words"),
+    [
+        ({"subscribed_topic_names": ["t"] * (SUBSCRIBED_NAMES_MAX + 1)}, E.INVALID_REQUEST, "by a pattern"),
+        ({"server_assignor": "uniform"}, E.UNSUPPORTED_ASSIGNOR, "Supported assignors: range."),
+        ({"server_assignor": LONGEST}, E.UNSUPPORTED_ASSIGNOR, "Supported assignors: range."),
+        ({"subscribed_topic_regex": LONGEST}, E.INVALID_REGULAR_EXPRESSION, "longer than 8192"),
+        ({"subscribed_topic_regex": "zwölf("}, E.INVALID_REGULAR_EXPRESSION, "missing ): zwölf("),
+        ({"group_id": LONGEST, "member_epoch": 1}, E.GROUP_ID_NOT_FOUND, "not found"),
+    ],
+)
+def test_a_refused_heartbeat_names_the_cause_and_creates_no_group(scene, fields, error, words):
+    answer = join(scene, **fields)
+
+    assert (error, True) == (answer.error_code, words in answer.error_message), answer.error_message
+    assert E.GROUP_ID_NOT_FOUND == scene.describe().error_code
+
+
+def test_a_group_that_is_named_too_often_or_not_at_all_is_not_described(scene):
+    found = scene.ask(ConsumerGroupDescribeRequest(group_ids=["", *["g"] * 11]), 1).groups
+
+    assert [E.INVALID_GROUP_ID, *[E.INVALID_REQUEST] * 11] == [each.error_code for each in found]
+
+
+def test_a_broker_without_the_consumer_protocol_answers_35_and_names_the_option():
+    options = {"group.coordinator.rebalance.protocols": "classic"}
+    with Broker(options) as broker, Scene(Endpoint(broker.bootstrap_servers), "g") as scene:
+        answer = join(scene)
+
+    assert E.UNSUPPORTED_VERSION == answer.error_code
+    assert "group.coordinator.rebalance.protocols" in answer.error_message
