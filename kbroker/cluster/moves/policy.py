@@ -20,6 +20,8 @@ from kbroker.cooperative import Pace, Work
 # Returns the partitions that their preferred leaders could lead, and do not.
 Elections = Callable[[], Work[list[tuple[UUID, int]]]]
 
+_CROWDED = "no broker of another rack can take them: start or add one, then run `kbroker cluster balance`"
+
 
 class Policy:
     """Lives for as long as its broker is the controller. A round is `survey`, and `decide` if that finds work."""
@@ -88,6 +90,9 @@ class Policy:
         if intents != self._state.intents:
             return []
         decisions = self._warnings(outlook, now)
+        if steps.crowded:
+            facts: dict[str, object] = {"why": _CROWDED, "partitions": some(steps.crowded)}
+            decisions.append(Decision(None, "replicas will share a rack", facts, warning=True))
         if steps.moves:
             decisions.append(
                 Decision(

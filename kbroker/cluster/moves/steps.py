@@ -24,6 +24,7 @@ class Steps(NamedTuple):
 
     moves: list[PlannedMove]
     is_done: bool
+    crowded: list[str]  # the partitions that these moves spread over the racks worse than before
 
 
 def next_steps(layout: Layout) -> Work[Steps]:
@@ -47,16 +48,19 @@ def next_steps(layout: Layout) -> Work[Steps]:
             yield None
     copies = misdirected + rebuilds + removals + others
     moves: list[PlannedMove] = []
+    crowded = []
     for placed in copies if copies or under_way else reorders:
         target = _step(layout, placed, incoming)
         move = placed.view.reassignment
         if target != (placed.start if move is None else move.target):
             moves.append(PlannedMove(placed.topic.id, placed.index, placed.version, target))
+            if _crowds_a_rack(layout, placed.start, target):
+                crowded.append(placed.name)
         if len(moves) == MOVES_PER_COMMAND_MAX:
             break
         if pace.over(10):
             yield None
-    return Steps(moves, is_done=not (under_way or any(queues)))
+    return Steps(moves, is_done=not (under_way or any(queues)), crowded=crowded)
 
 
 def waits_for_replicas(layout: Layout, placed: Placed) -> bool:
@@ -84,6 +88,16 @@ def _step(layout: Layout, placed: Placed, incoming: _Incoming) -> tuple[int, ...
             incoming.add(new, placed.size_bytes)
             return tuple(new if id == old else id for id in start)
     return start
+
+
+def _crowds_a_rack(layout: Layout, start: tuple[int, ...], target: tuple[int, ...]) -> bool:
+    """Tell whether the replica of a gone or leaving broker goes to a rack with more replicas than its own had."""
+    return any(
+        layout.rack_mates(start, new, without=old) > layout.rack_mates(start, old, without=old)
+        for old in layout.vacating.intersection(start).difference(target)
+        for new in target
+        if new not in start
+    )
 
 
 class _Incoming:

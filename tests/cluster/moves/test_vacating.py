@@ -56,6 +56,7 @@ def test_the_last_broker_of_a_rack_can_be_removed():
     stage.settle()
 
     assert [(2, 0, 1)] == stage.replicas()
+    assert [True] == ["no broker of another rack" in each for each in stage.warnings]
 
 
 @pytest.mark.parametrize(
@@ -192,6 +193,19 @@ def test_replicas_of_a_gone_broker_are_rebuilt_after_fifteen_minutes_of_one_cont
 
     assert [(2, 0, 1)] == stage.replicas()
     assert 3 in stage.state.brokers
+
+
+@pytest.mark.parametrize("racks, warnings", [("abbc", 1), ("abcc", 0), ((None,) * 4, 0)])
+def test_a_rebuild_warns_once_if_it_gives_up_the_spread_over_racks(racks, warnings):
+    stage = leaving(racks=racks)
+    stage.fence(3)
+
+    assert after(stage, REBUILD_SECONDS)
+    stage.round()
+    stage.settle()
+
+    assert [(2, 0, 1)] == stage.replicas()
+    assert [True] * warnings == ["no broker of another rack" in each for each in stage.warnings]
 
 
 def test_a_rebuild_ends_when_the_broker_returns():
