@@ -258,6 +258,48 @@ def test_another_kraft_cluster_is_refused_with_the_variable_that_makes_it_start(
     assert [("", 9092)] == addresses(settings.listeners)
 
 
+@pytest.mark.parametrize(
+    "quorum",
+    [
+        {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093"},
+        {"KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "a:9093", "KAFKA_PROCESS_ROLES": "broker"},
+    ],
+    ids=["one voter", "dynamic quorum"],
+)
+def test_a_broker_of_another_nodes_cluster_is_refused_unless_it_has_run_alone_before(quorum):
+    variables = {"KAFKA_NODE_ID": "2", **quorum}
+
+    with pytest.raises(StartError, match=r"names another node .*KAFKA_KBROKER_CLUSTER_VOTERS="):
+        settings_of(**variables)
+
+    assert (
+        "names another node"
+        in options_of(variables, {}, FakeFiles({f"{DATA}/meta.properties": ""})).why_alone
+    )
+
+
+@pytest.mark.parametrize(
+    "change, warns",
+    [
+        ({"KAFKA_ZOOKEEPER_CONNECT": "zookeeper:2181"}, True),
+        ({"KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "a:9093"}, True),
+        ({"KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "b:9093"}, False),
+        ({"KAFKA_CONTROLLER_QUORUM_VOTERS": "2@b:9093"}, False),
+        (
+            {
+                "KAFKA_ZOOKEEPER_CONNECT": "z:2181",
+                "KAFKA_KBROKER_CLUSTER_VOTERS": "1@a:9092,2@b:9092,3@c:9092",
+            },
+            False,
+        ),
+    ],
+)
+def test_a_broker_that_may_be_one_of_several_warns_that_it_runs_alone(change, warns, caplog):
+    load(KRAFT_NODE | {"KAFKA_CONTROLLER_QUORUM_VOTERS": ""} | change, None, {})
+
+    assert warns == ("this broker runs alone" in caplog.text)
+
+
 @pytest.mark.parametrize("spelling", ["SCRAM___SHA___512", "SCRAM-SHA-512"])
 def test_sasl_takes_the_variables_of_kafkas_image(spelling):
     variables = {

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from kbroker.cli.container.mounts import Mount
-from kbroker.cli.container.quorum import cluster_overrides
+from kbroker.cli.container.quorum import cluster_overrides, why_alone
 from kbroker.config.environment import FILE, PREFIX, from_environment
 from kbroker.errors import StartError
 
@@ -51,6 +51,7 @@ class Options:
     unknown_variables: list[str]
     replaced_log_dir: str | None  # was given, and the volume at DATA is used in its place
     unused_volume: str | None  # seems meant for the data, which goes to an anonymous volume
+    why_alone: str | None  # other containers may be meant to form a cluster with this one
 
 
 def variables_of(arguments: Sequence[str]) -> dict[str, str]:
@@ -105,7 +106,8 @@ def options_of(environment: Mapping[str, str], given: Mapping[str, str], files: 
     if "kbroker.cluster.id" not in options and (cluster_id := _cluster_id(environment, log_dir, files)):
         overrides["kbroker.cluster.id"] = cluster_id
     replaced = named if named and log_dir != named else None
-    return Options(overrides, sorted(found.unknown), replaced, _unused_volume(log_dir, files))
+    alone = why_alone(options, has_data=_has_data(log_dir, files))
+    return Options(overrides, sorted(found.unknown), replaced, _unused_volume(log_dir, files), alone)
 
 
 def _tls_options(environment: Mapping[str, str], files: Files) -> dict[str, str]:

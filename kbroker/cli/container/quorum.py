@@ -23,7 +23,7 @@ def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
 
     StartError where they cannot be derived: each container would serve topics of its own under the same cluster id.
     """
-    if options.get("kbroker.cluster.voters") or options.get("kbroker.cluster.seed"):
+    if _names_own_cluster(options):
         return {}
     voters = _items(options, VOTERS)
     if len(voters) <= 1:
@@ -31,7 +31,7 @@ def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
             raise StartError(f"{BOOTSTRAP} names {count} nodes without their ids: {_CURE}")
         return {}
     addresses = {node.strip(): address for node, _, address in (each.partition("@") for each in voters)}
-    own = addresses.get(options.get("node.id", options.get("broker.id", "")).strip())
+    own = addresses.get(_node_id(options))
     listeners = _by_name(_items(options, "listeners"))
     controller, *further = [name.upper() for name in _items(options, "controller.listener.names")] or [""]
     if not own or controller not in listeners or "broker" not in options.get("process.roles", "broker"):
@@ -58,6 +58,50 @@ def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
         "advertised.listeners": ",".join(advertised.values()),
         "listener.security.protocol.map": ",".join(f"{name}:{each}" for name, each in protocols.items()),
     }
+
+
+def why_alone(options: Mapping[str, str], *, has_data: bool) -> str | None:
+    """Return a warning for a node that runs alone although its options may describe a larger cluster; else None.
+
+    StartError where they surely do, unless the node has run alone before: its data must stay within reach.
+    """
+    voters, bootstrap = _items(options, VOTERS), _items(options, BOOTSTRAP)
+    if _names_own_cluster(options) or len(voters) > 1:
+        return None
+    cure = f"for several brokers, {_CURE}"
+    voter, own = voters[0].partition("@")[0].strip() if voters else "", _node_id(options)
+    is_no_controller = "controller" not in options.get("process.roles", "controller")
+    if (voter and own and voter != own) or (bootstrap and not voters and is_no_controller):
+        option = VOTERS if voters else BOOTSTRAP
+        why = (
+            f"{option} names another node as the controller, and this broker would know nothing of it: "
+            f"for a single broker, remove that option; {cure}"
+        )
+        if has_data:
+            return why
+        raise StartError(why)
+    if bootstrap and not voters and _host(bootstrap[0]) not in _own_hosts(options):
+        return f"{BOOTSTRAP} may name another node, and kbroker does not connect to it: {cure}"
+    if options.get("zookeeper.connect", "").strip():
+        return f"brokers do not find each other through zookeeper.connect: {cure}"
+    return None
+
+
+def _names_own_cluster(options: Mapping[str, str]) -> bool:
+    return bool(options.get("kbroker.cluster.voters") or options.get("kbroker.cluster.seed"))
+
+
+def _node_id(options: Mapping[str, str]) -> str:
+    return options.get("node.id", options.get("broker.id", "")).strip()
+
+
+def _own_hosts(options: Mapping[str, str]) -> set[str]:
+    listeners = _items(options, "listeners") + _items(options, "advertised.listeners")
+    return {"localhost", "127.0.0.1", "[::1]", *map(_host, listeners)}
+
+
+def _host(address: str) -> str:
+    return address.rpartition("://")[2].rpartition(":")[0]
 
 
 def _items(options: Mapping[str, str], name: str) -> list[str]:

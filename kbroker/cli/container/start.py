@@ -67,6 +67,8 @@ def load(environment: Mapping[str, str], file: str | None, overrides: Mapping[st
         logger.warning("variables left out: they name no option", names=",".join(options.unknown_variables))
     assignments = [f"{name}={value}" for name, value in chosen.items()]
     settings = Settings.load(file, assignments, environment=environment, host_name=start.host_name)
+    if options.why_alone:
+        logger.warning("this broker runs alone", why=options.why_alone)
     if options.replaced_log_dir:
         logger.info("data is kept in the volume", path=settings.log_dir, instead_of=options.replaced_log_dir)
     if options.unused_volume:
