@@ -4,6 +4,15 @@
 replicaCount: null
 # The first 3, 5 or 7 brokers vote, and a majority of them must run. This cannot change once the cluster exists.
 voterCount: 3
+# A lower replicaCount first empties the brokers that leave.
+resizing:
+  balance: true  # even out the replicas after each change of replicaCount
+  waitSeconds: 120  # Helm waits this long for the balance, which then goes on by itself
+# true: go on with an upgrade that would cost the majority or a partition.
+forceUpgrade: false
+# Stops all brokers, and gives each volume a pod without a broker: deploy/FULLNAME-maintenance-N.
+maintenance:
+  enabled: false
 
 # No image is published: build one from docker/Dockerfile and push it to a registry that the nodes reach.
 image:
@@ -28,13 +37,19 @@ logging:
 
 # protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
 # With TLS, sslClientAuth says whether clients show a certificate: required, requested, none.
+# `certificate` gives one listener another certificate than `tls` does. It is one of:
+#   {issuerRef: {kind: ClusterIssuer, name: letsencrypt}, extraNames: []}  from cert-manager, for this listener's names only
+#   {existingSecret: NAME}                                                 tls.key and tls.crt; on `client` also ca.crt
+#   {fromAuthority: true}                                                  signed by the chart's authority, or tls.authoritySecret
 listeners:
   client:  # inside the cluster, port 9092
     protocol: PLAINTEXT
     sslClientAuth: none
+    certificate: {}
   external:  # see externalAccess
     protocol: SSL
     sslClientAuth: required
+    certificate: {}
   interbroker:
     protocol: SSL  # mutual TLS on port 9093, or PLAINTEXT on 9095
     acceptBoth: false  # true while a running cluster changes the protocol
@@ -59,6 +74,12 @@ auth:
   allowEveryoneIfNoAclFound: false
   principalMappingRules: ""  # ssl.principal.mapping.rules, for the names in clients' certificates
 
+# The services inside the cluster.
+service:
+  annotations: {}
+  headless:
+    annotations: {}
+
 externalAccess:
   enabled: false
   service:
@@ -76,9 +97,10 @@ externalAccess:
     loadBalancerClass: ""
     externalTrafficPolicy: Cluster  # Local keeps the clients' addresses, except behind the router
     annotations: {}
+    brokerAnnotations: []  # further ones for the service of each broker, such as its name for external-dns
   # HAProxy, for SharedLoadBalancer. It reads the server name and holds no key.
   router:
-    image: docker.io/library/haproxy:3.2-alpine
+    image: docker.io/library/haproxy:3.2-alpine  # global.imageRegistry replaces docker.io
     replicaCount: 2
     maxConnections: 2000  # of each replica
     resources:
@@ -103,6 +125,7 @@ tls:
 # Topics, ACLs and quotas that each install and upgrade creates or updates. Nothing is deleted.
 provisioning:
   enabled: true
+  useHelmHooks: true  # false: an ordinary job, for a release whose other pods wait for their topics
   # - {name: orders, partitions: 6, config: {retention.ms: 86400000}}
   topics: []
   # - {principal: "User:shop", operations: [Read, Write], topic: orders}
@@ -110,7 +133,9 @@ provisioning:
   acls: []
   # - {user: shop, config: {producer_byte_rate: 1048576}}
   quotas: []
-  resources:  # of `helm test` too
+  # These two apply to all jobs of the chart, and to `helm test`.
+  podAnnotations: {}  # such as sidecar.istio.io/inject: "false"
+  resources:
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 128Mi}
 
@@ -145,6 +170,11 @@ pdb:
   create: true
   maxUnavailable: 1  # 0 blocks `kubectl drain` and node upgrades
 
+updateStrategy:
+  type: RollingUpdate  # OnDelete: a pod changes only when you delete it
+  rollingUpdate: {partition: 0}  # pods with a lower number stay as they are
+minReadySeconds: 0  # the pause between two pods of a rollout
+
 drainSeconds: 2  # a stopping broker serves this long after it has reported "not ready"
 terminationGracePeriodSeconds: 60
 
@@ -170,7 +200,7 @@ serviceAccount:
   name: ""
   annotations: {}
 rbac:
-  create: true  # only where a broker has to look up its node or its service, and when one broker grows to a cluster
+  create: true  # for the jobs around an upgrade, and where a broker has to look up its node or its service
 
 networkPolicy:
   enabled: true
@@ -187,6 +217,10 @@ metrics:
   prometheusRule:
     enabled: false
     labels: {}
+  podMonitoring:  # for Google's Managed Service for Prometheus
+    enabled: false
+    interval: 30s
+    rules: false  # the alerts too
   dashboard:  # a ConfigMap for Grafana's sidecar
     enabled: false
     labels: {grafana_dashboard: "1"}
@@ -195,5 +229,6 @@ metrics:
 extraEnvVars: []
 extraVolumes: []
 extraVolumeMounts: []
+sidecars: []
 # More objects of the release, rendered as templates.
 extraDeploy: []

@@ -15,7 +15,12 @@ CHART = ROOT / "helm" / "kbroker"
 GKE = ROOT / "helm" / "gke"
 # `helm package` of the first released chart, which ran one broker.
 RELEASED = Path(__file__).parent / "released" / "kbroker-0.1.0.tgz"
+# `helm package` of a chart that rendered the authority and the passwords.
+RENDERED_SECRETS = RELEASED.with_name("kbroker-0.2.0.tgz")
 
+SASL = "listeners.client.protocol=SASL_SSL"
+# The local cluster shares the host's disk, which may be nearly full.
+ANY_DISK = r"overrideConfiguration.kbroker\.move\.disk\.percent\.max=100"
 ONE = "replicaCount=1"
 EXTERNAL = "externalAccess.enabled=true"
 NODE_PORT = f"{EXTERNAL},externalAccess.service.type=NodePort"
@@ -36,14 +41,23 @@ def example(containing: str) -> str:
     return found
 
 
+def commands(containing: str) -> str:
+    """Return a block of commands of the manual on changes, as a script."""
+    blocks = re.findall(r"```console\n(.*?)```", (ROOT / "docs/kubernetes-changes.md").read_text(), re.DOTALL)
+    (found,) = [text for text in blocks if containing in text]
+    return re.sub(r"^\$ ", "", found, flags=re.MULTILINE)
+
+
 def flags(values) -> list[str]:
     """Return Helm's options for files of values (Path) and assignments (str)."""
     return [f"--values={each}" if isinstance(each, Path) else f"--set={each}" for each in values]
 
 
-def render(*values, text: str = "", release: str = "kbroker", namespace: str = "shop") -> dict[str, dict]:
+def render(
+    *values, text: str = "", release: str = "kbroker", namespace: str = "shop", chart: Path = CHART
+) -> dict[str, dict]:
     """Return the objects of a release by KIND/NAME. `text` is one more file of values."""
-    command = ["helm", "--kubeconfig", os.devnull, "template", release, CHART, "--namespace", namespace]
+    command = ["helm", "--kubeconfig", os.devnull, "template", release, chart, "--namespace", namespace]
     objects = yaml.safe_load_all(run(*command, *flags(values), "--values=-", stdin=text))
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in objects if each}
 

@@ -1,8 +1,9 @@
-"""A producer and a group consumer of librdkafka on the topic `load`, until they are killed: `load.py BOOTSTRAP`.
+"""A producer and a group consumer of librdkafka on the topic `load`: `load.py BOOTSTRAP [NAME=VALUE...]`.
 
-They keep their default settings, but for the certificates in the working directory and the offset that a new group starts
-at. Each event is a line on stdout: `acknowledged RECORD`, `consumed RECORD` or `error TEXT`, where a record is
-`PARTITION:OFFSET:VALUE`. Input on stdin ends the producer, with the line `flushed -`.
+They run until they are killed. They keep their default settings, but for the certificates in the working directory, the
+offset that a new group starts at, and the producer's settings in the arguments. Each event is a line on stdout:
+`acknowledged RECORD`, `consumed RECORD` or `error TEXT`, where a record is `PARTITION:OFFSET:VALUE`. Input on stdin ends
+the producer, with the line `flushed -`.
 """
 
 import os
@@ -36,7 +37,7 @@ def report(event, error, message):
 
 
 def produce():
-    producer = Producer(SETTINGS)
+    producer = Producer(SETTINGS | dict(each.split("=") for each in sys.argv[2:]))
     number = 0
     stdin = select.poll()
     stdin.register(sys.stdin, select.POLLIN)

@@ -82,6 +82,7 @@ class LocalCluster(Cluster):
         for folder in ("logs", *NODES):
             (STATE / folder).mkdir()
         write_credentials(self.context)
+        write_corefile(cache_s=0)
         shutil.copy(image.ARCHIVE, STATE / "kbroker.tar")
         save_image(programs.BUILT / "pause", "localhost/pause:test", STATE / "pause.tar")
         save_image(Path(shutil.which("haproxy", path=programs.PATH)), ROUTER_IMAGE, STATE / "haproxy.tar")
@@ -139,6 +140,22 @@ class LocalCluster(Cluster):
     def route(self, address: str, node: str) -> None:
         """Send a load balancer's traffic to a node, as a cloud does for externalTrafficPolicy: Local."""
         self._ip(f"route replace {address} via 10.200.0.{node.removeprefix('node-')}")
+
+    @contextmanager
+    def cached_dns(self) -> Iterator[None]:
+        """Keep answers, and the lack of a name, for 30 s, as GKE's NodeLocal DNSCache may."""
+        log = STATE / "logs" / f"{NODES[0]}-coredns.log"
+
+        def reload(cache_s: int) -> None:
+            before = log.read_text().count("Reloading complete")
+            write_corefile(cache_s=cache_s)
+            eventually("CoreDNS", lambda: log.read_text().count("Reloading complete") > before)
+
+        reload(30)
+        try:
+            yield
+        finally:
+            reload(0)
 
     def _spawn(self, name: str, *command) -> int:
         """Start a process that ends with this one at the latest. Return its id once it has left the host's network."""
@@ -204,6 +221,14 @@ def write_credentials(context: str) -> None:
     }
     (STATE / "kubeconfig").touch(mode=0o600)
     (STATE / "kubeconfig").write_text(json.dumps(kubeconfig))
+
+
+def write_corefile(*, cache_s: int) -> None:
+    source = (
+        f"kubernetes cluster.local in-addr.arpa {{\nkubeconfig {STATE}/kubeconfig\nttl {cache_s or 1}\n}}"
+    )
+    plugins = ["errors", "reload 2s", source, *[f"cache {cache_s}"] * bool(cache_s)]
+    (STATE / "Corefile").write_text(". {\n" + "\n".join(plugins) + "\n}\n")
 
 
 def storage() -> Iterator[dict]:

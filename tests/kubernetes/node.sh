@@ -59,16 +59,7 @@ start_control_plane() {
     retry kubectl get --raw /readyz
     start kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --root-ca-file "$state/ca.crt"
     start kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false
-    cat >/run/Corefile <<END
-. {
-    errors
-    kubernetes cluster.local in-addr.arpa {
-        kubeconfig $KUBECONFIG
-        ttl 1
-    }
-}
-END
-    start coredns -conf /run/Corefile
+    start coredns -conf "$state/Corefile"
 }
 
 start_containerd() {

@@ -58,6 +58,24 @@ class Release:
     def upgrade(self, *values, chart: Path = CHART, wait: bool = True) -> None:
         self.helm("upgrade", "kbroker", chart, "--reuse-values", *flags(values), *["--wait"] * wait)
 
+    def type(self, script: str) -> str:
+        """Run commands of the manual in `folder`."""
+        place, chart = f"--namespace {self.namespace}", self.folder / "helm" / "kbroker"
+        if not chart.exists():
+            chart.parent.symlink_to(CHART.parent)
+        context = shlex.quote(self.cluster.context)
+        lines = [
+            f"cd {shlex.quote(str(self.folder))}",
+            f'kubectl() {{ command kubectl --context {context} {place} "$@"; }}',
+            f'helm() {{ command helm --kube-context {context} {place} "$@"; }}',
+        ]
+        return run(*self.cluster.outside("sh", "-ec", "\n".join([*lines, script])))
+
+    def secrets(self) -> dict[str, dict]:
+        """Return the content of the chart's secrets by name."""
+        found = self.get("secrets", "--selector=app.kubernetes.io/name=kbroker")["items"]
+        return {each["metadata"]["name"]: each["data"] for each in found}
+
     def validate(self, objects) -> list[str]:
         """Return the objects that the API server would create. Unknown fields are errors."""
         strictly = ["--dry-run=server", "--validate=strict", "--output=name"]
@@ -102,6 +120,11 @@ class Release:
         """Run the command line in a broker's container, once the brokers answer."""
         eventually("the brokers", lambda: self.inside("kbroker", "group", "list", "--output=json", pod=pod))
         return self.inside("kbroker", *arguments, stdin=stdin, pod=pod)
+
+    def as_admin(self, *arguments, stdin: str = "") -> str:
+        """Run the command line in a broker's container, where the client listener speaks SASL_SSL."""
+        script = 'KBROKER_PASSWORD=$(cat /mnt/users/admin) kbroker "$@" -b kbroker --ca /mnt/pod/ca.crt --sasl-user admin'
+        return self.inside("sh", "-c", script, "-", *arguments, stdin=stdin)
 
     def partitions(self, topic: str, pod: str = POD) -> list[dict]:
         return json.loads(self.inside("kbroker", "topic", "describe", topic, "--output=json", pod=pod))[

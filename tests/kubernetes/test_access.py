@@ -54,6 +54,7 @@ def test_a_node_port_admits_only_clients_with_a_certificate_and_the_zone_is_the_
         run(*command, "--ca", files / "ca.crt")
 
 
+@pytest.mark.long
 def test_one_value_gives_each_broker_a_load_balancer_whose_address_is_advertised_and_certified(
     cluster, release
 ):
@@ -116,6 +117,7 @@ def put_certificate(release):
     release.kubectl("apply", "--filename=-", stdin=json.dumps(secret))
 
 
+@pytest.mark.long
 def test_a_missing_secret_is_named_and_a_renewed_one_needs_no_restart(release):
     release.install(MUTUAL_TLS, "tls.existingSecret=ours,tls.clientSecret=ours", wait=False)
     eventually("the event", lambda: 'secret "ours" not found' in release.kubectl("events"))
@@ -128,3 +130,31 @@ def test_a_missing_secret_is_named_and_a_renewed_one_needs_no_restart(release):
 
     release.helm("test", "kbroker")  # it trusts only the second authority
     assert "changed TLS files taken" in release.kubectl("logs", POD)
+
+
+@pytest.mark.long
+def test_each_listener_shows_its_own_certificate_and_an_intermediate_shows_its_chain(cluster, release):
+    require(cluster, "NodePort")
+    root, public = trustme.CA(), trustme.CA()
+    intermediate = root.create_child_ca()
+    nodes = [
+        each["address"] for node in cluster.get("nodes")["items"] for each in node["status"]["addresses"]
+    ]
+    issued = public.issue_cert(*nodes)
+    for name, certificate, key in [
+        ("company", intermediate.cert_pem, intermediate.private_key_pem),
+        ("public", issued.cert_chain_pems[0], issued.private_key_pem),
+    ]:
+        with certificate.tempfile() as crt, key.tempfile() as pem:
+            release.kubectl("create", "secret", "tls", name, f"--cert={crt}", f"--key={pem}")
+    outside = "listeners.external.sslClientAuth=none,listeners.external.certificate.existingSecret=public"
+
+    release.install(NODE_PORT, outside, "listeners.client.protocol=SSL,tls.authoritySecret=company")
+
+    release.helm("test", "kbroker")
+    host = f"kbroker.{release.namespace}:9092"
+    trusting_the_root = f"cat >/tmp/root.crt; kbroker topic list -b {host} --ca /tmp/root.crt"
+    release.inside("sh", "-c", trusting_the_root, stdin=root.cert_pem.bytes().decode())
+    address = release.kubectl("logs", POD, "--container=prepare").partition("EXTERNAL_ADDRESS=")[2].strip()
+    with public.cert_pem.tempfile() as authority:
+        run(*cluster.outside(sys.executable, "-m", "kbroker", "doctor", "-b", address, "--ca", authority))

@@ -3,136 +3,30 @@
 from __future__ import annotations
 
 import json
-import re
 import shutil
 import subprocess
-import sys
-from collections import Counter
-from contextlib import closing, contextmanager
-from functools import cache
-from pathlib import Path
 
 import pytest
 import yaml
 
 from tests.kubernetes import programs
-from tests.kubernetes.chart import CHART, EXTERNAL, ROOT
-from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually, run
+from tests.kubernetes.chart import CHART
+from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually
 from tests.kubernetes.local import NODES, LocalCluster
 from tests.kubernetes.release import POD, PODS, in_new_namespace
-from tests.support import clients
-from tools import kafka
+from tests.kubernetes.traffic import nothing_lost_and_no_error, stored, values_for_traffic
 
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
-
-HERE = Path(__file__).parent
 
 
 @pytest.fixture(scope="module")
 def release(cluster, tmp_path_factory):
-    clients.require("kcat", "apt-get install kcat")
-    clients.require("Apache Kafka", "python -m tools.kafka install", found=kafka.missing() is None)
-    values = [
-        f"{EXTERNAL},externalAccess.service.type={cluster.reachable[0]}",
-        "provisioning.topics[0].name=load,provisioning.topics[0].partitions=3",
-        r"overrideConfiguration.group\.initial\.rebalance\.delay\.ms=0",
-    ]
+    values = values_for_traffic(cluster)
     if isinstance(cluster, LocalCluster):
         values.append("podAntiAffinityPreset=hard")
     with in_new_namespace(cluster, tmp_path_factory.mktemp("client")) as made:
         made.install(*values)
         yield made
-
-
-class Load:
-    """A running load.py or Load.java. Reading its events fails the test once the client has seen an error."""
-
-    def __init__(self, release, name, *command):
-        self.output = release.folder / f"{name}.events"
-        with self.output.open("w") as output:
-            self.process = subprocess.Popen(
-                release.cluster.outside(*command),
-                cwd=release.folder,
-                stdin=subprocess.PIPE,
-                stdout=output,
-                bufsize=0,
-            )
-
-    def events(self, kind):
-        lines = self.output.read_text().split("\n")[:-1]
-        assert [] == [line for line in lines if line.startswith("error ")][:3], self.output.name
-        assert self.process.poll() is None, self.output.name
-        return {line.partition(" ")[2] for line in lines if line.startswith(f"{kind} ")}
-
-    def wait_for_traffic(self):
-        """Wait until new records of every partition are acknowledged and consumed."""
-        before = self.events("acknowledged")
-
-        def partitions_with_traffic():
-            new = (self.events("acknowledged") - before) & self.events("consumed")
-            counts = Counter(record.partition(":")[0] for record in new)
-            return {partition for partition, count in counts.items() if count > 30}
-
-        eventually("new records", lambda: {"0", "1", "2"} == partitions_with_traffic())
-
-    def finish(self):
-        """End the producer, and return its acknowledged records once the consumer has them all."""
-        self.process.stdin.write(b"\n")
-        eventually("the producer's last records", lambda: self.events("flushed"))
-        acknowledged = self.events("acknowledged")
-        eventually("the consumer", lambda: acknowledged <= self.events("consumed"))
-        return acknowledged
-
-    def close(self):
-        self.process.kill()
-        self.process.communicate(timeout=LIMIT_S)
-
-
-@cache
-def follow_manual(release):
-    """Type the notes, and the manual's lines for kcat and for Java's files. Return the bootstrap servers."""
-    address = release.follow_notes()
-    manual = (ROOT / "docs/kubernetes.md").read_text()
-    typed, properties = re.search(r"(\$ kcat .*?)```\s+```properties\n(.*?)```", manual, re.DOTALL).groups()
-    (release.folder / "client.properties").write_text(properties)
-    script = 'cd "$0"; KBROKER_BOOTSTRAP=$1; ' + typed.replace("$ ", "")
-    assert "3 brokers" in run(*release.cluster.outside("sh", "-ec", script, release.folder, address))
-    return address
-
-
-@contextmanager
-def nothing_lost_and_no_error(release, *restarted):
-    """Keep clients busy while the block restarts these pods. Each acknowledged record must keep its offset."""
-    address = follow_manual(release)
-    wait_until_in_sync(release)
-    before = release.containers()
-    with (
-        closing(Load(release, "java", *kafka.java(str(HERE / "Load.java"), address))) as java,
-        closing(Load(release, "librdkafka", sys.executable, HERE / "load.py", address)) as librdkafka,
-    ):
-        java.wait_for_traffic()
-        librdkafka.wait_for_traffic()
-        yield java, librdkafka
-        eventually(
-            "new containers",
-            lambda: set(restarted) == dict(release.containers().items() - before.items()).keys(),
-        )
-        release.wait_until_ready()
-        wait_until_in_sync(release)
-        java.wait_for_traffic()
-        librdkafka.wait_for_traffic()
-        acknowledged = java.finish() | librdkafka.finish()
-    assert set() == acknowledged - stored(release)
-
-
-def wait_until_in_sync(release):
-    eventually(
-        "three replicas in sync", lambda: {3} == {len(each["in_sync"]) for each in release.partitions("load")}
-    )
-
-
-def stored(release, pod=POD):
-    return set(release.kbroker("consume", "load", "--stop-at-end", "-f", r"%p:%o:%s\n", pod=pod).split())
 
 
 def a_leader(release):
@@ -169,6 +63,7 @@ def test_the_others_have_every_acknowledged_record_of_a_crashed_node(local_clust
             local_cluster.boot(node)
 
 
+@pytest.mark.long
 def test_a_deleted_pod_drains_and_returns_with_its_records(release):
     cluster = release.cluster
     follow = ["kubectl", "--context", cluster.context, "-n", release.namespace, "logs", "--follow", POD]
@@ -209,6 +104,7 @@ def test_a_new_size_of_the_volume_is_taken_as_the_manual_says(release):
     assert ("50Gi", before) == (claim["spec"]["resources"]["requests"]["storage"], release.containers())
 
 
+@pytest.mark.long
 def test_clients_go_on_while_a_node_is_drained_and_no_second_broker_is_evicted(cluster, release):
     pod = PODS[release.partitions("load")[0]["leader"]]
     node = release.nodes()[pod]

@@ -48,7 +48,7 @@ def broken_rules(objects):
 def test_every_pod_keeps_the_rules_of_autopilot():
     objects = render(AUTOPILOT, GKE / "public.yaml", SHARED, "provisioning.topics[0].name=orders")
 
-    assert (4, set()) == (len(pod_specs(objects)), broken_rules(objects))
+    assert (6, set()) == (len(pod_specs(objects)), broken_rules(objects))
 
 
 @pytest.mark.parametrize(
@@ -64,9 +64,10 @@ def test_the_check_finds_broken_rules(change, rules):
 
 
 def test_the_api_server_accepts_the_objects_for_disks_and_backups(local_cluster, release):
-    objects = [yaml.safe_load(path.read_text()) for path in (GKE / "objects").iterdir()]
+    texts = [path.read_text() for path in (GKE / "objects").iterdir()]
+    objects = [yaml.safe_load(text.replace("BACKUP", "20270131-0400").replace("ID", "0")) for text in texts]
 
-    assert 4 == len(release.validate(objects))
+    assert 5 == len(release.validate(objects))
 
 
 @pytest.mark.parametrize(

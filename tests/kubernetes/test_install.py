@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kubernetes.chart import CHART, ONE, RELEASED
+from tests.kubernetes.chart import CHART, ONE, RELEASED, pod_specs, render
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually
 from tests.kubernetes.release import POD, PODS
 
@@ -71,6 +71,9 @@ def test_a_release_of_the_first_chart_stays_one_broker_and_grows_to_three_with_i
         release.upgrade(ONE)
     with pytest.raises(CommandFailed, match="changes in three upgrades"):
         release.upgrade("listeners.interbroker.protocol=PLAINTEXT")
+    with pytest.raises(CommandFailed, match="no broker was stopped: this cluster has 3 voters"):
+        release.helm("rollback", "kbroker", "2")
+    assert 3 == len(release.containers())
 
 
 def test_declared_topics_are_created_and_updated_but_never_shrunk(release, tmp_path):
@@ -96,6 +99,46 @@ def test_declared_topics_are_created_and_updated_but_never_shrunk(release, tmp_p
     assert (4, pod) == (orders()[0], release.get("pod", POD)["metadata"]["uid"])
 
 
+@pytest.mark.long
+def test_an_application_of_the_release_may_wait_for_its_topic(release, tmp_path):
+    describe = ["kbroker", "topic", "describe", "orders", "-b", "kbroker:9092"]
+    (pod,) = [spec for name, spec in pod_specs(render()).items() if name.startswith("Pod/")]
+    container = {
+        "name": "application",
+        "image": "{repository}:{tag}".format_map(release.cluster.values["image"]),
+        "command": ["sleep", "3600"],
+        "securityContext": pod["containers"][0]["securityContext"],
+        "readinessProbe": {"exec": {"command": describe}, "timeoutSeconds": 20, "periodSeconds": 2},
+    }
+    spec = {
+        "securityContext": pod["securityContext"],
+        "terminationGracePeriodSeconds": 1,
+        "containers": [container],
+    }
+    application = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "application"}, "spec": spec}
+    provisioning = {
+        "useHelmHooks": False,
+        "topics": [{"name": f"t{n}", "config": {"retention.ms": n}} for n in range(99)],
+    }
+    provisioning["topics"].append({"name": "orders"})
+    (tmp_path / "values.json").write_text(
+        json.dumps({"provisioning": provisioning, "extraDeploy": [application]})
+    )
+
+    release.install(ONE, tmp_path / "values.json")
+    release.upgrade("provisioning.resources.limits.cpu=250m")
+
+    (job,) = release.kubectl("get", "jobs", "--output=name").split()
+    release.kubectl("wait", job, "--for=condition=Complete", f"--timeout={LIMIT_S}s")
+    *lines, last = release.kubectl("logs", job).splitlines()
+    assert 100 == sum(line.endswith(" exists") for line in lines)
+    status = release.get(job)["status"]
+    print(
+        f"100 unchanged topics: {last}; the job ran from {status['startTime']} to {status['completionTime']}"
+    )
+
+
+@pytest.mark.long
 def test_a_mistyped_option_is_named_and_a_rollback_brings_the_broker_back(release):
     release.install()
     release.kbroker("produce", "greetings", stdin="hello\n")
@@ -109,6 +152,7 @@ def test_a_mistyped_option_is_named_and_a_rollback_brings_the_broker_back(releas
     assert "hello\n" == release.kbroker("consume", "greetings", "--stop-at-end")
 
 
+@pytest.mark.long
 def test_an_unreadable_volume_is_named_and_left_untouched(local_cluster, release):
     release.install(ONE)
     release.kbroker("produce", "greetings", stdin="hello\n")
@@ -135,6 +179,7 @@ def test_a_second_pod_from_kubectl_scale_refuses_to_serve(release):
     assert "scale the StatefulSet to 1" in failure_message(release, "kbroker-1")
 
 
+@pytest.mark.long
 def test_a_node_without_the_racks_label_is_named(release):
     release.install(ONE, "brokerRackAwareness.enabled=true,brokerRackAwareness.topologyKey=shelf", wait=False)
 

@@ -118,3 +118,12 @@ def test_an_upgrade_adds_a_user_without_a_restart_and_keeps_the_passwords(releas
 
     eventually("the new user's login", lambda: kcat("late", "-L"))
     assert before == (password_of(release, "shop"), release.containers())
+
+
+def test_a_rollback_takes_the_user_away_and_leaves_a_changed_password(release):
+    release.kubectl("patch", "secret", "kbroker-users", '--patch={"stringData": {"billing": "changed"}}')
+
+    release.helm("rollback", "kbroker", "1")
+
+    assert ["admin", "billing", "shop"] == sorted(release.secrets()["kbroker-users"])
+    assert "changed" == password_of(release, "billing")

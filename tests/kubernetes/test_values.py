@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 
 import pytest
 import yaml
@@ -18,7 +19,9 @@ from tests.kubernetes.chart import (
     MONITORING,
     NODE_PORT,
     ONE,
+    SASL,
     SHARED,
+    containers,
     examples,
     pod_specs,
     render,
@@ -28,7 +31,7 @@ from tests.kubernetes.cluster import LIMIT_S, CommandFailed, run
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 
 SERVICE = "externalAccess.service"
-SASL = "listeners.client.protocol=SASL_SSL"
+PUBLIC = "listeners.external.certificate.issuerRef.name=public"
 TOPIC = "provisioning.topics[0]"
 
 
@@ -84,6 +87,15 @@ def test_the_chart_passes_lint_and_names_this_version_of_kbroker():
         (f"{TOPIC}.name=a,{TOPIC}.replicationFactor=4", "replicationFactor of a"),
         (f"{TOPIC}.name=a,provisioning.topics[1].name=a", "names a twice"),
         (r"overrideConfiguration.ssl\.key\.password=x", "extraEnvVars as KAFKA_SSL_KEY_PASSWORD"),
+        ("maintenance.enabled=true,persistence.enabled=false", "would delete the records"),
+        (
+            "listeners.client.certificate.existingSecret=ours",
+            "certificate needs listeners.client.protocol=SSL",
+        ),
+        (f"{SHARED},{PUBLIC},listeners.external.certificate.fromAuthority=true", "needs one of"),
+        (f"{SHARED},{PUBLIC},{CERT_MANAGER}", "no listener uses"),
+        (f"{EXTERNAL},{PUBLIC}", "cert-manager needs the brokers' names"),
+        (f"{SHARED},{SERVICE}.brokerAnnotations[0].a=b", "no effect on a SharedLoadBalancer"),
         ("drainSeconds=60", "must be below terminationGracePeriodSeconds"),
     ],
 )
@@ -145,7 +157,31 @@ def test_fields_that_kubernetes_cannot_change_stay_as_released():
     ],
 )
 def test_a_pod_may_read_only_what_the_values_leave_open(values, roles):
-    assert roles == {each["kind"] for each in render(values).values() if "rules" in each}
+    objects = render(values)
+    del objects["Role/kbroker-hooks"]
+
+    assert roles == {each["kind"] for each in objects.values() if "rules" in each}
+
+
+def test_the_hooks_may_read_only_the_secrets_that_they_create():
+    def rules(*values):
+        return [
+            each for each in render(*values)["Role/kbroker-hooks"]["rules"] if "secrets" in each["resources"]
+        ]
+
+    names = ["kbroker-ca", "kbroker-client", "kbroker-users"]
+    assert [(["get", "patch"], names), (["create"], None)] == [
+        (each["verbs"], each.get("resourceNames")) for each in rules(SASL, EXTERNAL)
+    ]
+    assert [] == rules(SASL, "tls.authoritySecret=ours,sasl.existingSecret=users")
+
+
+def test_without_rbac_helm_renders_the_secrets_and_no_hook_needs_a_role():
+    objects = render(SASL, SHARED, "rbac.create=false")
+
+    assert ["Secret/kbroker-ca", "Secret/kbroker-client", "Secret/kbroker-users"] == sorted(
+        name for name in objects if name.startswith(("Secret", "Role", "Job"))
+    )
 
 
 def test_the_brokers_container_has_neither_a_token_nor_the_key_of_the_authority():
@@ -179,19 +215,114 @@ def test_cert_manager_is_asked_for_the_advertised_names(values, names, addresses
     assert {spec["secretName"]} == secrets
 
 
-def test_secrets_of_ones_own_make_the_rendering_repeatable():
+def test_a_public_issuer_is_asked_only_for_the_names_of_its_listener():
+    objects = render(SHARED, SASL, PUBLIC, f"{TOPIC}.name=orders")
+
+    (spec,) = [each["spec"] for each in objects.values() if each["kind"] == "Certificate"]
+    assert {"kafka.test", *(f"broker-{id}.kafka.test" for id in range(3))} == set(spec["dnsNames"])
+    (mounted,) = [each for each in broker_pod(objects)["volumes"] if spec["secretName"] in json.dumps(each)]
+    assert ["tls.crt", "tls.key"] == [item["key"] for item in mounted["secret"]["items"]]
+    assert spec["secretName"] not in json.dumps(objects["Job/kbroker-provisioning"])
+
+
+@pytest.mark.parametrize("values", ["replicaCount=3", f"{SASL},{EXTERNAL},sasl.client.users={{shop}}"])
+def test_the_same_values_render_the_same_objects_and_no_secret(values):
     """Argo CD renders without a cluster, and applies every difference."""
-    values = (SASL, EXTERNAL, "tls.authoritySecret=ours,sasl.existingSecret=users")
+    objects = render(values)
 
-    assert render(*values) == render(*values)
-    volumes = broker_pod(render(*values))["volumes"]
-    assert {"ours", "users"} == {each["secret"]["secretName"] for each in volumes if "secret" in each}
+    assert objects == render(values)
+    assert [] == [name for name in objects if name.startswith("Secret/")]
 
 
-def test_a_fourth_broker_restarts_none_of_the_others():
-    three, four = (render(f"replicaCount={count}")["StatefulSet/kbroker"]["spec"] for count in (3, 4))
+@pytest.mark.parametrize("access", ["externalAccess.enabled=false", EXTERNAL, NODE_PORT, SHARED])
+def test_a_fourth_broker_restarts_none_of_the_others(access):
+    three, four = (render(access, f"replicaCount={count}")["StatefulSet/kbroker"]["spec"] for count in (3, 4))
 
     assert three | {"replicas": 4} == four
+
+
+def test_a_further_node_port_restarts_no_broker_and_a_changed_one_does():
+    def template(*ports):
+        values = f"replicaCount={len(ports)},{SERVICE}.nodePorts={{{','.join(map(str, ports))}}}"
+        return render(NODE_PORT, values)["StatefulSet/kbroker"]["spec"]["template"]
+
+    assert (
+        template(30001, 30002, 30003) == template(30001, 30002, 30003, 30004) != template(30001, 30002, 30009)
+    )
+
+
+def test_the_hook_knows_the_hash_that_the_new_pods_will_carry():
+    objects = render(SASL, "podAnnotations.note=a")
+
+    annotations = objects["StatefulSet/kbroker"]["spec"]["template"]["metadata"]["annotations"]
+    wanted = json.loads(objects["ConfigMap/kbroker-hooks"]["data"]["wanted.json"])
+    assert ("a", wanted["template"]) == (annotations["note"], annotations["kbroker/template"])
+    assert wanted["template"] not in json.dumps(render(SASL, "podAnnotations.note=b"))
+
+
+@pytest.mark.parametrize(
+    "release, name",
+    [
+        ("shop", "shop-kbroker"),
+        ("shop.eu", "shop-eu-kbroker"),
+        ("42-review", "k42-review-kbroker"),
+        ("r" * 44, "r" * 44 + "-kbr"),  # as earlier charts named it
+    ],
+)
+def test_the_objects_are_named_after_the_release(release, name):
+    assert f"StatefulSet/{name}" in render(release=release)
+
+
+def test_long_releases_and_aliases_share_no_object(tmp_path):
+    assert set() == render(release="r" * 52 + "1").keys() & render(release="r" * 52 + "2").keys()
+
+    shutil.copytree(CHART, tmp_path / "charts" / "kbroker")
+    aliases = [{"name": "kbroker", "version": "*", "alias": alias} for alias in ("auditLog", "audit_trail")]
+    parent = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": aliases}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+    for release in ("shop", "r" * 47):
+        names = [each["metadata"]["name"] for each in render(release=release, chart=tmp_path).values()]
+        assert 2 == sum(name.endswith("-headless") for name in names)
+        assert all(re.fullmatch(r"[a-z][a-z0-9-]{,62}", name) for name in names)
+
+
+def test_an_ordinary_provisioning_job_gets_a_new_name_only_for_new_work():
+    def job(*values):
+        objects = render("provisioning.useHelmHooks=false", f"{TOPIC}.name=a", *values)
+        (found,) = [each for name, each in objects.items() if name.startswith("Job/kbroker-topics-")]
+        assert "annotations" not in found["metadata"]
+        return found["metadata"]["name"]
+
+    assert job() == job("drainSeconds=1")
+    assert 3 == len({job(), job(f"{TOPIC}.partitions=2"), job("image.tag=new")})
+
+
+def test_annotations_reach_each_load_balancer_the_inner_services_and_the_pods_of_all_jobs():
+    objects = render(
+        f"{EXTERNAL},{SERVICE}.annotations.all=a,{SERVICE}.brokerAnnotations[0].own=b",
+        "service.annotations.inner=c,service.headless.annotations.headless=d",
+        f"{TOPIC}.name=a,provisioning.podAnnotations.mesh=no",
+    )
+
+    assert [{"all": "a", "own": "b"}, {"all": "a"}, {"inner": "c"}, {"headless": "d"}] == [
+        objects[f"Service/kbroker{suffix}"]["metadata"]["annotations"]
+        for suffix in ("-0-external", "-1-external", "", "-headless")
+    ]
+    pods = [each["spec"].get("template", each) for each in objects.values() if each["kind"] in ("Job", "Pod")]
+    assert ["no"] * 4 == [each["metadata"]["annotations"]["mesh"] for each in pods]
+
+
+def test_managed_prometheus_scrapes_the_brokers_and_its_rules_name_its_job():
+    objects = render("metrics.podMonitoring.enabled=true,metrics.podMonitoring.rules=true", release="shop")
+
+    pod = objects["StatefulSet/shop-kbroker"]["spec"]["template"]
+    scrape = objects["PodMonitoring/shop-kbroker"]["spec"]
+    assert scrape["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    assert scrape["endpoints"][0]["port"] in [port["name"] for port in pod["spec"]["containers"][0]["ports"]]
+    (group,) = objects["Rules/shop-kbroker"]["spec"]["groups"]
+    assert {"shop-kbroker"} == set(
+        re.findall(r'job="(.*?)"', " ".join(rule["expr"] for rule in group["rules"]))
+    )
 
 
 def test_mapping_rules_reach_the_broker_as_they_were_typed():
@@ -252,6 +383,13 @@ externalAccess:
   service: {
     loadBalancerIPs: [192.0.2.1, 192.0.2.2, 192.0.2.3], loadBalancerSourceRanges: [10.0.0.0/8],
     loadBalancerClass: example.com/lb}
+updateStrategy: {type: OnDelete}
+minReadySeconds: 5
+maintenance: {enabled: true}
+sidecars:
+  - name: more
+    image: more
+    securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 extraEnvVars: [{name: TZ, value: UTC}]
 extraVolumes: [{name: more, emptyDir: {}}]
 extraVolumeMounts: [{name: more, mountPath: /more}]
@@ -271,6 +409,7 @@ def test_the_api_server_accepts_the_manuals_examples_and_rare_values_under_the_l
 
 def test_global_values_are_the_defaults_of_the_image_and_the_volume():
     objects = render(
+        SHARED,
         "global.storageClass=fast",
         "global.imageRegistry=registry.example.com",
         "global.imagePullSecrets[0]=first",
@@ -279,5 +418,6 @@ def test_global_values_are_the_defaults_of_the_image_and_the_volume():
     pod, [claim] = broker_pod(objects), objects["StatefulSet/kbroker"]["spec"]["volumeClaimTemplates"]
 
     assert "fast" == claim["spec"]["storageClassName"]
-    assert pod["containers"][0]["image"].startswith("registry.example.com/")
+    images = {container["image"] for spec in pod_specs(objects).values() for container in containers(spec)}
+    assert ["registry.example.com"] * 2 == [image.partition("/")[0] for image in images]
     assert [{"name": "first"}, {"name": "second"}] == pod["imagePullSecrets"]

@@ -2,9 +2,9 @@
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: data-kbroker-0
+  name: data-kbroker-ID
 spec:
-  dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: SNAPSHOT}
+  dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: kbroker-ID-BACKUP}
   storageClassName: standard-rwo
   accessModes: [ReadWriteOnce]
   resources:

@@ -1,9 +1,10 @@
-# Each `kubectl create` of this file takes one snapshot.
+# The snapshot of one broker. The README fills in the words in capitals.
 apiVersion: snapshot.storage.k8s.io/v1
 kind: VolumeSnapshot
 metadata:
-  generateName: kbroker-0-
+  name: kbroker-ID-BACKUP
+  labels: {backup: "BACKUP"}
 spec:
   volumeSnapshotClassName: kbroker
   source:
-    persistentVolumeClaimName: data-kbroker-0
+    persistentVolumeClaimName: data-kbroker-ID

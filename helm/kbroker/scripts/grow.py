@@ -4,15 +4,14 @@ The new pods become ready only once the first broker has restarted as a voter, a
 are ready. So this job deletes the first pod, as late as possible: when the other voters run.
 """
 
-import os
 import sys
 import time
 
-from prepare import Failure, request
+from kube import Failure, own, request
 
 # Allows for new nodes, disks and load balancers. The first broker serves alone meanwhile.
 WAIT_S = 1800
-PODS = f"namespaces/{os.environ['POD_NAMESPACE']}/pods"
+PODS = own("pods")
 
 
 def wait_until_running(pod: str, deadline: float) -> None:

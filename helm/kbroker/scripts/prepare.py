@@ -5,32 +5,26 @@ container gets neither the token for the Kubernetes API nor the authority's key.
 """
 
 import functools
-import http.client
 import ipaddress
 import json
 import os
 import shlex
-import ssl
-import subprocess
 import sys
 import time
 from pathlib import Path
 from typing import Any
 
+import signing
+from kube import Failure, own, request
+
 PLAN = Path("/mnt/chart/prepare.json")
-ACCOUNT = Path("/mnt/account")
 AUTHORITY = Path("/mnt/authority")
 RESULTS = Path("/mnt/pod")
 
 # Clouds take a minute or two. After this time the container fails with the cause, and Kubernetes runs it again.
 LOAD_BALANCER_WAIT_S = 240
-API_TIMEOUT_S = 20
 # The longest that macOS accepts. Every new pod gets a new certificate.
 CERTIFICATE_DAYS = 825
-
-
-class Failure(Exception):
-    """The broker cannot start. The text names cause and cure."""
 
 
 def main() -> None:
@@ -99,32 +93,7 @@ def node() -> Any:
 
 
 def service(name: str) -> Any:
-    return request(f"namespaces/{os.environ['POD_NAMESPACE']}/services/{name}")
-
-
-def request(path: str, method: str = "GET") -> Any:
-    """Read or delete one object of the Kubernetes API."""
-    # Python's default context is strict since 3.13, and refuses the authorities of older clusters.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(ACCOUNT / "ca.crt")
-    host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
-    connection = http.client.HTTPSConnection(host, port, timeout=API_TIMEOUT_S, context=context)
-    token = (ACCOUNT / "token").read_text()
-    try:
-        connection.request(method, f"/api/v1/{path}", headers={"Authorization": f"Bearer {token}"})
-        response = connection.getresponse()
-        if response.status != http.HTTPStatus.OK:
-            raise Failure(
-                f"the Kubernetes API answers {response.status} {response.reason} for {path}; "
-                f"it must exist, and the service account must be allowed to {method.lower()} it (rbac.create)"
-            )
-        return json.load(response)
-    except (OSError, http.client.HTTPException) as error:
-        raise Failure(
-            f"the Kubernetes API at {host}:{port} does not answer ({error}); allow the pod's egress to it"
-        ) from None
-    finally:
-        connection.close()
+    return request(own(f"services/{name}"))
 
 
 def sign_certificate(pod: str, names: list[str]) -> None:
@@ -133,25 +102,8 @@ def sign_certificate(pod: str, names: list[str]) -> None:
         *map(alternative_name, dict.fromkeys(names)),
         f"URI:urn:kbroker:broker:{pod.rpartition('-')[2]}",
     ]
-    extensions = [
-        "basicConstraints=critical,CA:FALSE",
-        "keyUsage=critical,digitalSignature",
-        "extendedKeyUsage=serverAuth,clientAuth",
-        "subjectKeyIdentifier=hash",
-        "authorityKeyIdentifier=keyid",
-        "subjectAltName=" + ",".join(alternatives),
-    ]
-    command = [
-        *("openssl", "req", "-x509", "-config", os.devnull, "-subj", f"/CN={pod}"),
-        *("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc", "-days", str(CERTIFICATE_DAYS)),
-        *("-CA", f"{AUTHORITY}/tls.crt", "-CAkey", f"{AUTHORITY}/tls.key"),
-        *("-keyout", f"{RESULTS}/tls.key", "-out", f"{RESULTS}/tls.crt"),
-        *(word for extension in extensions for word in ("-addext", extension)),
-    ]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise Failure(f"the authority's secret cannot sign its certificate: {done.stderr.strip()}")
-    (RESULTS / "ca.crt").write_bytes((AUTHORITY / "tls.crt").read_bytes())
+    extensions = ["extendedKeyUsage=serverAuth,clientAuth", "subjectAltName=" + ",".join(alternatives)]
+    signing.issue(RESULTS, pod, authority=AUTHORITY, days=CERTIFICATE_DAYS, extensions=extensions)
 
 
 def alternative_name(name: str) -> str:

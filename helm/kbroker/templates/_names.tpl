@@ -4,11 +4,30 @@
 {{ .Values.nameOverride | default .Chart.Name }}
 {{- end }}
 
-{{/* 48 characters leave room for suffixes such as -10-external within the 63 of a DNS label. */}}
 {{- define "kbroker.fullname" -}}
+{{- if not .Values._fullname }}{{ $_ := set .Values "_fullname" (include "kbroker.chooseFullname" .) }}{{ end }}
+{{- .Values._fullname }}
+{{- end }}
+
+{{/*
+A DNS label that begins with a letter. 48 characters leave room for suffixes such as -10-external within a label's 63.
+Where the cut would drop what tells two releases or two aliases apart, the name ends with a hash.
+*/}}
+{{- define "kbroker.chooseFullname" -}}
 {{- $name := include "kbroker.name" . }}
-{{- $full := contains $name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $name) }}
-{{- .Values.fullnameOverride | default $full | replace "." "-" | trunc 48 | trimSuffix "-" }}
+{{- $full := .Values.fullnameOverride | default (contains $name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $name)) }}
+{{- $valid := regexReplaceAll "[^a-z0-9-]" (lower $full) "-" }}
+{{- if not (regexMatch "^[a-z]" $valid) }}{{ $valid = print "k" $valid }}{{ end }}
+{{- $short := trunc 48 $valid | trimAll "-" }}
+{{- if and (gt (len $valid) 48) (or (gt (len .Release.Name) 48) (ne $name "kbroker") (ne $valid $full)) }}
+  {{- /* Earlier charts only cut. A release that has such objects, or has left such volumes, keeps their name. */}}
+  {{- $earlier := or (lookup "v1" "ConfigMap" .Release.Namespace $short) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $short)) }}
+  {{- $labels := dig "metadata" "labels" dict $earlier }}
+  {{- if not (and (eq (get $labels "app.kubernetes.io/instance") .Release.Name) (eq (get $labels "app.kubernetes.io/name") $name)) }}
+    {{- $short = printf "%s-%s" (trunc 39 $valid | trimAll "-") (sha256sum $full | trunc 8) }}
+  {{- end }}
+{{- end }}
+{{- $short }}
 {{- end }}
 
 {{- define "kbroker.serviceHost" -}}

@@ -11,7 +11,8 @@ listeners: {{ join "," $addresses }}
 listener.security.protocol.map: {{ join "," $protocols }}
 # The root of a volume may hold lost+found.
 log.dirs: /var/lib/kafka/data/logs
-kbroker.admin.host: 0.0.0.0
+# No host means every address of IPv4 and IPv6.
+kbroker.admin.host: ""
 kbroker.admin.port: "9404"
 {{- range list "cluster" "tls" "sasl" "auth" }}
 {{ include (printf "kbroker.%sOptions" .) $ }}
@@ -35,14 +36,16 @@ inter.broker.listener.name: CLIENT
 
 {{- define "kbroker.tlsOptions" -}}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
+{{- $keystores := dict }}
 {{- range $name, $_ := $plan.listeners }}
 {{- if .tls }}
 listener.name.{{ $name }}.ssl.client.auth: {{ .sslClientAuth }}
+{{- $_ := set $keystores (empty .certificate | ternary "" (printf "listener.name.%s." $name)) .volume }}
 {{- end }}
 {{- end }}
-{{- if $plan.certificates }}
-ssl.keystore.type: PEM
-ssl.keystore.location: {{ if $plan.brokerSecret }}/mnt/tls{{ else }}/mnt/pod{{ end }}
+{{- range $prefix, $volume := $keystores }}
+{{ $prefix }}ssl.keystore.type: PEM
+{{ $prefix }}ssl.keystore.location: /mnt/{{ $volume }}
 {{- end }}
 {{- if $plan.clientAuthority }}
 ssl.truststore.type: PEM
@@ -98,7 +101,7 @@ super.users: {{ uniq $users | join ";" | quote }}
 {{- end }}
 {{- end }}
 
-{{/* The files that a broker's pod reads at its start. A change of them restarts the pods. */}}
+{{/* The files that a broker's pod reads at its start. */}}
 {{- define "kbroker.files" -}}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
 {{- $options := dict }}
@@ -113,8 +116,27 @@ prepare.json: {{ dict
   "external" (and $plan.external (dict "type" $plan.external "pods" $plan.pods))
   "names" $plan.names
   | toJson | quote }}
-{{- range list "start.sh" "prepare.py" }}
+{{ include "kbroker.scripts" (list . "start.sh" "prepare.py" "signing.py" "kube.py") }}
+{{- end }}
+
+{{/*
+A change of these files restarts the pods. The addresses of brokers beyond the voters are left out, so that those can come and go
+without a restart of the others.
+*/}}
+{{- define "kbroker.filesChecksum" -}}
+{{- $plan := include "kbroker.plan" . | fromYaml }}
+{{- $files := include "kbroker.files" . | fromYaml }}
+{{- $prepare := get $files "prepare.json" | fromJson }}
+{{- range $id := untilStep (int $plan.voters) (len $plan.pods) 1 }}
+  {{- $_ := unset $prepare.external.pods (printf "%s-%d" (include "kbroker.fullname" $) $id) }}
+{{- end }}
+{{- set $files "prepare.json" $prepare | toJson | sha256sum }}
+{{- end }}
+
+{{/* Takes (list ROOT FILE...): files of the folder scripts as entries of a ConfigMap. */}}
+{{- define "kbroker.scripts" -}}
+{{- range rest . }}
 {{ . }}: |
-  {{- $.Files.Get (print "scripts/" .) | trim | nindent 2 }}
+  {{- (first $).Files.Get (print "scripts/" .) | trim | nindent 2 }}
 {{- end }}
 {{- end }}

@@ -4,24 +4,27 @@ The decisions that follow from the values, made once. Read them with `include "k
 brokers           their number
 voters            how many of them vote; 1: the broker runs alone
 links             the protocols that brokers accept from each other, first the one that they speak; empty for one broker
-installed         brokers, voters and links of the release that runs; empty for a new one, and under `helm template`
+installed         brokers, voters, links and pods of the release that runs; empty for a new one, and under `helm template`
 grows             whether this upgrade makes a cluster of a broker that runs alone
 external          the type of external access, or ""
 pods              the external host and port of each pod; "" and 0 where scripts/prepare.py looks them up
 readsNode         whether prepare.py reads the pod's node
 readsService      whether prepare.py reads the pod's external service
-listeners         the listeners for clients, by name: their values, and the flags `tls`, `sasl` and `authenticates`
+listeners         the listeners for clients, by name: their values, and the flags `tls`, `sasl` and `authenticates`. With TLS also
+                  the `volume` and the `secret` of the certificate ("" where prepare.py signs it), and `authority`: secret and key of its signer
+keystores         those secrets, by volume
 ports             the port and protocol of every listener, by name
-certificates      the source of those that clients see: chart, secret, certManager, or "" without TLS
 signer            the secret of the authority with which prepare.py signs the pod's certificate, or ""
-names             the names in the brokers' certificates that are known before a pod starts
-brokerSecret      the secret with the certificate that clients see, unless prepare.py signs it
-authority         secret and key of the certificate that signs that one
-clientAuthority   likewise for the clients', or empty where no listener asks for one
-issuesClient      whether the release has a client certificate, in the secret FULLNAME-client
+names             the names in every pod's certificate; prepare.py adds the pod's external host
+orders            the Certificates of cert-manager for listeners, by the suffix of their name: secret, issuerRef and names
+clientAuthority   secret and key of the certificate that signs those of clients, or empty where no listener asks for one
+issuesClient      who issues the client certificate in the secret FULLNAME-client: chart, certManager, or ""
 sasl, auth        these values, with their defaults
 mechanisms        the SASL mechanisms; empty where no listener has SASL
 usersSecret       the secret with the passwords, or ""
+secrets           the names of those that the chart creates, each or "": authority, client and users; and userNames
+maintenance       whether pods without a broker hold the volumes
+unbalanced        whether an earlier upgrade has changed the number of brokers and not begun the balance
 */}}
 {{- define "kbroker.plan" -}}
 {{- /* All templates share the values, so the release is looked up once. */}}
@@ -40,6 +43,7 @@ sasl:
   client: {users: []}
   oauthbearer: {}
 auth: {superUsers: []}
+maintenance: {enabled: false}
 {{- end }}
 
 {{- define "kbroker.decide" -}}
@@ -50,8 +54,11 @@ auth: {superUsers: []}
 {{- $external := $values.externalAccess.enabled | ternary $service.type "" }}
 
 {{- $installed := dict }}
+{{- $unbalanced := false }}
 {{- with lookup "v1" "ConfigMap" .Release.Namespace $name }}
   {{- $installed = dig "data" "cluster.json" `{"brokers": 1, "voters": 1, "links": []}` . | fromJson }}
+  {{- $_ := set $installed "pods" ((dig "data" "prepare.json" "{}" . | fromJson).external | default dict).pods }}
+  {{- $unbalanced = dig "metadata" "annotations" "kbroker/resized" "" . | empty | not }}
 {{- end }}
 {{- $brokers := coalesce $values.replicaCount $installed.brokers 3 | int }}
 {{- $voters := eq $brokers 1 | ternary 1 (int $values.voterCount) }}
@@ -67,7 +74,6 @@ auth: {superUsers: []}
 
 {{- $listeners := pick $values.listeners "client" (and $external "external") }}
 {{- $ports := dict }}
-{{- $certificates := "" }}
 {{- $asksClients := false }}
 {{- $mechanisms := list }}
 {{- range $listener, $_ := $listeners }}
@@ -76,7 +82,6 @@ auth: {superUsers: []}
   {{- $_ := set . "authenticates" (or .sasl (and .tls (eq .sslClientAuth "required"))) }}
   {{- $_ := set $ports $listener (dict "port" (eq $listener "client" | ternary 9092 9094) "protocol" .protocol) }}
   {{- if .tls }}
-    {{- $certificates = $tls.existingSecret | empty | ternary ($tls.certManager.enabled | ternary "certManager" "chart") "secret" }}
     {{- $asksClients = or $asksClients (ne .sslClientAuth "none") }}
   {{- end }}
   {{- if .sasl }}
@@ -88,7 +93,7 @@ auth: {superUsers: []}
 {{- end }}
 
 {{- $pods := dict }}
-{{- $names := $tls.extraNames | default list }}
+{{- $namesOf := dict "client" list "external" list }}
 {{- range $id := until ($external | empty | ternary 0 $brokers) }}
   {{- $host := "" }}
   {{- $port := $service.port }}
@@ -102,20 +107,53 @@ auth: {superUsers: []}
     {{- $host = index $service.loadBalancerIPs $id }}
   {{- end }}
   {{- $_ := set $pods (printf "%s-%d" $name $id) (dict "host" $host "port" $port) }}
-  {{- $names = concat $names (list $host $service.domain) }}
+  {{- $_ := set $namesOf "external" (concat $namesOf.external (list $host $service.domain)) }}
 {{- end }}
 {{- if $listeners.client.tls }}
   {{- $short := printf "%s.%s" $name .Release.Namespace }}
-  {{- $names = concat $names (list $name $short (print $short ".svc") (include "kbroker.serviceHost" .) (print "*." (include "kbroker.podDomain" .))) }}
+  {{- $_ := set $namesOf "client" (list $name $short (print $short ".svc") (include "kbroker.serviceHost" .) (print "*." (include "kbroker.podDomain" .))) }}
 {{- end }}
 
 {{- $signer := $tls.authoritySecret | default (print $name "-ca") }}
-{{- $brokerSecret := $tls.existingSecret | default (print $name "-tls") }}
-{{- $authority := dict "secret" $brokerSecret "key" "ca.crt" }}
-{{- if eq $certificates "chart" }}{{ $authority = dict "secret" $signer "key" "tls.crt" }}{{ end }}
-{{- $clientAuthority := $authority }}
-{{- with $tls.clientCASecret }}{{ $clientAuthority = dict "secret" . "key" "ca.crt" }}{{ end }}
-{{- $canIssue := or (eq $certificates "certManager") (and (eq $certificates "chart") (not $tls.authoritySecret)) }}
+{{- $ownAuthority := dict "secret" $signer "key" "tls.crt" }}
+{{- $extraNames := $tls.extraNames | default list }}
+{{- $common := dict "existingSecret" $tls.existingSecret "issuerRef" (and $tls.certManager.enabled $tls.certManager.issuerRef) "extraNames" $extraNames }}
+{{- $signs := has "SSL" $links }}
+{{- $orders := dict }}
+{{- $keystores := dict }}
+{{- range $listener, $each := $listeners }}
+  {{- if .tls }}
+    {{- $source := .certificate | default $common }}
+    {{- $suffix := empty .certificate | ternary "" (printf "-%s-tls" $listener) }}
+    {{- $secret := $source.existingSecret | default "" }}
+    {{- with $source.issuerRef }}
+      {{- $secret = print $name ($suffix | default "-tls") }}
+      {{- $names := concat (dig $suffix "names" list $orders) ($source.extraNames | default list) (get $namesOf $listener) }}
+      {{- $_ := set $orders $suffix (dict "secret" $secret "issuerRef" . "names" ($names | compact | uniq)) }}
+    {{- end }}
+    {{- $signs = or $signs (not $secret) }}
+    {{- $volume := empty $secret | ternary "pod" (empty .certificate | ternary "tls" (print "tls-" $listener)) }}
+    {{- with $secret }}{{ $_ := set $keystores $volume . }}{{ end }}
+    {{- $_ := set $each "volume" $volume }}
+    {{- $_ := set $each "secret" $secret }}
+    {{- $_ := set $each "authority" (empty $secret | ternary $ownAuthority (dict "secret" $secret "key" "ca.crt")) }}
+  {{- end }}
+{{- end }}
+
+{{- $clientAuthority := dict }}
+{{- $issuesClient := "" }}
+{{- if not $asksClients }}
+{{- else if or $tls.clientCASecret $tls.existingSecret }}
+  {{- $clientAuthority = dict "secret" (or $tls.clientCASecret $tls.existingSecret) "key" "ca.crt" }}
+{{- else if $tls.certManager.enabled }}
+  {{- $clientAuthority = dict "secret" (print $name "-tls") "key" "ca.crt" }}
+  {{- $issuesClient = "certManager" }}
+{{- else }}
+  {{- $clientAuthority = $ownAuthority }}
+  {{- $issuesClient = empty $tls.authoritySecret | ternary "chart" "" }}
+  {{- $signs = true }}
+{{- end }}
+{{- $usersSecret := without $mechanisms "OAUTHBEARER" | empty | ternary "" ($values.sasl.existingSecret | default (print $name "-users")) }}
 
 {{- dict
   "brokers" $brokers
@@ -131,17 +169,23 @@ auth: {superUsers: []}
     (and (eq $external "LoadBalancer") (not $service.domain) (not $service.loadBalancerIPs)))
   "listeners" $listeners
   "ports" $ports
-  "certificates" $certificates
-  "signer" (or (eq $certificates "chart") (has "SSL" $links) | ternary $signer "")
-  "names" ($names | compact | uniq)
-  "brokerSecret" (has $certificates (list "secret" "certManager") | ternary $brokerSecret "")
-  "authority" $authority
-  "clientAuthority" ($asksClients | ternary $clientAuthority dict)
-  "issuesClient" (and $asksClients $canIssue (not $tls.clientCASecret))
+  "signer" ($signs | ternary $signer "")
+  "names" (concat $extraNames (list (and $external $service.domain)) $namesOf.client | compact | uniq)
+  "orders" $orders
+  "keystores" $keystores
+  "clientAuthority" $clientAuthority
+  "issuesClient" $issuesClient
   "sasl" $values.sasl
   "auth" $values.auth
   "mechanisms" $mechanisms
-  "usersSecret" (without $mechanisms "OAUTHBEARER" | empty | ternary "" ($values.sasl.existingSecret | default (print $name "-users")))
+  "usersSecret" $usersSecret
+  "secrets" (dict
+    "authority" (and $signs (not $tls.authoritySecret) | ternary $signer "")
+    "client" (eq $issuesClient "chart" | ternary (print $name "-client") "")
+    "users" (empty $values.sasl.existingSecret | ternary $usersSecret "")
+    "userNames" (prepend $values.sasl.client.users $values.sasl.adminUser | uniq))
+  "maintenance" $values.maintenance.enabled
+  "unbalanced" $unbalanced
   | toYaml }}
 {{- end }}
 

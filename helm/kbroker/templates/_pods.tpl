@@ -28,6 +28,15 @@ terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{- toYaml .Values.containerSecurityContext | nindent 2 }}
 {{- end }}
 
+{{/*
+Takes (list MODULE ARGUMENT...): runs a file of the folder scripts. Given a path, Python would import the other files from the
+target of its link, which the kubelet removes at each update of the volume.
+*/}}
+{{- define "kbroker.script" -}}
+workingDir: /mnt/chart
+command: {{ concat (list "python3" "-m") . | toJson }}
+{{- end }}
+
 {{- define "kbroker.accountVolume" -}}
 - name: account
   projected:
@@ -36,39 +45,119 @@ securityContext: {{- toYaml .Values.containerSecurityContext | nindent 2 }}
       - configMap: {name: kube-root-ca.crt}
 {{- end }}
 
-{{/* Takes (list ROOT VERB): the spec of a pod that runs scripts/client.py. */}}
+{{/* Takes (list ROOT COMPONENT): the spread of that component's pods over nodes and zones. */}}
+{{- define "kbroker.placement" -}}
+{{- $selector := include "kbroker.selector" . | fromYaml }}
+{{- with first . }}
+{{- $affinity := deepCopy (.Values.affinity | default dict) }}
+{{- if and .Values.podAntiAffinityPreset (not $affinity.podAntiAffinity) }}
+  {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
+  {{- $hard := dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) }}
+  {{- $soft := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) }}
+  {{- $_ := set $affinity "podAntiAffinity" (eq .Values.podAntiAffinityPreset "hard" | ternary $hard $soft) }}
+{{- end }}
+affinity: {{- toYaml $affinity | nindent 2 }}
+topologySpreadConstraints:
+  {{- with .Values.topologySpreadConstraints }}
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
+  - maxSkew: 1
+    topologyKey: {{ quote .Values.brokerRackAwareness.topologyKey }}
+    {{- if eq (toString .Values.zoneSpreadPreset) "hard" }}
+    whenUnsatisfiable: DoNotSchedule
+    {{- /* Else zones that have no node yet would not count, and an autoscaler would add none there. */}}
+    minDomains: 3
+    {{- else }}
+    whenUnsatisfiable: ScheduleAnyway
+    {{- end }}
+    labelSelector:
+      matchLabels: {{- toYaml $selector | nindent 8 }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes (list ROOT COMPONENT): the metadata of a job's pod. */}}
+{{- define "kbroker.jobMetadata" -}}
+labels: {{- include "kbroker.podLabels" . | nindent 2 }}
+{{- with (first .).Values.provisioning.podAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* The files with which scripts/commands.py runs, but for wanted.json. */}}
+{{- define "kbroker.clientFiles" -}}
+{{- $plan := include "kbroker.plan" . | fromYaml -}}
+client.properties: |
+  {{- with $plan.listeners.client }}
+  security.protocol={{ .protocol }}
+  {{- if .sasl }}
+  sasl.mechanism={{ without $plan.mechanisms "OAUTHBEARER" | first }}
+  sasl.username={{ $plan.sasl.adminUser }}
+  {{- end }}
+  {{- if .tls }}
+  ssl.truststore.type=PEM
+  ssl.truststore.location=/mnt/chart/ca.crt
+  {{- end }}
+  {{- if eq .sslClientAuth "required" }}
+  ssl.keystore.type=PEM
+  ssl.keystore.location=/mnt/chart
+  {{- end }}
+  {{- end }}
+{{ include "kbroker.scripts" (list . "commands.py" "kube.py") }}
+{{- end }}
+
+{{/*
+The spec of a pod that is a client of the brokers. Takes a dict: `root`, the container's `name`, its `command` in the ConfigMap
+`files`, and for a hook of hooks.yaml its service `account`. Such a hook starts without the secrets, since it may have to create them.
+*/}}
 {{- define "kbroker.clientPod" -}}
-{{- $root := first . }}
+{{- $root := .root }}
 {{- $name := include "kbroker.fullname" $root }}
 {{- $plan := include "kbroker.plan" $root | fromYaml }}
+{{- $optional := not (empty .account) }}
 {{- include "kbroker.pod" $root }}
+{{- with .account }}
+serviceAccountName: {{ . }}
+{{- end }}
 restartPolicy: Never
 terminationGracePeriodSeconds: 1
 containers:
-  - name: {{ last . }}
+  - name: {{ .name }}
     {{- include "kbroker.container" $root | nindent 4 }}
-    command: [python3, /mnt/chart/client.py, {{ last . }}]
+    {{- include "kbroker.script" (splitList " " .command) | nindent 4 }}
+    env: [{name: POD_NAMESPACE, value: {{ quote $root.Release.Namespace }}}]
     resources: {{- toYaml $root.Values.provisioning.resources | nindent 6 }}
     volumeMounts:
       - {name: chart, mountPath: /mnt/chart, readOnly: true}
+      {{- if .account }}
+      - {name: account, mountPath: /mnt/account, readOnly: true}
+      {{- end }}
 volumes:
+  {{- if .account }}
+  {{- include "kbroker.accountVolume" $root | nindent 2 }}
+  {{- end }}
   - name: chart
     projected:
       sources:
-        - configMap: {name: {{ $name }}-client}
-        {{- if $plan.listeners.client.sasl }}
+        - configMap: {name: {{ .files }}}
+        {{- with $plan.listeners.client }}
+        {{- if .sasl }}
         - secret:
             name: {{ quote $plan.usersSecret }}
             items: [{key: {{ quote $plan.sasl.adminUser }}, path: password}]
+            optional: {{ $optional }}
         {{- end }}
-        {{- if $plan.listeners.client.tls }}
+        {{- if .tls }}
         - secret:
-            name: {{ quote $plan.authority.secret }}
-            items: [{key: {{ $plan.authority.key }}, path: ca.crt}]
-        {{- if eq $plan.listeners.client.sslClientAuth "required" }}
+            name: {{ quote .authority.secret }}
+            items: [{key: {{ .authority.key }}, path: ca.crt}]
+            optional: {{ $optional }}
+        {{- if eq .sslClientAuth "required" }}
         - secret:
             name: {{ $root.Values.tls.clientSecret | default (print $name "-client") | quote }}
             items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
+            optional: {{ $optional }}
+        {{- end }}
         {{- end }}
         {{- end }}
 {{- end }}

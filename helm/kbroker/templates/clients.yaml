@@ -1,31 +1,27 @@
 {{- /* The chart's own clients: the job that provisions topics, ACLs and quotas, and the pod of `helm test`. */}}
-{{- $plan := include "kbroker.plan" . | fromYaml -}}
+{{- define "kbroker.provisioningFiles" -}}
+{{ include "kbroker.clientFiles" . }}
+{{- include "kbroker.scripts" (list . "client.py") }}
+wanted.json: {{ dict "brokers" (include "kbroker.plan" . | fromYaml).brokers "bootstrap" (print (include "kbroker.serviceHost" .) ":9092")
+  | merge (pick .Values.provisioning "topics" "acls" "quotas") | toJson | quote }}
+{{- end }}
+
+{{- define "kbroker.provisioningPod" -}}
+metadata:
+  {{- include "kbroker.jobMetadata" (list . "client") | nindent 2 }}
+spec:
+  {{- include "kbroker.clientPod" (dict "root" . "name" "provision" "command" "client provision" "files" (print (include "kbroker.fullname" .) "-client")) | nindent 2 }}
+{{- end }}
+
+{{- $plan := include "kbroker.plan" . | fromYaml }}
+{{- $provisioning := .Values.provisioning }}
+{{- $files := include "kbroker.provisioningFiles" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   {{- include "kbroker.metadata" (list . "-client") | nindent 2 }}
 data:
-  client.properties: |
-    bootstrap.servers={{ include "kbroker.serviceHost" . }}:9092
-    {{- with $plan.listeners.client }}
-    security.protocol={{ .protocol }}
-    {{- if .sasl }}
-    sasl.mechanism={{ without $plan.mechanisms "OAUTHBEARER" | first }}
-    sasl.username={{ $plan.sasl.adminUser }}
-    {{- end }}
-    {{- if .tls }}
-    ssl.truststore.type=PEM
-    ssl.truststore.location=/mnt/chart/ca.crt
-    {{- end }}
-    {{- if eq .sslClientAuth "required" }}
-    ssl.keystore.type=PEM
-    ssl.keystore.location=/mnt/chart
-    {{- end }}
-    {{- end }}
-  wanted.json: {{ dict "brokers" $plan.brokers "bootstrap" (print (include "kbroker.serviceHost" .) ":9092")
-    | merge (pick .Values.provisioning "topics" "acls" "quotas") | toJson | quote }}
-  client.py: |
-    {{- .Files.Get "scripts/client.py" | trim | nindent 4 }}
+  {{- $files | nindent 2 }}
 ---
 apiVersion: v1
 kind: Pod
@@ -35,23 +31,31 @@ metadata:
     helm.sh/hook: test
     {{- /* The pod stays, because `helm test --logs` reads it after its end. */}}
     helm.sh/hook-delete-policy: before-hook-creation
+    {{- with $provisioning.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  {{- include "kbroker.clientPod" (list . "test") | nindent 2 }}
-{{- if and .Values.provisioning.enabled (or .Values.provisioning.topics .Values.provisioning.acls .Values.provisioning.quotas) }}
+  {{- include "kbroker.clientPod" (dict "root" . "name" "test" "command" "client test" "files" (print (include "kbroker.fullname" .) "-client")) | nindent 2 }}
+{{- if and $provisioning.enabled (not $plan.maintenance) (or $provisioning.topics $provisioning.acls $provisioning.quotas) }}
+{{- $pod := include "kbroker.provisioningPod" . }}
 ---
 apiVersion: batch/v1
 kind: Job
+{{- if dig "useHelmHooks" true $provisioning }}
 metadata:
   {{- include "kbroker.metadata" (list . "-provisioning") | nindent 2 }}
   annotations:
     helm.sh/hook: post-install,post-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
   {{- /* Without --wait, the same upgrade may restart a broker in the middle of the job. */}}
   backoffLimit: 1
+{{- else }}
+metadata:
+  {{- /* A job cannot change and runs once, so other work needs another name. */}}
+  {{- include "kbroker.metadata" (list . (print "-topics-" (print $files $pod | sha256sum | trunc 7))) | nindent 2 }}
+spec:
+  backoffLimit: 6
+{{- end }}
   template:
-    metadata:
-      labels: {{- include "kbroker.podLabels" (list . "client") | nindent 8 }}
-    spec:
-      {{- include "kbroker.clientPod" (list . "provision") | nindent 6 }}
+    {{- $pod | nindent 4 }}
 {{- end }}

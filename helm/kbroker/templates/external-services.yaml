@@ -23,8 +23,12 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "kbroker.metadata" (list $ (printf "-%d-external" $id)) | nindent 2 }}
-  {{- if and $service.annotations (not $shared) }}
-  annotations: {{- toYaml $service.annotations | nindent 4 }}
+  {{- $annotations := $service.annotations | default dict }}
+  {{- if lt $id (len ($service.brokerAnnotations | default list)) }}
+    {{- $annotations = merge (dict) (index $service.brokerAnnotations $id) $annotations }}
+  {{- end }}
+  {{- if and $annotations (not $shared) }}
+  annotations: {{- toYaml $annotations | nindent 4 }}
   {{- end }}
 spec:
   {{- if $shared }}

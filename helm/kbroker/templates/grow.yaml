@@ -4,7 +4,7 @@ those after the pods are ready. The next upgrade removes these objects.
 */}}
 {{- $name := include "kbroker.fullname" . }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
-{{- if and $plan.grows .Values.rbac.create }}
+{{- if and $plan.grows .Values.rbac.create (not $plan.maintenance) }}
 {{- $pods := list }}
 {{- range until (int $plan.voters) }}{{ $pods = append $pods (printf "%s-%d" $name .) }}{{ end }}
 apiVersion: v1
@@ -32,7 +32,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   {{- include "kbroker.metadata" (list . "-grow") | nindent 2 }}
-data: {{- (.Files.Glob "scripts/{grow,prepare}.py").AsConfig | nindent 2 }}
+data: {{- (.Files.Glob "scripts/{grow,kube}.py").AsConfig | nindent 2 }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -42,7 +42,7 @@ spec:
   backoffLimit: 2
   template:
     metadata:
-      labels: {{- include "kbroker.podLabels" (list . "grow") | nindent 8 }}
+      {{- include "kbroker.jobMetadata" (list . "grow") | nindent 6 }}
     spec:
       {{- include "kbroker.pod" . | nindent 6 }}
       serviceAccountName: {{ $name }}-grow
@@ -51,7 +51,7 @@ spec:
       containers:
         - name: grow
           {{- include "kbroker.container" . | nindent 10 }}
-          command: {{ concat (list "python3" "/mnt/chart/grow.py") $pods | toJson }}
+          {{- include "kbroker.script" (prepend $pods "grow") | nindent 10 }}
           env: [{name: POD_NAMESPACE, value: {{ quote .Release.Namespace }}}]
           resources: {{- toYaml .Values.provisioning.resources | nindent 12 }}
           volumeMounts:

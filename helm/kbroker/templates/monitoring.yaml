@@ -25,6 +25,34 @@ metadata:
 spec:
   {{- .Files.Get "files/alerts.yaml" | fromYaml | toYaml | nindent 2 }}
 {{- end }}
+{{- with $metrics.podMonitoring }}
+{{- if .enabled }}
+---
+apiVersion: monitoring.googleapis.com/v1
+kind: PodMonitoring
+metadata:
+  {{- include "kbroker.metadata" (list $ "") | nindent 2 }}
+spec:
+  selector:
+    matchLabels: {{- include "kbroker.selector" (list $ "broker") | nindent 6 }}
+  endpoints:
+    - {port: admin, path: /metrics, interval: {{ .interval | default "30s" }}}
+{{- if .rules }}
+---
+apiVersion: monitoring.googleapis.com/v1
+kind: Rules
+metadata:
+  {{- include "kbroker.metadata" (list $ "") | nindent 2 }}
+spec:
+  {{- /* Managed Prometheus names the job after the PodMonitoring, and allows no relabeling of it. */}}
+  {{- $job := printf `job="%s"` (include "kbroker.fullname" $) }}
+  groups:
+    {{- range ($.Files.Get "files/alerts.yaml" | replace `job="kbroker"` $job | fromYaml).groups }}
+    {{- list (merge . (dict "interval" "30s")) | toYaml | nindent 4 }}
+    {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if $metrics.dashboard.enabled }}
 ---
 apiVersion: v1

@@ -72,7 +72,8 @@ spec:
       {{- include "kbroker.pod" . | nindent 6 }}
       containers:
         - name: haproxy
-          image: {{ quote $router.image }}
+          {{- $registry := (.Values.global).imageRegistry | default "docker.io" }}
+          image: {{ regexReplaceAllLiteral `^docker\.io/` $router.image (print $registry "/") | quote }}
           command: [haproxy, -W, -db, -f, /mnt/chart/haproxy.cfg]
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext: {{- toYaml .Values.containerSecurityContext | nindent 12 }}

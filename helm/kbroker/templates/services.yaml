@@ -2,6 +2,9 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "kbroker.metadata" (list . "") | nindent 2 }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   selector: {{- include "kbroker.selector" (list . "broker") | nindent 4 }}
   ports:
@@ -11,6 +14,9 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "kbroker.metadata" (list . "-headless" (dict "app.kubernetes.io/component" "headless")) | nindent 2 }}
+  {{- with ((.Values.service).headless).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   clusterIP: None
   {{- /* Brokers find each other by this name before they are ready, and a broker's own name resolves while it drains. */}}

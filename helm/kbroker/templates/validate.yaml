@@ -7,25 +7,35 @@
 {{- if lt $brokers (int $plan.voters) }}
   {{- fail (printf "replicaCount must be 1, or at least voterCount, %d: a cluster forms only with all its voters" (int $plan.voters)) }}
 {{- end }}
-{{- with $plan.installed.links }}
+{{- with and (not .Values.forceUpgrade) $plan.installed.links }}
+  {{- /* scripts/preflight.py repeats the first two for rollbacks and for Argo CD. */}}
   {{- if ne (int $plan.voters) (int $plan.installed.voters) }}
     {{- fail (printf "this cluster has %d voters, and their number cannot change: keep voterCount, and replicaCount at least as high" (int $plan.installed.voters)) }}
   {{- end }}
   {{- if not (and (has (first $plan.links) .) (has (first .) $plan.links)) }}
     {{- fail "listeners.interbroker.protocol changes in three upgrades: set listeners.interbroker.acceptBoth=true, then the protocol, then acceptBoth=false" }}
   {{- end }}
+  {{- if and (lt $brokers (int $plan.installed.brokers)) (not $.Values.rbac.create) }}
+    {{- fail "with rbac.create=false no job empties the brokers that leave: run `kbroker cluster remove` for them, and set forceUpgrade=true" }}
+  {{- end }}
+{{- end }}
+{{- if and $plan.maintenance (not .Values.persistence.enabled) }}
+  {{- fail "maintenance.enabled would delete the records with the pods: it needs persistence.enabled=true" }}
 {{- end }}
 
 {{- if eq $plan.external "SharedLoadBalancer" }}
   {{- if not $service.domain }}
     {{- fail "externalAccess.service.domain is missing: a SharedLoadBalancer tells brokers apart by their names, broker-N.DOMAIN" }}
   {{- end }}
+  {{- if $service.brokerAnnotations }}
+    {{- fail "externalAccess.service.brokerAnnotations has no effect on a SharedLoadBalancer: use annotations" }}
+  {{- end }}
   {{- if not $plan.listeners.external.tls }}
     {{- fail "listeners.external.protocol must be SSL or SASL_SSL: a SharedLoadBalancer routes by the TLS server name" }}
   {{- end }}
 {{- end }}
 {{- if eq $plan.external "NodePort" }}
-  {{- if and $service.nodePorts (ne (len $service.nodePorts) $brokers) }}
+  {{- if and $service.nodePorts (lt (len $service.nodePorts) $brokers) }}
     {{- fail (printf "externalAccess.service.nodePorts needs one port for each broker: %d" $brokers) }}
   {{- end }}
   {{- range list "loadBalancerIPs" "loadBalancerSourceRanges" "loadBalancerClass" }}
@@ -35,7 +45,7 @@
   {{- end }}
 {{- else if $plan.external }}
   {{- $balancers := eq $plan.external "LoadBalancer" | ternary $brokers 1 }}
-  {{- if and $service.loadBalancerIPs (ne (len $service.loadBalancerIPs) $balancers) }}
+  {{- if and $service.loadBalancerIPs (or (lt (len $service.loadBalancerIPs) $balancers) (and (ne $plan.external "LoadBalancer") (gt (len $service.loadBalancerIPs) 1))) }}
     {{- fail (printf "externalAccess.service.loadBalancerIPs needs one address for each load balancer: %d" $balancers) }}
   {{- end }}
   {{- if $service.nodePorts }}
@@ -49,14 +59,25 @@
 {{- if and $tls.existingSecret $tls.certManager.enabled }}
   {{- fail "tls.existingSecret and tls.certManager.enabled both give the brokers' certificate: choose one" }}
 {{- end }}
-{{- if and (or $tls.existingSecret $tls.certManager.enabled) (not $plan.certificates) }}
-  {{- fail "tls gives a certificate that no listener uses: set listeners.client.protocol=SSL or externalAccess.enabled=true" }}
+{{- $takesCommon := false }}
+{{- range $listener, $_ := $plan.listeners }}
+  {{- $takesCommon = or $takesCommon (and .tls (not .certificate)) }}
+  {{- if and .certificate (not .tls) }}
+    {{- fail (printf "listeners.%s.certificate needs listeners.%s.protocol=SSL or SASL_SSL" $listener $listener) }}
+  {{- end }}
+  {{- if and .certificate (ne 1 (len (pick .certificate "fromAuthority" "existingSecret" "issuerRef"))) }}
+    {{- fail (printf "listeners.%s.certificate needs one of fromAuthority, existingSecret and issuerRef: set the others to null" $listener) }}
+  {{- end }}
+{{- end }}
+{{- if and (or $tls.existingSecret $tls.certManager.enabled) (not $takesCommon) }}
+  {{- fail "tls gives a certificate that no listener uses: set listeners.client.protocol=SSL or externalAccess.enabled=true, without a `certificate` of that listener" }}
 {{- end }}
 {{- if and $tls.certManager.enabled (not $tls.certManager.issuerRef.name) }}
   {{- fail "tls.certManager.issuerRef.name is missing: name the issuer of the brokers' certificate" }}
 {{- end }}
 {{- range $plan.pods }}
-  {{- if and $tls.certManager.enabled $plan.listeners.external.tls (not .host) }}
+  {{- $listener := $plan.listeners.external }}
+  {{- if and $listener.tls (not .host) (empty $listener.certificate | ternary $tls.certManager.enabled ($listener.certificate).issuerRef) }}
     {{- fail "externalAccess.service.domain or loadBalancerIPs is missing: cert-manager needs the brokers' names before they start" }}
   {{- end }}
 {{- end }}

@@ -1,0 +1,56 @@
+"""Predicts which pods a change of the StatefulSet stops, and what that costs. Pure.
+
+Kubernetes replaces outdated pods from the highest number down, and waits for each pod on its way to be ready.
+It does not look at the pods below the one that it stops.
+"""
+
+from typing import Any, NamedTuple
+
+PARTITIONS_NAMED_MAX = 3
+
+
+class Pod(NamedTuple):
+    """A broker's pod. One that does not exist is not ready."""
+
+    is_ready: bool = False
+    is_replaced: bool = False  # by this change
+
+
+def stopped(pods: list[Pod]) -> list[int]:
+    """Return the brokers that serve now and will be stopped, in that order."""
+    return [id for id in reversed(range(len(pods))) if pods[id].is_ready and pods[id].is_replaced]
+
+
+def cost(pods: list[Pod], voters: int, status: dict[str, Any] | None) -> str | None:
+    """Return the first harm of the rollout, or None. `status` is that of `kbroker cluster status`, if it is known."""
+    unready = {id for id, pod in enumerate(pods) if not pod.is_ready}
+    brokers, suffering = (status["brokers"], status["partitions"]) if status else ([], [])
+    absent = {each["id"] for each in brokers if each["state"] in ("down", "silent")}
+    for id in stopped(pods):
+        mended = {other for other in range(id + 1, len(pods)) if other in unready or pods[other].is_replaced}
+        down = (unready | absent) - mended - {id}
+        while_down = f" while broker {_listed(sorted(down))} is down" if down else ""
+        if id < voters and 2 * len(set(range(voters)) - down - {id}) <= voters:
+            return f"stopping broker {id}{while_down} would leave the voters without a majority"
+        if status is None and down:
+            return f"stopping broker {id}{while_down} may leave partitions without enough replicas"
+        if names := [_name(each) for each in suffering if _needs(each, id, down, mended)]:
+            more = len(names) - PARTITIONS_NAMED_MAX
+            named = _listed(names[:PARTITIONS_NAMED_MAX]) + f" and {more} more" * (more > 0)
+            return f"stopping broker {id}{while_down} would leave {named} without enough replicas in sync"
+    return None
+
+
+def _needs(partition: dict[str, Any], id: int, down: set[int], mended: set[int]) -> bool:
+    """Tell whether a partition that could spare a replica in good health cannot spare this one."""
+    replicas, least = set(partition["replicas"]), partition["min_in_sync"]
+    others = (set(partition["in_sync"]) | replicas & mended) - down - {id}
+    return id in partition["in_sync"] and len(others) < least < len(replicas)
+
+
+def _name(partition: dict[str, Any]) -> str:
+    return f"{partition['topic']}-{partition['partition']}"
+
+
+def _listed(items: list[Any]) -> str:
+    return ", ".join(map(str, items))

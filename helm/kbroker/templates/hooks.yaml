@@ -1,0 +1,99 @@
+{{- /* The jobs around a change of the release, and what they need: see scripts/preflight.py and scripts/balance.py. */}}
+{{- /* Takes (list ROOT SUFFIX EVENTS WEIGHT). */}}
+{{- define "kbroker.hookMetadata" -}}
+{{ include "kbroker.metadata" (slice . 0 2) }}
+annotations:
+  helm.sh/hook: {{ index . 2 | join "," }}
+  helm.sh/hook-weight: {{ last . | quote }}
+  helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
+{{- if .Values.rbac.create }}
+{{- $name := include "kbroker.fullname" . }}
+{{- $plan := include "kbroker.plan" . | fromYaml }}
+{{- $own := print $name "-hooks" }}
+{{- $secrets := list $plan.secrets.authority $plan.secrets.client $plan.secrets.users | compact }}
+
+{{- $jobs := dict "preflight" (list "pre-upgrade" "pre-rollback" (and $secrets "pre-install") | compact) }}
+{{- if and $plan.links (not $plan.maintenance) }}
+  {{- /* Where Helm sees that the number stays, the upgrade needs no second job. */}}
+  {{- $stays := and (eq (int $plan.installed.brokers) (int $plan.brokers)) (not $plan.unbalanced) }}
+  {{- $_ := set $jobs "balance" (list (and (not $stays) "post-upgrade") "post-rollback" | compact) }}
+{{- end }}
+{{- $events := concat $jobs.preflight ($jobs.balance | default list) }}
+
+{{- $selector := list }}
+{{- range $label, $value := include "kbroker.selector" (list . "broker") | fromYaml }}
+  {{- $selector = append $selector (print $label "=" $value) }}
+{{- end }}
+{{- $strategy := include "kbroker.updateStrategy" . | fromYaml }}
+{{- $resizing := .Values.resizing | default dict }}
+{{- /* With these, Helm takes a secret over in an upgrade that renders it. */}}
+{{- $owner := dict "meta.helm.sh/release-name" .Release.Name "meta.helm.sh/release-namespace" .Release.Namespace }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "kbroker.hookMetadata" (list . "-hooks" $events -2) | nindent 2 }}
+data:
+  {{- include "kbroker.clientFiles" . | nindent 2 }}
+  {{- include "kbroker.scripts" (list . "preflight.py" "rollout.py" "credentials.py" "signing.py" "balance.py") | nindent 2 }}
+  wanted.json: {{ dict
+    "name" $name
+    "release" .Release.Name
+    "namespace" .Release.Namespace
+    "bootstrap" (print (include "kbroker.serviceHost" .) ":9092")
+    "selector" (join "," $selector)
+    "brokers" $plan.brokers
+    "voters" $plan.voters
+    "links" $plan.links
+    "template" (include "kbroker.brokerPod" . | sha256sum)
+    "replacesFrom" (or $plan.maintenance (eq $strategy.type "OnDelete") | ternary $plan.brokers ($strategy.rollingUpdate).partition)
+    "force" (.Values.forceUpgrade | default false)
+    "balance" (dig "balance" true $resizing)
+    "waitSeconds" (dig "waitSeconds" 120 $resizing)
+    "secrets" (set $plan.secrets "metadata" (dict "labels" (include "kbroker.labels" . | fromYaml) "annotations" $owner))
+    | toJson | quote }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "kbroker.hookMetadata" (list . "-hooks" $events -2) | nindent 2 }}
+automountServiceAccountToken: false
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "kbroker.hookMetadata" (list . "-hooks" $events -2) | nindent 2 }}
+rules:
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get, patch], resourceNames: [{{ quote $name }}]}
+  {{- with $secrets }}
+  - {apiGroups: [""], resources: [secrets], verbs: [get, patch], resourceNames: {{ toJson . }}}
+  - {apiGroups: [""], resources: [secrets], verbs: [create]}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "kbroker.hookMetadata" (list . "-hooks" $events -1) | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $own }}}
+subjects: [{kind: ServiceAccount, name: {{ $own }}, namespace: {{ quote .Release.Namespace }}}]
+{{- range $job, $when := $jobs }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- /* The balance follows the provisioning, whose weight is 0. */}}
+  {{- include "kbroker.hookMetadata" (list $ (print "-" $job) $when 1) | nindent 2 }}
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      {{- /* A mesh's sidecar would keep the job, and with it every upgrade, from ending. */}}
+      {{- $noSidecar := dict "annotations" (dict "sidecar.istio.io/inject" "false" "linkerd.io/inject" "disabled") }}
+      {{- merge (include "kbroker.jobMetadata" (list $ "client") | fromYaml) $noSidecar | toYaml | nindent 6 }}
+    spec:
+      {{- include "kbroker.clientPod" (dict "root" $ "name" $job "command" $job "files" $own "account" $own) | nindent 6 }}
+{{- end }}
+{{- end }}
