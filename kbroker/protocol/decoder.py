@@ -224,7 +224,10 @@ class _Decoder:
         if self.flexible:
             self.read_count("B")
             wide = "read_string_size" if kind == STRING else "read_uvarint"
-            source.add("if n > 127:", f" n, p = {wide}(c, p - 1)")
+            source.add("if n > 127:")
+            if kind == RECORDS:  # most sizes have two bytes, which are read without a call
+                source.add(" q = c[p]", " if q < 128:", "  n += (q - 1) << 7", "  p += 1", " else:")
+            source.add(f"{'  ' if kind == RECORDS else ' '}n, p = {wide}(c, p - 1)")
             null, end = "not n", "p + n - 1"
         else:
             self.read_count("h" if kind == STRING else "i")

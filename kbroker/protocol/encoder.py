@@ -217,8 +217,11 @@ class _Encoder:
         source.add(f"{pack_run}, {', '.join(named)} = {layouts}[({lengths})]")
         source.add(f"{self.writer}({pack_run}({', '.join(values)}))")
 
-    def write_count(self, wide: str, letter: str) -> None:
-        """Emit the length or count in `n` (already + 1 if compact), together with the run before it."""
+    def write_count(self, wide: str, letter: str, *, often_long: bool = False) -> None:
+        """Emit the length or count in `n` (already + 1 if compact), together with the run before it.
+
+        `often_long`: one of two bytes is packed with the run, too.
+        """
         source = self.source
         if not self.flexible:
             self.flush(("n", letter))
@@ -228,6 +231,12 @@ class _Encoder:
             source.depth += 1
             self.flush(("n", "B"))
             source.depth -= 1
+            if often_long:
+                source.add("elif n < 16384:")
+                source.depth += 1
+                self.run = list(run)
+                self.flush(("n & 127 | 128", "B"), ("n >> 7", "B"))
+                source.depth -= 1
             source.add("else:")
             source.depth += 1
             self.run = run
@@ -258,7 +267,7 @@ class _Encoder:
             source.add("if s is None:", f" n = {0 if self.flexible else -1}", "else:", f" n = {size}")
         else:
             source.add(f"n = {size}")
-        self.write_count("uvarint", "i")
+        self.write_count("uvarint", "i", often_long=True)
         empty = 1 if self.flexible else 0
         source.add(f"if n > {JOINED_BYTES_MAX} or (n > {empty} and type(s) not in PLAIN):")
         source.add(" parts.append(b''.join(o))", " o.clear()", " parts.append(s)")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from struct import Struct
+from typing import Final
 
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.protocol import compression
@@ -15,29 +16,29 @@ from kbroker.protocol.record import Record as Record
 
 # base offset i64, batch length i32, partition leader epoch i32, magic i8, CRC u32, attributes i16, last offset delta
 # i32, base timestamp i64, max timestamp i64, producer id i64, producer epoch i16, base sequence i32, record count i32
-HEADER = Struct(">qiibIhiqqqhii")
-HEADER_BYTES = HEADER.size  # 61
-LOG_OVERHEAD = 12  # base offset and length: what `batch_length` does not count
-CRC_START = 21  # the CRC covers attributes to the end; base offset and leader epoch lie before it
+HEADER: Final = Struct(">qiibIhiqqqhii")
+HEADER_BYTES: Final = HEADER.size  # 61
+LOG_OVERHEAD: Final = 12  # base offset and length: what `batch_length` does not count
+CRC_START: Final = 21  # the CRC covers attributes to the end; base offset and leader epoch lie before it
 
-CODEC_MASK = 0x07
-LOG_APPEND_TIME = 0x08
-TRANSACTIONAL = 0x10
-CONTROL = 0x20
-DELETE_HORIZON = 0x40  # the base timestamp holds the time at which tombstones may go
+CODEC_MASK: Final = 0x07
+LOG_APPEND_TIME: Final = 0x08
+TRANSACTIONAL: Final = 0x10
+CONTROL: Final = 0x20
+DELETE_HORIZON: Final = 0x40  # the base timestamp holds the time at which tombstones may go
 
-NO_TIMESTAMP = -1
-NO_PRODUCER_ID = -1
-NO_PRODUCER_EPOCH = -1
-NO_SEQUENCE = -1
+NO_TIMESTAMP: Final = -1
+NO_PRODUCER_ID: Final = -1
+NO_PRODUCER_EPOCH: Final = -1
+NO_SEQUENCE: Final = -1
 
-_LENGTH_AT = Struct(">i")  # at byte 8
-_CRC_AT = Struct(">I")  # at byte 17
-_ATTRIBUTES_AT = Struct(">h")  # at byte 21
-_MAX_TIMESTAMP_AT = Struct(">q")  # at byte 35
-_PLACE = Struct(">qii")  # at byte 0: base offset, batch length (as it is), leader epoch
-_CRC_PART = Struct(">hiqqqhii")
-_BEFORE_CRC = Struct(">qiibI")
+_LENGTH_AT: Final = Struct(">i")  # at byte 8
+_CRC_AT: Final = Struct(">I")  # at byte 17
+_ATTRIBUTES_AT: Final = Struct(">h")  # at byte 21
+_MAX_TIMESTAMP_AT: Final = Struct(">q")  # at byte 35
+_PLACE: Final = Struct(">qii")  # at byte 0: base offset, batch length (as it is), leader epoch
+_CRC_PART: Final = Struct(">hiqqqhii")
+_BEFORE_CRC: Final = Struct(">qiibI")
 
 
 class RecordBatch:
@@ -202,6 +203,10 @@ def split_batches(view: memoryview, *, cut_tail: bool = False) -> list[RecordBat
     """
     batches = []
     position, end = 0, len(view)
+    if end >= HEADER_BYTES:  # the straight path: one batch
+        only = RecordBatch(view[:])  # a view of its own, as below: the caller may release `view`
+        if only.size == end and only.magic == 2:
+            return [only]
     while position < end:
         left = end - position
         if left >= 17 and view[position + 16] != 2:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterator
 from struct import Struct
-from typing import Any, Protocol
+from typing import Final, Protocol
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
@@ -37,29 +37,30 @@ from kbroker.protocol.walking import (
 )
 
 # Above either, a check takes more than about a millisecond: long enough to hurt the other connections' latency.
-BIG_BYTES = 1024 * 1024
-BIG_RECORDS = 10_000
+BIG_BYTES: Final = 1024 * 1024
+BIG_RECORDS: Final = 10_000
 
 # Records between two pauses: about half a millisecond of walking, lengths only and field by field.
-SLICE_RECORDS = 4_000
-CAREFUL_SLICE_RECORDS = 500
+SLICE_RECORDS: Final = 4_000
+CAREFUL_SLICE_RECORDS: Final = 500
 
 # Errors listed in one answer. A batch of a million tiny records must not turn into an answer a hundred times its size.
-RECORD_ERRORS_MAX = 1_000
+RECORD_ERRORS_MAX: Final = 1_000
 
 # With kbroker.produce.validation=batch a header is believed that names a newest time of the last minute: whatever its
 # records say, retention and look-ups are wrong by no more than that. Older ones are compared with the records.
-BELIEVED_AGE_MS = 60_000
+BELIEVED_AGE_MS: Final = 60_000
 
 # Room for what is looked at in a record: its length, attributes, time, offset and the length of its key.
-_FIELDS_BYTES = 32
+_FIELDS_BYTES: Final = 32
 
-_NOT_A_CLIENTS = CONTROL | LOG_APPEND_TIME  # attributes that a client has no business to set
-_TIMESTAMP_MAX = 2**63 - 1
-_COUNT = Struct(">i")  # the number of records, last in a batch's header
-_COUNT_AT = HEADER_BYTES - _COUNT.size
+_NOT_A_CLIENTS: Final = CONTROL | LOG_APPEND_TIME  # attributes that a client has no business to set
+_TIMESTAMP_MAX: Final = 2**63 - 1
+_COUNT: Final = Struct(">i")  # the number of records, last in a batch's header
+_COUNT_AT: Final = HEADER_BYTES - _COUNT.size
+_CODEC_AT: Final = 22  # the low byte of the attributes
 
-_SIZE_UP_TO_MAGIC = 17  # Kafka does not even see a batch in fewer bytes
+_SIZE_UP_TO_MAGIC: Final = 17  # Kafka does not even see a batch in fewer bytes
 
 
 class ProduceConfig(Protocol):
@@ -127,8 +128,8 @@ def check_produced(
             config.message_timestamp_type == "CreateTime"
             and (
                 batch.max_timestamp > now_ms + config.message_timestamp_after_max_ms
-                or (oldest := now_ms - config.message_timestamp_before_max_ms) > 0
-                or batch.base_timestamp < oldest
+                or now_ms > config.message_timestamp_before_max_ms
+                or (batch.base_timestamp < 0 and _careful(batch, config, now_ms))
             )
         )
     ):
@@ -185,12 +186,16 @@ def check_records(
         pass
 
 
-def is_big(records: Any) -> bool:
-    """Return whether the check of a batch (a view, or None) takes so long that it must pause for other clients."""
-    size = 0 if records is None else len(records)
-    return size > BIG_BYTES or (
-        size >= HEADER_BYTES and _COUNT.unpack_from(records, _COUNT_AT)[0] > BIG_RECORDS
-    )
+def is_big(records: memoryview | None) -> bool:
+    """Return whether the check of a batch takes so long that it must pause for other clients."""
+    if records is None:
+        return False
+    size = len(records)
+    # without a codec, so many records need so many bytes
+    if size < HEADER_BYTES or (size < BIG_RECORDS * RECORD_BYTES_MIN and not records[_CODEC_AT] & CODEC_MASK):
+        return False
+    count: int = _COUNT.unpack_from(records, _COUNT_AT)[0]
+    return size > BIG_BYTES or count > BIG_RECORDS
 
 
 def check_slices(

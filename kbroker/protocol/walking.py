@@ -9,30 +9,34 @@ records that reach it cost more than the comparison of one byte.
 
 from __future__ import annotations
 
+from typing import Final
+
 from kbroker.protocol.records import invalid, read_varint
 
 # A record of less has no room for its fields: attributes, two deltas, key and value length, header count.
-RECORD_BYTES_MIN = 6
+RECORD_BYTES_MIN: Final = 6
 
 # Records from which on it pays to look whether they have one size, and how many are stepped over before the next look.
-RUN_MIN = 8
-SINGLES = 32
+RUN_MIN: Final = 8
+SINGLES: Final = 32
 
 # `bytes` are read several times as fast as a view of them, so records are copied, in pieces that stay in the CPU's cache.
 # Where the next record is so large that its length takes three bytes (8 KiB), that would cost more than it saves.
-PIECE_BYTES = 96 * 1024
+PIECE_BYTES: Final = 96 * 1024
 
 # What a record's length says by its first byte: up to 64 is the record's size; more is a part of it, and another byte
 # follows; 0: it is negative or too small.
-_FIRST = bytes([0 if byte & 1 or byte < 2 * RECORD_BYTES_MIN else (byte >> 1) + 1 for byte in range(256)])
-_ONE_BYTE_MAX = 64
+_FIRST: Final = bytes(
+    [0 if byte & 1 or byte < 2 * RECORD_BYTES_MIN else (byte >> 1) + 1 for byte in range(256)]
+)
+_ONE_BYTE_MAX: Final = 64
 # What the second byte adds, where it is the last; 0: it is not, or says nothing.
-_SECOND = [0, *[(byte << 6) - 63 for byte in range(1, 128)], *[0] * 128]
+_SECOND: Final = [0, *[(byte << 6) - 63 for byte in range(1, 128)], *[0] * 128]
 
 # Times of one byte: those below zero, then 0 to 63.
-_TIMES = bytes(range(1, 0x80, 2)) + bytes(range(0, 0x80, 2))
-_TIMES_BELOW_ZERO = 64
-_ASCENDING = bytes(range(0x80))
+_TIMES: Final = bytes(range(1, 0x80, 2)) + bytes(range(0, 0x80, 2))
+_TIMES_BELOW_ZERO: Final = 64
+_ASCENDING: Final = bytes(range(0x80))
 
 
 def walk_records(data: memoryview, position: int, count: int, newest: int) -> tuple[int, int]:
@@ -53,7 +57,7 @@ def walk_records(data: memoryview, position: int, count: int, newest: int) -> tu
             size += more
             at += 1
         if count == 1 and size and not data[at]:  # nearly always its time is the batch's
-            return position + size, max(newest, 0)
+            return position + size, newest if newest > 0 else 0
         if count >= RUN_MIN and _are_all_equal(data, position, count, size):
             done, newest = _newest_of_run(data, position, count, size, newest)
             position += done * size

@@ -13,7 +13,8 @@ Ids of topics and directories are plain `bytes` of 16 (building a `uuid.UUID` co
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeAlias, dataclass_transform
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeAlias, TypeVar, dataclass_transform
 
 ZERO_UUID = bytes(16)
 
@@ -284,3 +285,21 @@ def compile_constructor(cls: type[Struct]) -> Any:
     constructor = scope["__init__"]
     constructor.__qualname__ = f"{cls.__qualname__}.__init__"
     return constructor
+
+
+S = TypeVar("S", bound=Struct)
+
+
+def compile_builder(cls: type[S], *names: str) -> Callable[..., S]:
+    """Compile a function that makes a struct from the values of these fields, in this order; the others have defaults.
+
+    It takes a third of the time of the keyword constructor, for structs of which a message has one per partition.
+    """
+    lines = [f"def build({', '.join(names)}):", " self = new(cls)"]
+    for field in cls.FIELDS:
+        default = "[]" if field.default == () else repr(field.default)
+        lines.append(f" self.{field.name} = {field.name if field.name in names else default}")
+    scope: dict[str, Any] = {"new": object.__new__, "cls": cls}
+    exec("\n".join([*lines, " self.unknown_tags = None", " return self"]), scope)
+    build: Callable[..., S] = scope["build"]
+    return build

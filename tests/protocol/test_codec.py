@@ -35,7 +35,7 @@ from kbroker.protocol.messages.metadata import (
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.messages.security import SaslAuthenticateRequest
 from kbroker.protocol.messages.topics import DeleteTopicsRequest, DeleteTopicState
-from kbroker.protocol.wire import ZERO_UUID
+from kbroker.protocol.wire import ZERO_UUID, compile_builder
 from tests.support.random_messages import RandomMessages
 
 NAMES = [name for _, name in APIS.values()]
@@ -364,6 +364,23 @@ def test_small_records_are_joined_with_what_is_around_them(version, records):
     assert 1 == len(parts)
     data = decode(FetchResponse, version, memoryview(parts[0])).responses[0].partitions[0]
     assert (None if records is None else b"small" if len(records) else b"") == data.records
+
+
+@pytest.mark.parametrize(
+    ("size", "varint"), [(126, "7f"), (127, "8001"), (255, "8002"), (16_382, "ff7f"), (16_383, "808001")]
+)
+def test_the_size_of_records_is_right_where_its_varint_grows(size, varint):
+    body = body_of(one_partition(PartitionData(records=b"r" * size)), 12)
+
+    assert bytes.fromhex("ffffffff" + varint) + b"r" * size in body
+    assert b"r" * size == decode(FetchResponse, 12, memoryview(body)).responses[0].partitions[0].records
+
+
+def test_a_builder_makes_what_the_constructor_makes():
+    build = compile_builder(PartitionData, "high_watermark", "partition_index")
+
+    assert PartitionData(partition_index=3, high_watermark=9) == build(9, 3)
+    assert build(9, 3).aborted_transactions is not build(9, 3).aborted_transactions
 
 
 def test_tagged_structs_are_left_out_when_none_or_default():
