@@ -7,39 +7,77 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
+from typing import Final
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.crc import crc32c
 
 # Batches remembered per producer: a client keeps at most five in flight, so a retry is always among them.
-BATCHES_KEPT = 5
+BATCHES_KEPT: Final = 5
 
-SEQUENCES = 2**31  # a sequence number wraps from 2^31-1 to 0
-_VERSION = 1
-_HEAD = struct.Struct(">hI")
-_COUNT = struct.Struct(">i")
-_ENTRY = struct.Struct(">qhiqiqiq")
+SEQUENCES: Final = 2**31  # a sequence number wraps from 2^31-1 to 0
+_VERSION: Final = 1
+_HEAD: Final = struct.Struct(">hI")
+_COUNT: Final = struct.Struct(">i")
+_ENTRY: Final = struct.Struct(">qhiqiqiq")
 
 
-class ProducerBatch(NamedTuple):
+# Both are made for each batch. Compiled, a plain class costs a tenth of a named tuple or a dataclass.
+class ProducerBatch:
     """The sequence numbers, offsets and timestamp of one batch of an idempotent producer."""
 
-    first_sequence: int
-    last_sequence: int
-    last_offset: int
-    offset_delta: int  # last offset - base offset
-    timestamp: int
+    __slots__ = ("first_sequence", "last_offset", "last_sequence", "offset_delta", "timestamp")
+
+    def __init__(
+        self, first_sequence: int, last_sequence: int, last_offset: int, offset_delta: int, timestamp: int
+    ) -> None:
+        self.first_sequence = first_sequence
+        self.last_sequence = last_sequence
+        self.last_offset = last_offset
+        self.offset_delta = offset_delta  # last offset - base offset
+        self.timestamp = timestamp
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, ProducerBatch) and self._values() == other._values()
+
+    def __repr__(self) -> str:
+        return f"ProducerBatch{self._values()}"
+
+    def _values(self) -> tuple[int, ...]:
+        return self.first_sequence, self.last_sequence, self.last_offset, self.offset_delta, self.timestamp
 
 
-class Producer(NamedTuple):
+class Producer:
     """One producer's newest batches, oldest first. Replaced, never changed: what was before can be put back."""
 
-    epoch: int
-    sent: tuple[ProducerBatch, ...]
-    timestamp: int  # of its last batch or marker: its state expires by it
-    coordinator_epoch: int = -1
-    transaction_start: int = -1  # first offset of the transaction in progress; -1: none
+    __slots__ = ("coordinator_epoch", "epoch", "sent", "timestamp", "transaction_start")
+
+    def __init__(
+        self,
+        epoch: int,
+        sent: tuple[ProducerBatch, ...],
+        timestamp: int,
+        coordinator_epoch: int,
+        transaction_start: int,
+    ) -> None:
+        self.epoch = epoch
+        self.sent = sent
+        self.timestamp = timestamp  # of its last batch or marker: its state expires by it
+        self.coordinator_epoch = coordinator_epoch  # -1: no marker so far
+        self.transaction_start = transaction_start  # first offset of the transaction in progress; -1: none
+
+    def with_batches(self, sent: tuple[ProducerBatch, ...], timestamp: int) -> Producer:
+        """Return this producer with other batches."""
+        return Producer(self.epoch, sent, timestamp, self.coordinator_epoch, self.transaction_start)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Producer) and self._values() == other._values()
+
+    def __repr__(self) -> str:
+        return f"Producer{self._values()}"
+
+    def _values(self) -> tuple[object, ...]:
+        return self.epoch, self.sent, self.timestamp, self.coordinator_epoch, self.transaction_start
 
 
 class ProducerStates:
@@ -84,12 +122,12 @@ class ProducerStates:
                 why = f"epoch {epoch} of producer {producer_id} starts at sequence {first} instead of 0"
                 raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, why)
             return None
-        last = (first + count - 1) % SEQUENCES
-        for sent in known.sent:
-            if sent.first_sequence == first and sent.last_sequence == last:
-                return sent.last_offset - sent.offset_delta
         expected = (known.sent[-1].last_sequence + 1) % SEQUENCES if known.sent else 0
         if first != expected:
+            last = (first + count - 1) % SEQUENCES
+            for sent in known.sent:
+                if sent.first_sequence == first and sent.last_sequence == last:
+                    return sent.last_offset - sent.offset_delta
             if self.recall is not None:
                 self.read_earlier_batches()
                 return self.check(producer_id, epoch, first, count)
@@ -153,7 +191,9 @@ class ProducerStates:
                 earlier.setdefault(producer_id, []).append(sent)
         for producer_id, before in earlier.items():
             known = self.producers[producer_id]
-            self.producers[producer_id] = known._replace(sent=(*before, *known.sent)[-BATCHES_KEPT:])
+            self.producers[producer_id] = known.with_batches(
+                (*before, *known.sent)[-BATCHES_KEPT:], known.timestamp
+            )
 
     def write_begins(self) -> None:
         """Take note that a thread writes all batches so far."""
@@ -188,7 +228,7 @@ class ProducerStates:
             kept = tuple(sent for sent in known.sent if sent.last_offset < end)
             if not kept:
                 return None
-            states.producers[producer_id] = known._replace(sent=kept, timestamp=kept[-1].timestamp)
+            states.producers[producer_id] = known.with_batches(kept, kept[-1].timestamp)
         return states
 
     def expire(self, before_ms: int) -> None:

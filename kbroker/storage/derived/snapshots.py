@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kbroker.cooperative import Work
 from kbroker.observe import logs
@@ -28,15 +28,15 @@ if TYPE_CHECKING:
 
 logger = logs.get_logger("storage")
 
-SNAPSHOTS_KEPT = 2  # the newest, and one more should the newest be damaged
+SNAPSHOTS_KEPT: Final = 2  # the newest, and one more should the newest be damaged
 # How far before a snapshot retries are looked for, in steps: wider while few batches were found. Small batches lie
 # close together; five requests of a megabyte, the most that stock producers have in flight, are in the widest.
 RECALL_BYTES: tuple[int, ...] = (128 * 1024, 1024 * 1024, 8 * 1024 * 1024)
 RECALL_BATCHES = 512
 RECALL_BATCHES_EACH = 10  # of every producer there is: its last five may lie among later ones of others
 
-_CONTROL = 0x20
-_TRANSACTIONAL = 0x10
+_CONTROL: Final = 0x20
+_TRANSACTIONAL: Final = 0x10
 
 
 class Snapshots:
