@@ -69,6 +69,9 @@ class File(Protocol):
         With `wait=False` raises BlockingIOError where the page cache does not have the bytes.
         """
 
+    def from_memory(self, at: int, size: int) -> bytes | None:
+        """Return the `size` bytes at file position `at` if this handle has just written them; None: use `read_into`."""
+
     def map(self, size: int) -> memoryview | None:
         """Return a read-only memory map of at least the first `size` bytes, or None where there are no maps.
 

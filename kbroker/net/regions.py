@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from kbroker.net.buffers import Buffers
 from kbroker.net.streams import Stream
@@ -10,29 +11,36 @@ from kbroker.seams import Buffer, Threads
 from kbroker.storage.region import Region
 
 # From this size on a piece of a region is sent from a memory map, without a copy of ours.
-REGION_MAP_MIN = 32 << 10
+REGION_MAP_MIN: Final = 32 << 10
 # Threads that read for consumers. They are a pool of their own, so that slow reads hold up no checkpoint.
-READ_THREADS_MAX = 6
+READ_THREADS_MAX: Final = 6
 
 
-def next_piece(region: Region, stream: Stream, buffers: Buffers) -> Buffer | None:
-    """Return the next bytes of `region`, valid until the next call. None: they are not in the page cache."""
+def next_piece(region: Region, stream: Stream, buffers: Buffers, taken: int) -> Buffer | None:
+    """Return the next bytes of `region`, valid until the next send. None: they are not in the page cache.
+
+    `taken`: bytes of the send buffer that earlier pieces of this send may have.
+    """
     if region.stale:
         # the log was truncated since the response's header was made: these bytes may be of another history
         raise OSError("the answer's file was truncated before it was sent")
-    size = min(region.size, stream.piece_max)
-    scratch = buffers.send
+    size = region.size
+    if size >= REGION_MAP_MIN:
+        size = min(size, stream.piece_max)
+    elif (kept := region.file.from_memory(region.at, size)) is not None:
+        return kept
     try:
         if size >= REGION_MAP_MIN and not stream.copies:
             mapped = region.file.map(region.at + size)
             if mapped is not None and region.file.is_cached(region.at, size):
                 return mapped[region.at : region.at + size]
-        count = region.file.read_into(scratch[:size], region.at, wait=False)
+        scratch = buffers.send[taken : taken + size]
+        count: int = region.file.read_into(scratch, region.at, wait=False)
     except BlockingIOError:
         return None
     if not count:
         raise OSError(f"{region.file.path} ends before byte {region.at + size}")
-    return scratch[:count]
+    return scratch if count == size else scratch[:count]
 
 
 def read_threads(threads: Threads) -> Threads:

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from kbroker.net.buffers import Buffers
-from kbroker.net.regions import next_piece, read_ahead, read_threads
+from kbroker.net.regions import REGION_MAP_MIN, next_piece, read_ahead, read_threads
 from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, SHARE_BYTES, Stream, closed
 from kbroker.observe.meters import RequestMeter
 from kbroker.protocol.frames import encode_response
@@ -23,17 +23,17 @@ from kbroker.turn import Turn
 
 # Bytes of responses in memory on one connection, above which it is not read from until they are sent. A slow reader
 # holds this much and no more (file regions count nothing: they are read when they can be sent).
-UNSENT_BYTES_MAX = 4 << 20
+UNSENT_BYTES_MAX: Final = 4 << 20
 # Requests on one connection that are not answered yet. Stock producers keep 5 in flight; load generators hundreds.
-UNANSWERED_MAX = 256
+UNANSWERED_MAX: Final = 256
 # A slot's response of up to this size counts as unsent when it comes to the front of the queue, not when it is given, so
 # that a Produce response costs no more than an assignment. UNANSWERED_MAX of them are 256 KiB.
-SLOT_BYTES_UNCOUNTED_MAX = 1 << 10
+SLOT_BYTES_UNCOUNTED_MAX: Final = 1 << 10
 # Gathered for one send; the system takes 1,024 pieces.
-GATHER_BYTES_MAX = 1 << 16
-GATHER_PIECES_MAX = 64
+GATHER_BYTES_MAX: Final = 1 << 16
+GATHER_PIECES_MAX: Final = 1 << 10
 # A smaller send counts as this many bytes of a share: its system calls cost as much as copying them.
-SEND_BYTES_COUNTED_MIN = 4 << 10
+SEND_BYTES_COUNTED_MIN: Final = 4 << 10
 # A response as it leaves: a whole frame, or its parts, of which some may be file regions.
 Encoded = bytes | list[Any]
 
@@ -279,49 +279,48 @@ class ResponseQueue:
         waiting.extendleft([part for part in parts[::-1] if len(part)])
 
     def _send_gathered(self) -> int:
-        """Send what stands in front with one call. Return the number of bytes; -1: the rest must wait."""
-        pieces, must_load = self._gather()
-        if not pieces:
-            return -1
-        sent = self._stream.send(pieces)
-        self._active = True
-        return sent if self._remove_sent(pieces, sent) and not must_load else -1
+        """Send what stands in front with one call: responses that are ready, and small regions or one large one.
 
-    def _gather(self) -> tuple[list[Buffer], bool]:
-        """Return what one send takes: responses that are ready, and one region with what stands around it.
-
-        True: a region follows that a thread has to read from the disk first.
+        Return the number of bytes; -1: the rest must wait.
         """
         waiting = self.waiting
         pieces: list[Buffer] = []
-        size = 0
-        region: Region | None = None
+        # Counted apart: a large region becomes small while it is sent, and TLS must get no fewer pieces when it repeats.
+        size = taken = 0  # bytes that are no regions; bytes of small regions
+        has_large = must_load = False
         for index in range(min(len(waiting), GATHER_PIECES_MAX)):
             item = waiting[index]
-            kind = type(item)
-            if kind is Slot and type(item.encoded) is bytes:
+            if type(item) is Slot and type(item.encoded) is bytes:
                 waiting[index] = item = item.encoded
                 self.unsent_bytes += len(item)
-                kind = bytes
-            if kind is bytes or kind is memoryview:
+            if type(item) is bytes or type(item) is memoryview:
                 pieces.append(item)
                 size += len(item)
-                if size > GATHER_BYTES_MAX:
-                    break
-            elif kind is Region and region is None:
-                region = item
-                data = next_piece(region, self._stream, self._buffers)
+            elif type(item) is Region and not has_large and (item.size < REGION_MAP_MIN or not taken):
+                data = next_piece(item, self._stream, self._buffers, taken)
                 if data is None:
-                    self._load(region)
-                    # TLS may have to repeat a send with the same bytes behind its first, so there the header does not
-                    # leave alone
-                    return ([], True) if self._tls else (pieces, True)
-                pieces.append(data)
-                if len(data) < region.size:
+                    self._load(item)
+                    must_load = True
                     break
+                pieces.append(data)
+                has_large = item.size >= REGION_MAP_MIN
+                if len(data) < item.size:
+                    break
+                if not has_large:
+                    taken += item.size
             else:
                 break
-        return pieces, False
+            if size > GATHER_BYTES_MAX or taken > GATHER_BYTES_MAX:
+                break
+        # TLS may have to repeat a send with the same bytes behind its first, so there a header does not leave alone.
+        if not pieces or (must_load and self._tls):
+            return -1
+        if taken and size <= GATHER_BYTES_MAX:  # to copy many small pieces is cheaper than to pass each
+            sent = self._send_one(b"".join(pieces))
+        else:
+            sent = self._stream.send(pieces)
+        self._active = True
+        return sent if self._remove_sent(pieces, sent) and not must_load else -1
 
     def _remove_sent(self, pieces: list[Buffer], sent: int) -> bool:
         """Remove the first `sent` bytes of `pieces` from the queue. False: some are left, the socket is full."""

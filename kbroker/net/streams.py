@@ -9,9 +9,9 @@ from typing import Any, ClassVar, Final, Protocol
 from kbroker.seams import Buffer
 
 # Pieces of up to this size together are joined and sent by `send`, which is cheaper than `sendmsg`.
-JOIN_BYTES_MAX = 16 << 10
+JOIN_BYTES_MAX: Final = 16 << 10
 # A plain socket takes a region in pieces of up to this size.
-REGION_PIECE_MAX = 1 << 20
+REGION_PIECE_MAX: Final = 1 << 20
 
 # A connection that moves this many bytes at a time is loud: it is served in shares, after the others (`Turn.share`).
 LOUD_BYTES_MIN: Final = 64 << 10
@@ -19,7 +19,7 @@ LOUD_BYTES_MIN: Final = 64 << 10
 SHARE_BYTES: Final = 256 << 10
 
 # Raised by a stream that would have to wait.
-AGAIN = (BlockingIOError, InterruptedError)
+AGAIN: Final = (BlockingIOError, InterruptedError)
 
 
 def closed(_: object) -> int:

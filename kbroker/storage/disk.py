@@ -13,9 +13,10 @@ import os
 import shutil
 import threading
 from _thread import LockType
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from functools import cache
+from typing import Final
 
 from kbroker.seams import Buffer, NotOpened
 from kbroker.storage.locks import RealLock
@@ -32,6 +33,11 @@ MAPS_MAX = 2048
 
 # Parts per writev: the system's own limit (IOV_MAX, 1024 on Linux and macOS); more parts go in several calls.
 PARTS_PER_WRITE_MAX = 1024
+
+# So many files keep their last write in memory, if it is one part of up to this size: 2 MiB in all. Followers and waiting
+# consumers ask for it at once, and a read call costs more than all else that a small batch needs to be sent.
+LAST_WRITES_MAX: Final = 512
+LAST_WRITE_BYTES_MAX: Final = 4 << 10
 
 _NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
 _DIRECT: int = getattr(os, "O_DIRECT", 0)
@@ -70,6 +76,7 @@ class RealFile:
     __slots__ = (
         "_disk",
         "_fd",
+        "_last_write",
         "_map",
         "_map_used",
         "_nowait",
@@ -91,6 +98,8 @@ class RealFile:
         self._writing = False  # an append is in progress
         self._recent = False  # used since the last look for descriptors to close
         self._nowait = _NOWAIT is not None
+        # the position and the bytes of the last small write; None: the file is not in the disk's queue of those
+        self._last_write: tuple[int, bytes] | None = None
         self._map: memoryview | None = None
         self._map_used = False  # since the last look for idle maps
         self._sync_lock: LockType | None = None  # made by the first sync
@@ -114,6 +123,8 @@ class RealFile:
                 part = parts[0]
                 wanted = len(part)
                 done = os.pwrite(fd, part, at)
+                if done == wanted <= LAST_WRITE_BYTES_MAX and type(part) is bytes:
+                    self._keep(at, part)
             elif len(parts) <= PARTS_PER_WRITE_MAX:
                 wanted = sum(map(len, parts))
                 done = os.pwritev(fd, parts, at)
@@ -127,11 +138,32 @@ class RealFile:
 
     def write_at(self, parts: Sequence[Buffer], at: int) -> None:
         """Write all of `parts` at file position `at`."""
+        self._forget_last_write()
         fd = self._pin()
         try:
             self.size = max(self.size, at + _write_rest(fd, parts, at, 0))
         finally:
             self._unpin()
+
+    def _keep(self, at: int, data: bytes) -> None:
+        is_queued = self._last_write is not None
+        self._last_write = (at, data)
+        if not is_queued:
+            files = self._disk._with_last_write
+            files.append(self)
+            if len(files) > LAST_WRITES_MAX:
+                files.popleft()._last_write = None
+
+    def _forget_last_write(self) -> None:
+        if self._last_write is not None:
+            self._last_write = (0, b"")
+
+    def from_memory(self, at: int, size: int) -> bytes | None:
+        """Return these bytes if they are those of the last small write. See `seams.File`."""
+        last = self._last_write
+        if last is None or last[0] != at or len(last[1]) != size:
+            return None
+        return last[1]
 
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
         """Read into `view`; short only at the end of the file. See `seams.File`."""
@@ -190,6 +222,7 @@ class RealFile:
 
     def truncate(self, size: int) -> None:
         """Cut (or zero-fill) the file to `size` bytes."""
+        self._forget_last_write()
         fd = self._pin()
         try:
             os.ftruncate(fd, size)
@@ -223,6 +256,7 @@ class RealFile:
 
     def close(self) -> None:
         """Close the descriptor and drop the memory map; a later use opens the file again."""
+        self._forget_last_write()
         self._disk._drop_map(self)
         self._disk._release(self)
 
@@ -306,6 +340,7 @@ class RealDisk:
         self._mutex = threading.Lock()
         self._open: OrderedDict[RealFile, None] = OrderedDict()  # files that hold a descriptor, oldest first
         self._maps: OrderedDict[RealFile, None] = OrderedDict()
+        self._with_last_write: deque[RealFile] = deque()  # oldest first
 
     def open(self, path: str, *, create: bool = False) -> RealFile:
         """Return a handle for the file. It must exist unless `create`; an existing file is never truncated."""

@@ -761,6 +761,9 @@ class FakeFile:
         self.mapped = mapped
         self.maps = 0
 
+    def from_memory(self, at: int, size: int) -> bytes | None:
+        return None
+
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
         if self.cold and not wait:
             raise BlockingIOError
@@ -810,6 +813,49 @@ def test_a_region_is_sent_together_with_the_bytes_around_it(size):
 
     assert b"header" + DATA[:size] + b"endnext" == wire.sent
     assert 1 == wire.sock.sends
+
+
+def many_regions(file: FakeFile, sizes: list[int]) -> tuple[list, bytes]:
+    """Return a response with a header before each region, and its bytes."""
+    parts, whole = [], b""
+    for number, size in enumerate(sizes):
+        parts += [b"<%d>" % number, region_of(file, 13 * number, size)]
+        whole += b"<%d>" % number + DATA[13 * number : 13 * number + size]
+    return parts, whole
+
+
+def test_the_small_regions_of_many_partitions_are_sent_with_one_call():
+    answer, whole = many_regions(FakeFile(DATA), [500] * 100)
+    wire = Wire(lambda *_: answer)
+
+    wire.arrive(frame(ONE))
+
+    assert (whole, 1) == (wire.sent, wire.sock.sends)
+
+
+@pytest.mark.parametrize("mapped", [True, False])
+@pytest.mark.parametrize("send_max", [1 << 40, 1_001])
+def test_small_and_large_regions_arrive_in_order_however_little_the_socket_takes(send_max, mapped):
+    sizes = [1, 700, 40_000, 3, 32_767, 32_767, 32_767, 32_768, 9, *[10] * 1_200, *[5_000] * 30]
+    answer, whole = many_regions(FakeFile(DATA, mapped=mapped), sizes)
+    wire = Wire(lambda *_: answer, sock=FakeSocket(send_max=send_max))
+
+    wire.arrive(frame(ONE))
+
+    assert whole == wire.sent
+
+
+def test_small_regions_before_a_cold_one_are_sent_and_the_rest_follows():
+    warm, cold = FakeFile(DATA), FakeFile(DATA, cold=True)
+    answer = [b"a", region_of(warm, 0, 9), b"b", region_of(cold, 9, 9), b"c", region_of(warm, 18, 9)]
+    wire = Wire(lambda *_: answer)
+
+    wire.arrive(frame(ONE))
+    assert b"a" + DATA[:9] + b"b" == wire.sent
+    while wire.threads.step():
+        wire.run()
+
+    assert b"a" + DATA[:9] + b"b" + DATA[9:18] + b"c" + DATA[18:27] == wire.sent
 
 
 @pytest.mark.parametrize("size", [5000, 40_000])

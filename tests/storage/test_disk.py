@@ -28,6 +28,48 @@ def test_a_handle_appends_where_the_file_ends_and_never_cuts_it(tmp_path: Path) 
     assert 7 == file.size
 
 
+def test_only_the_last_small_write_is_kept_in_memory(tmp_path: Path) -> None:
+    file = RealDisk().open(str(tmp_path / "a"), create=True)
+    large = bytes(disk_module.LAST_WRITE_BYTES_MAX + 1)
+
+    for part in (b"one", b"two", large, memoryview(bytearray(b"reused"))):
+        file.append([part])
+
+    assert b"two" == file.from_memory(3, 3)
+    others = [(0, 3), (3, 2), (3, 4), (6, len(large)), (6 + len(large), 6)]
+    assert [None] * 5 == [file.from_memory(at, size) for at, size in others]
+
+
+def test_a_write_that_was_truncated_is_not_served_from_memory(tmp_path: Path) -> None:
+    file = RealDisk().open(str(tmp_path / "a"), create=True)
+    file.append([b"old"])
+
+    file.truncate(0)
+    file.append([b"n", b"ew"])
+
+    assert None is file.from_memory(0, 3)
+
+
+def test_a_write_that_was_overwritten_is_not_served_from_memory(tmp_path: Path) -> None:
+    file = RealDisk().open(str(tmp_path / "a"), create=True)
+    file.append([b"old"])
+
+    file.write_at([b"new"], 0)
+
+    assert None is file.from_memory(0, 3)
+
+
+def test_a_limited_number_of_files_keep_their_last_write(tmp_path: Path) -> None:
+    disk = RealDisk(open_files_max=8)
+    files = [disk.open(f"{tmp_path}/{n}", create=True) for n in range(disk_module.LAST_WRITES_MAX + 2)]
+
+    for file in files:
+        file.append([b"one"])
+        file.append([b"two"])
+
+    assert [None, None] + [b"two"] * (len(files) - 2) == [file.from_memory(3, 3) for file in files]
+
+
 def test_more_parts_than_the_system_takes_are_written(tmp_path: Path) -> None:
     file = RealDisk().open(str(tmp_path / "a"), create=True)
     parts = [b"%d," % number for number in range(3000)]

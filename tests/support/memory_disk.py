@@ -122,6 +122,9 @@ class MemoryFile:
             raise OSError(errno.ENOSPC, "no space left on device", self.path)
         self.size = max(self.size, at + len(raw))
 
+    def from_memory(self, at: int, size: int) -> bytes | None:
+        return None
+
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
         inode = self._open()
         self._disk.alive()

@@ -401,7 +401,10 @@ class _Answer:
         return self._pieces if self._has_regions else b"".join(self._pieces)
 
 
-def _read_if_cached(region: Region) -> memoryview | None:
+def _read_if_cached(region: Region) -> bytes | memoryview | None:
+    kept = region.file.from_memory(region.at, region.size)
+    if kept is not None:
+        return kept
     view = memoryview(bytearray(region.size))
     try:
         return view if region.file.read_into(view, region.at, wait=False) == region.size else None
