@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 from uuid import UUID
 
 from kbroker.cluster.names import INTERNAL_TOPICS
@@ -39,12 +39,12 @@ if TYPE_CHECKING:
     from kbroker.storage.derived.aborted import AbortedTxn
 
 # What an answer to Produce waits for: the leader's file, or the disks of the in-sync set.
-WRITTEN = 1
-COMMITTED = -1
+WRITTEN: Final = 1
+COMMITTED: Final = -1
 
 logger = logs.get_logger("replication")
 
-_tuple = tuple.__new__
+_NO_ERROR: Final = ErrorCode.NONE  # an enum's member takes long to look up
 
 Waiter = Callable[[ErrorCode], None]
 
@@ -56,13 +56,17 @@ class ValidationLimits(NamedTuple):
     walk: bool  # the records, not only the batch (kbroker.produce.validation=records)
 
 
-class Appended(NamedTuple):
+class Appended:
     """The offsets of appended records, their append time, and the partition's history that they belong to."""
 
-    history: int  # `Partition._history` at the append: once it has changed, the records may be lost
-    base: int  # the first offset
-    end: int  # the offset after the last
-    append_time_ms: int  # -1: their timestamps are the producer's
+    __slots__ = ("append_time_ms", "base", "end", "history")
+
+    def __init__(self, history: int, base: int, end: int, append_time_ms: int) -> None:
+        # `Partition._history` at the append: once it has changed, the records may be lost
+        self.history = history
+        self.base = base  # the first offset
+        self.end = end  # the offset after the last
+        self.append_time_ms = append_time_ms  # -1: their timestamps are the producer's
 
 
 class Watcher(Protocol):
@@ -257,16 +261,20 @@ class Partition:
 
     # -- write
 
-    def append(self, records: memoryview, acks: int, permit: Permit | None = None) -> Appended:
+    def append(
+        self, records: memoryview, acks: int, permit: Permit | None = None, now_ms: int = 0
+    ) -> Appended:
         """Check a producer's batch, stamp it in place and append it. Raises KafkaError; nothing is kept then.
 
         A batch that is already in the log (idempotent producer) is not appended again: its first place is returned,
         and the caller waits for that like for a new one (rule 19b). A transactional batch needs a `permit`.
+        `now_ms`: the time, if the caller has read it for many batches.
         """
         config = self.config
         if not self.is_leader or self.leading is not None:
             config = self._check_may_append(acks)
-        now_ms = self._wall_ms()
+        if not now_ms:
+            now_ms = self._wall_ms()
         decompressed_max, walk = self._limits
         batch = check_produced(records, config, now_ms, self.tp, decompressed_max, walk)
         if (
@@ -279,8 +287,7 @@ class Partition:
             return self._append_checked(batch, config, now_ms, permit)
         base = self.log.append(batch, self.leader_epoch)
         self.traffic.appended(batch.size, batch.count)
-        # an Appended, at half the price of calling it
-        return _tuple(Appended, (self._history, base, base + batch.last_offset_delta + 1, -1))
+        return Appended(self._history, base, base + batch.last_offset_delta + 1, -1)
 
     def is_slow(self, records: memoryview) -> bool:
         """Tell whether a batch takes too long for one step of the loop, so that it needs `append_in_slices`."""
@@ -383,9 +390,10 @@ class Partition:
             ):
                 self._unknown_producers.check(log, self.leader_epoch, batch)
         append_time_ms = -1
-        if config.compression_type != "producer":
+        has_codec = config.compression_type != "producer"
+        if has_codec:
             batch = recompressed(batch, config, self._limits.decompressed_max)
-        if not own:
+        if not own and (has_codec or batch.size > config.segment_bytes):
             check_stored_size(batch, config)
         if config.message_timestamp_type == "LogAppendTime":
             batch.stamp_append_time(now_ms)
@@ -583,12 +591,12 @@ class Partition:
         if waiters:
             written = log.written
             while waiters and waiters[0][0] <= written:
-                waiters.popleft()[2](ErrorCode.NONE)
+                waiters.popleft()[2](_NO_ERROR)
         waiters = self._committed_waiters
         if waiters:
             watermark = self.high_watermark
             while waiters and waiters[0][0] <= watermark:
-                waiters.popleft()[2](ErrorCode.NONE)
+                waiters.popleft()[2](_NO_ERROR)
         if moved and self._watchers is not None:
             self.call_watchers()
 

@@ -6,7 +6,7 @@ poll costs nothing for it. A request without a session is a session of one reque
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import Final, Protocol
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.fetch import (
@@ -15,6 +15,7 @@ from kbroker.protocol.messages.fetch import (
     FetchPartition,
     PartitionData,
 )
+from kbroker.protocol.wire import compile_builder
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random
@@ -24,7 +25,7 @@ from kbroker.storage.region import Region
 from kbroker.storage.scan import NotCached
 
 # Bytes that must be left in the response for a partition to be watched when it had nothing.
-ROOM_MIN = 1
+ROOM_MIN: Final = 1
 # A session may be replaced when it was not used for this long (min.incremental.fetch.session.eviction.ms).
 EVICTION_SECONDS = 120.0
 
@@ -37,6 +38,16 @@ NO_SESSION = 0
 NO_ABORTED: list[AbortedTransaction] = []  # shared by most answers: never add to it
 
 TopicKey = str | bytes  # the name up to v12, the topic id from v13 on
+
+_answer_of: Final = compile_builder(
+    PartitionData,
+    "partition_index",
+    "high_watermark",
+    "last_stable_offset",
+    "log_start_offset",
+    "aborted_transactions",
+    "records",
+)
 
 
 class WaitingRequest(Protocol):
@@ -108,6 +119,23 @@ class SessionPartition:
         """Tell whether the high watermark or the log start differs from the last response."""
         return data.high_watermark != self.sent_watermark or data.log_start_offset != self.sent_start
 
+    def is_caught_up(self) -> bool:
+        """Tell, in the plain case, that `read` would find no record, no error and no change.
+
+        A consumer names each partition that it has just read, and most of them have nothing new.
+        """
+        partition, session = self.partition, self.session
+        return (
+            partition is not None
+            and self.offset == self.sent_watermark == partition.high_watermark
+            and partition.is_leader
+            and (self.epoch < 0 or self.epoch == partition.leader_epoch)
+            and (self.last_fetched_epoch < 0 or self.last_fetched_epoch == partition.leader_epoch)
+            and self.sent_start == partition.log.start <= self.offset
+            and not session.rack
+            and (session.access is None or self.topic in session.access.topics)
+        )
+
     def read(
         self, partitions: Replicas, room: int, *, at_least_one: bool, wait: bool = True
     ) -> PartitionData:
@@ -143,13 +171,9 @@ class SessionPartition:
                 aborted = NO_ABORTED if region is None else _aborted_in(partition, self.offset, region)
         except KafkaError as error:
             return _error_of(self.index, error.code)
-        return PartitionData(
-            partition_index=self.index,
-            high_watermark=partition.high_watermark,
-            last_stable_offset=partition.last_stable_offset,
-            log_start_offset=log.start,
-            aborted_transactions=aborted,
-            records=b"" if region is None else region,
+        records = b"" if region is None else region
+        return _answer_of(
+            self.index, partition.high_watermark, partition.last_stable_offset, log.start, aborted, records
         )
 
     def _nearer_replica(self, partition: Partition, rack: str) -> PartitionData | None:
@@ -317,12 +341,17 @@ class FetchSession:
         ready = self.ready
         for entry in entries:
             room = max_bytes - found.size
+            if incremental and room >= ROOM_MIN and entry.is_caught_up():
+                entry.watch()
+                del ready[entry]
+                continue
             try:
                 data = entry.read(partitions, max(room, 0), at_least_one=not found.size, wait=wait)
             except NotCached as headers:
                 found.not_cached[entry] = headers.with_traceback(None)
                 continue
-            size = 0 if data.records is None else len(data.records)
+            records = data.records
+            size = records.size if type(records) is Region else 0
             if size:
                 found.size += size
                 del ready[entry]  # to the end: the next read begins with the others

@@ -11,6 +11,7 @@ Only a request whose batch was appended opens a fast path, so its client may wri
 from __future__ import annotations
 
 from struct import Struct
+from typing import Final
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.connection import Connection
@@ -32,17 +33,18 @@ from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.produce import FIRST_WITH_TOPIC_IDS, fill_refusal
 from kbroker.server.services import Services
 
-FIRST_WITH_LOG_START = 5
-PRODUCE = 0
+FIRST_WITH_LOG_START: Final = 5
+PRODUCE: Final = 0
 
-_THREE = Struct(">qqq")
-_SIZE = Struct(">i")
-_COUNT = Struct(">i")  # the number of records, last in a batch's header
-_COUNT_AT = HEADER_BYTES - _COUNT.size
+_THREE: Final = Struct(">qqq")
+_SIZE: Final = Struct(">i")
+_COUNT: Final = Struct(">i")  # the number of records, last in a batch's header
+_COUNT_AT: Final = HEADER_BYTES - _COUNT.size
 # in a frame without its size: key and version, correlation id, the rest
-_CORRELATION_AT, _CORRELATION_END = 4, 8
+_CORRELATION_AT: Final = 4
+_CORRELATION_END: Final = 8
 # Flexible versions end with the (empty) tagged fields of partition, topic and request.
-_TAGS = bytes(3)
+_TAGS: Final = bytes(3)
 
 
 class ProduceFastPath:
@@ -50,7 +52,6 @@ class ProduceFastPath:
 
     __slots__ = (
         "_acks",
-        "_after",
         "_compact",
         "_like",
         "_like_size",
@@ -76,7 +77,6 @@ class ProduceFastPath:
         self.key_and_version = key_and_version
         self.congested = False  # the last frame fitted, and was left to the handler only to wait for its log
         self._compact = version >= flexible_from(PRODUCE)
-        self._after = _TAGS if self._compact else b""
         self._like = like  # the frame from behind the correlation id up to the size of the records
         self._like_size = len(like)
         self._partition = partition
@@ -95,11 +95,12 @@ class ProduceFastPath:
         """Serve the frame, if it is one more of this fast path's; False: not so, nothing was done."""
         self.congested = False
         at = start + _CORRELATION_END + self._like_size
-        if at + HEADER_BYTES > end or buffer[start + _CORRELATION_END : at] != self._like:
+        # A view is compared item by item, which takes longer than to copy it.
+        if at + HEADER_BYTES > end or buffer[start + _CORRELATION_END : at].tobytes() != self._like:
             return False
-        after = self._after
-        stop = end - len(after)
+        stop = end
         if self._compact:
+            stop -= 3
             low, high = buffer[at], buffer[at + 1]
             if low < 0x80:
                 size = low - 1
@@ -110,7 +111,7 @@ class ProduceFastPath:
             else:
                 size = (low & 0x7F) + ((high & 0x7F) << 7) + (buffer[at + 2] << 14) - 1
                 at += 3  # up to 2 MiB; what is larger does not add up here, and goes the common way
-            if buffer[stop:end] != after:
+            if buffer[stop] or buffer[stop + 1] or buffer[stop + 2]:  # _TAGS
                 return False
         else:
             size = _SIZE.unpack_from(buffer, at)[0]
@@ -124,7 +125,7 @@ class ProduceFastPath:
             or not partition.is_leader
         ):
             return False
-        if partition.is_congested(size):
+        if partition.log.is_congested(size):
             self.congested = True
             return False
         slot = Slot()
@@ -144,7 +145,7 @@ class ProduceFastPath:
                 appended,
                 self._acks,
                 self._timeout_ms,
-                _Wait(slot, connection, target, appended, partition.log.start),
+                _Wait(slot, connection, target, appended, partition.log.start).end,
             )
         connection.responses.put(slot)
         return True
@@ -189,7 +190,7 @@ def fast_path_of(
 
 
 class _Wait:
-    """A batch's answer, while it is open; called once with NONE or the error that ended the wait."""
+    """A batch's answer, while it is open."""
 
     __slots__ = ("_appended", "_connection", "_slot", "_start", "_target")
 
@@ -202,7 +203,8 @@ class _Wait:
         self._appended = appended
         self._start = start
 
-    def __call__(self, error: ErrorCode) -> None:
+    def end(self, error: ErrorCode) -> None:
+        """Give the answer. Called once, with NONE or the error that ended the wait."""
         slot = self._slot
         queue = slot.queue
         if queue is None or not queue.open:
@@ -251,7 +253,7 @@ class _ResponseTemplate:
 
     def pack(self, correlation_id: int, appended: Appended, start: int) -> bytes:
         """The frame that says where a batch went."""
-        _, base, _, append_time_ms = appended
+        base, append_time_ms = appended.base, appended.append_time_ms
         if self._with_start:
             return self._pack(
                 self._head, correlation_id, self._before, base, append_time_ms, start, self._after

@@ -8,7 +8,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kbroker.storage import scan
 from kbroker.storage.failures import FULL
@@ -18,27 +18,27 @@ if TYPE_CHECKING:
     from kbroker.seams import Buffer, Disk, File
     from kbroker.storage.reserve import Reserve
 
-INT32_MAX = 2**31 - 1
+INT32_MAX: Final = 2**31 - 1
 # Offsets that may be missing between the base of a new segment and its first batch. The rest of the index is for records.
-GAP_IN_SEGMENT_MAX = INT32_MAX // 2
-OFFSET_MAX = 2**63 - 1
-DELETED = ".deleted"
-CLEANED = ".cleaned"
-STRAY = "-stray"
-ABORTED = ".txnindex"
-ABORTED_CHECKSUMS = "aborted-checksums"  # one file in a partition's folder, for all of these
-SNAPSHOT = ".snapshot"
+GAP_IN_SEGMENT_MAX: Final = INT32_MAX // 2
+OFFSET_MAX: Final = 2**63 - 1
+DELETED: Final = ".deleted"
+CLEANED: Final = ".cleaned"
+STRAY: Final = "-stray"
+ABORTED: Final = ".txnindex"
+ABORTED_CHECKSUMS: Final = "aborted-checksums"  # one file in a partition's folder, for all of these
+SNAPSHOT: Final = ".snapshot"
 # of a first batch without one: older than anything, so that every append looks at the clock
-NO_TIMESTAMP = -(2**62)
+NO_TIMESTAMP: Final = -(2**62)
 
 # Positions of the newest batches kept in memory, so that a consumer near the end costs no header scan; between this and
 # twice as many, 16 bytes each. Older ones are found by the index.
-RECENT_BATCHES = 32
+RECENT_BATCHES: Final = 32
 
-_REWRITE_CHUNK = 1024 * 1024
+_REWRITE_CHUNK: Final = 1024 * 1024
 
 # of a segment that is not loaded: empty for ever
-_NO_TIMES = TimeIndex()
+_NO_TIMES: Final = TimeIndex()
 _NONE: array[int] = array("q")
 
 

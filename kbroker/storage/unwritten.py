@@ -101,7 +101,7 @@ class UnwrittenBatches:
         in_time = True
         size = batch.size
         if size <= COPIED_BATCH_BYTES_MAX:
-            self._batches.append(bytes(batch.view))
+            self._batches.append(batch.view.tobytes())
         elif self.needs_thread(size):
             self._batches.append(_copy_unless_pooled(batch.view))
             self.threaded = True
@@ -116,7 +116,8 @@ class UnwrittenBatches:
         self._size += size
         if self.threaded:
             self._count_backlog()
-        self.ask_for_write(item)
+        if not self._write_asked:
+            self.ask_for_write(item)
         return in_time
 
     def ask_for_write(self, item: WritingLog) -> None:

@@ -167,7 +167,7 @@ def test_segment_deletion_is_postponed_if_its_producer_snapshot_was_replaced_mea
     broker.threads.waiting = []
     if when == "after that":
         work()
-        work = int
+        work = type(None)  # does nothing, and returns None as the real work does
     end()
     for _ in range(3):
         send(log)  # ... and each of these rolls the log

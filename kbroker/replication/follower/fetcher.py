@@ -35,6 +35,8 @@ from kbroker.storage.unwritten import COPIED_BATCH_BYTES_MAX
 # Ticks of the link between two tries of a partition whose records could not be appended.
 RETRY_TICKS: Final = 2
 
+_NO_RECORDS: Final = memoryview(b"")
+
 
 class Fetcher:
     """Fetches the open partitions that one broker leads, and opens those that it has records of."""
@@ -165,7 +167,9 @@ class Fetcher:
             elif kind == RESTART:
                 following.restart(offset)
             else:
-                following.take(frame[at - size : at], epoch, offset, watermark, start)
+                following.take(
+                    frame[at - size : at] if size else _NO_RECORDS, epoch, offset, watermark, start
+                )
                 if following.partition.log.is_congested(0):
                     self._congested.append(following.partition.log)
         if total:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from kbroker.cooperative import Pace, breathe, is_large, slices
 from kbroker.errors import ErrorCode, KafkaError
@@ -19,7 +19,7 @@ from kbroker.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from kbroker.protocol.validation import RecordsRejected
-from kbroker.protocol.wire import Message
+from kbroker.protocol.wire import Message, compile_builder
 from kbroker.replication.partition import (
     COMMITTED,
     WRITTEN,
@@ -34,14 +34,14 @@ from kbroker.server.handlers.produce_permits import ProducePermits
 from kbroker.server.large_requests import DECODED_TIMES, Awaited, Large
 from kbroker.server.services import Services
 
-FIRST_WITH_TOPIC_IDS = 13
+FIRST_WITH_TOPIC_IDS: Final = 13
 ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
 # The client id that may write to internal topics, as in Kafka: that of its brokers' and tools' own clients.
-ADMIN_CLIENT_ID = "__admin_client"
+ADMIN_CLIENT_ID: Final = "__admin_client"
 # Bytes of batches after which the loop serves others, before it checks the next batch of a request.
-STEP_BYTES = 512 << 10
+STEP_BYTES: Final = 512 << 10
 # A request waits for a congested log for its time-out, but at least this long: clients with acks=0 may send none.
-CONGESTED_MS_MIN = 1000
+CONGESTED_MS_MIN: Final = 1000
 
 Response = ProduceResponse | Slot | NoResponse
 
@@ -81,24 +81,38 @@ def handle_produce(
         if not produce.ask_for_permits():
             return _produce_slowly(call, request, produce, many=False)
     size_before = 0
+    found: list[Partition | None] = []
     for topic in topics:
         for data in topic.partition_data:
-            if size_before >= STEP_BYTES or produce.is_slow(topic, data):
+            partition, records = produce.find(topic, data), _view(data)
+            if size_before >= STEP_BYTES or _is_slow(partition, records):
                 return _produce_slowly(call, request, produce, many=False)
-            size_before += len(_view(data))
+            size_before += len(records)
+            found.append(partition)
+    number, now_ms = 0, services.clock.wall_ms()
     for topic in topics:
         answers = produce.answers_of(topic)
         for data in topic.partition_data:
-            produce.append(topic, data, answers)
+            produce.append(topic, data, found[number], answers, now_ms)
+            number += 1
     return produce.answer()
+
+
+def _is_slow(partition: Partition | None, records: memoryview) -> bool:
+    """Tell whether the loop should serve others while a batch is appended."""
+    return partition is not None and (partition.is_slow(records) or partition.is_congested(len(records)))
 
 
 def _view(data: PartitionProduceData) -> memoryview:
     """The records of a decoded request: a view of the frame; nothing where they are null."""
-    return EMPTY if data.records is None else data.records  # type: ignore[return-value]  # decoded: never a Region
+    records = data.records
+    return EMPTY if records is None else records  # type: ignore[return-value]  # decoded: never a Region
 
 
-EMPTY = memoryview(b"")
+EMPTY: Final = memoryview(b"")
+_accepted: Final = compile_builder(
+    PartitionProduceResponse, "index", "base_offset", "log_append_time_ms", "log_start_offset"
+)
 
 
 def _produce_slowly(
@@ -133,9 +147,13 @@ async def _append_all(
                     step_bytes = 0
                     await breathe()
                 step_bytes += len(_view(data))
-                await produce.until_room(topic, data)
-                for work in produce.append_in_slices(topic, data, answers):
-                    await (breathe() if work is None else produce.background.do(work))
+                partition = produce.find(topic, data)
+                if _is_slow(partition, _view(data)):
+                    await produce.until_room(topic, data)
+                    for work in produce.append_in_slices(topic, data, answers):
+                        await (breathe() if work is None else produce.background.do(work))
+                else:
+                    produce.append(topic, data, partition, answers)
                 data.records = None  # a view of the frame, which must be let go before it is given back
                 if pace.over():
                     await breathe()
@@ -166,9 +184,6 @@ async def _until_permitted(
     await answered
 
 
-Waiting = tuple[Partition, Appended, PartitionProduceResponse]
-
-
 class _Produce:
     """One request while its batches are appended."""
 
@@ -179,6 +194,7 @@ class _Produce:
         "_clock",
         "_deadline",
         "_failed",
+        "_first_batches",
         "_internal",
         "_partitions",
         "_services",
@@ -197,6 +213,7 @@ class _Produce:
         self._call = call
         self._access = call.access
         self._partitions = services.partitions
+        self._first_batches = services.partitions.first_batches
         self.background = services.background
         self._timeout_ms = request.timeout_ms
         self._clock = services.clock
@@ -206,7 +223,7 @@ class _Produce:
         self._trace = call.trace
         self._internal = call.client_id == ADMIN_CLIENT_ID  # may write to internal topics
         self._topics: list[TopicProduceResponse] = []
-        self._waiting: list[Waiting] = []
+        self._waiting: list[_Wait] = []
         self._failed: PartitionProduceResponse | None = None  # the first that was refused
         self.refused: KafkaError | None = None  # why nothing more of the request is appended
         self.permits: ProducePermits | None = None  # None: the request names no transactional id
@@ -239,53 +256,57 @@ class _Produce:
         )
         return answers
 
-    def append(
-        self, topic: TopicProduceData, data: PartitionProduceData, answers: list[PartitionProduceResponse]
-    ) -> None:
-        """Append one partition's batch, or note why not."""
-        answer = PartitionProduceResponse(index=data.index)
-        answers.append(answer)
+    def find(self, topic: TopicProduceData, data: PartitionProduceData) -> Partition | None:
+        """Return the partition that a batch goes to. None: `append` will say why there is none."""
         try:
-            partition = self._partition(topic, data, True)
+            return self._partition(topic, data)
+        except KafkaError:
+            return None
+
+    def append(
+        self,
+        topic: TopicProduceData,
+        data: PartitionProduceData,
+        partition: Partition | None,
+        answers: list[PartitionProduceResponse],
+        now_ms: int = 0,
+    ) -> None:
+        """Append one partition's batch, or note why not. `partition` is what `find` has returned in this step.
+
+        `now_ms`: the time, if the caller has read it for all batches.
+        """
+        try:
+            if partition is None or self._failed is not None:  # a refused first batch bars the next one
+                partition = self._partition(topic, data, True)
             if self._trace is not None:
                 self._trace.append_begins()
-            permit = None if self.permits is None else self.permits.of(partition, _view(data))
-            self._note_appended(partition, partition.append(_view(data), self._acks, permit), answer)
+            records = _view(data)
+            permit = None if self.permits is None else self.permits.of(partition, records)
+            appended = partition.append(records, self._acks, permit, now_ms)
+            answers.append(self._accept(data, partition, appended))
         except KafkaError as error:
-            self._refuse(topic, data, answer, error)
+            answers.append(self._refuse(topic, data, error))
 
     def append_in_slices(
         self, topic: TopicProduceData, data: PartitionProduceData, answers: list[PartitionProduceResponse]
     ) -> Generator[Recompression | None, None, None]:
         """Append one partition's batch as `append` does, with pauses; what is yielded is for a thread."""
-        if not self.is_slow(topic, data):
-            return self.append(topic, data, answers)
-        answer = PartitionProduceResponse(index=data.index)
-        answers.append(answer)
+        partition = self.find(topic, data)
+        if partition is None or not _is_slow(partition, _view(data)):
+            return self.append(topic, data, partition, answers)
         try:
-            partition = self._partition(topic, data, True)
             if self._trace is not None:
                 self._trace.append_begins()
             permit = None if self.permits is None else self.permits.of(partition, _view(data))
             appended = yield from partition.append_in_slices(_view(data), self._acks, permit)
-            self._note_appended(partition, appended, answer)
+            answers.append(self._accept(data, partition, appended))
         except KafkaError as error:
-            self._refuse(topic, data, answer, error)
-
-    def is_slow(self, topic: TopicProduceData, data: PartitionProduceData) -> bool:
-        """Tell whether the loop should serve others while this is appended."""
-        try:
-            partition = self._partition(topic, data)
-        except KafkaError:  # `append` will say so
-            return False
-        records = _view(data)
-        return partition.is_slow(records) or partition.is_congested(len(records))
+            answers.append(self._refuse(topic, data, error))
 
     async def until_room(self, topic: TopicProduceData, data: PartitionProduceData) -> None:
         """Wait while the batch's log is congested. When the request's time is over, the rest of it is refused."""
-        try:
-            partition = self._partition(topic, data)
-        except KafkaError:  # `append` will say so
+        partition = self.find(topic, data)
+        if partition is None:
             return
         while partition.is_congested(len(_view(data))):
             now = self._clock.monotonic()
@@ -306,8 +327,8 @@ class _Produce:
     ) -> Partition:
         """Return the partition to append to; KafkaError where nothing may be appended. `report`: audit a denial."""
         found = self._hosted(topic, data, report)
-        if self._partitions.first_batches.refused:
-            self._partitions.first_batches.check(topic.name or topic.topic_id, found, _view(data))
+        if self._first_batches.refused:
+            self._first_batches.check(topic.name or topic.topic_id, found, _view(data))
         return found
 
     def _hosted(self, topic: TopicProduceData, data: PartitionProduceData, report: bool) -> Partition:
@@ -330,27 +351,24 @@ class _Produce:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
         return found
 
-    def _note_appended(
-        self, partition: Partition, appended: Appended, answer: PartitionProduceResponse
-    ) -> None:
-        answer.base_offset = appended.base
-        answer.log_start_offset = partition.log.start
-        answer.log_append_time_ms = appended.append_time_ms
-        self._waiting.append((partition, appended, answer))
+    def _accept(
+        self, data: PartitionProduceData, partition: Partition, appended: Appended
+    ) -> PartitionProduceResponse:
+        answer = _accepted(data.index, appended.base, appended.append_time_ms, partition.log.start)
+        self._waiting.append(_Wait(partition, appended, answer))
         if self._trace is not None:
             self._trace.appended(partition, appended)
+        return answer
 
     def _refuse(
-        self,
-        topic: TopicProduceData,
-        data: PartitionProduceData,
-        answer: PartitionProduceResponse,
-        error: KafkaError,
-    ) -> None:
-        self._partitions.first_batches.note(topic.name or topic.topic_id, data.index, _view(data), error.code)
+        self, topic: TopicProduceData, data: PartitionProduceData, error: KafkaError
+    ) -> PartitionProduceResponse:
+        self._first_batches.note(topic.name or topic.topic_id, data.index, _view(data), error.code)
+        answer = PartitionProduceResponse(index=data.index)
         if self._failed is None:
             self._failed = answer
         fill_refusal(answer, error)
+        return answer
 
     def answer(self) -> Response:
         """Return what leaves: nothing, the response, or the response once the batches are durable."""
@@ -379,20 +397,20 @@ class _Produce:
         """Name the leaders of the partitions that are led elsewhere."""
         LeaderHints(self._services, self._call.listener).add_to_produce(response, self._call.version)
 
-    def _wait(self, whole: _Answer, appended: list[Waiting]) -> None:
+    def _wait(self, whole: _Answer, waits: list[_Wait]) -> None:
         """Fill in the response when these batches are as durable as the request wants them."""
         durability = COMMITTED if self._acks == ACKS_ALL else WRITTEN
         timeout_ms = self._timeout_ms
-        for partition, batch, answer in appended:
-            partition.when(batch, durability, timeout_ms, _Wait(whole, answer))
+        for wait in waits:
+            wait.begin(whole, durability, timeout_ms)
 
     async def answer_to_many(self) -> ProduceResponse:
         """Return the response once the batches are durable."""
         ended: Awaited[Message] = Awaited()
         response = self._response()
         whole = _Answer(self, _CallbackSlot(ended), response, len(self._waiting) + 1)
-        for appended in slices(self._waiting):
-            self._wait(whole, appended)
+        for waits in slices(self._waiting):
+            self._wait(whole, waits)
             await breathe()
         whole.one_less()
         await ended
@@ -449,16 +467,25 @@ class _CallbackSlot(Slot):
 class _Wait:
     """One partition's part of a response, while it is open; called once with NONE or the error that ended the wait."""
 
-    __slots__ = ("_answer", "_whole")
+    __slots__ = ("_answer", "_appended", "_partition", "_whole")
 
-    def __init__(self, whole: _Answer, answer: PartitionProduceResponse) -> None:
-        self._whole = whole
+    def __init__(self, partition: Partition, appended: Appended, answer: PartitionProduceResponse) -> None:
+        self._partition = partition
+        self._appended = appended
         self._answer = answer
+        self._whole: _Answer | None = None
+
+    def begin(self, whole: _Answer, durability: int, timeout_ms: int) -> None:
+        """Wait until the batch is that durable."""
+        self._whole = whole
+        self._partition.when(self._appended, durability, timeout_ms, self)
 
     def __call__(self, error: ErrorCode) -> None:
+        whole, self._whole = self._whole, None  # no cycle stays for the garbage collector
+        assert whole is not None
         if error:
             answer = self._answer
             answer.error_code = error
             answer.base_offset = answer.log_append_time_ms = answer.log_start_offset = -1
-            self._whole.failed = True
-        self._whole.one_less()
+            whole.failed = True
+        whole.one_less()

@@ -366,6 +366,35 @@ def test_a_session_tells_only_what_changed(client, topic, version):
     assert [1] == indexes(client.ask(session_request(name, session, 5), version))
 
 
+@pytest.mark.parametrize(
+    ("named", "error"),
+    [
+        ({"current_leader_epoch": 1_000}, ErrorCode.UNKNOWN_LEADER_EPOCH),
+        ({"last_fetched_epoch": 1_000}, ErrorCode.OFFSET_OUT_OF_RANGE),
+    ],
+)
+def test_the_epochs_of_a_reader_that_has_caught_up_are_checked(client, topic, named, error):
+    client.create(topic)
+    session = open_session(client, topic, 0)
+    again = session_request(topic, session, 1, 0)
+    again.topics[0].partitions = [
+        FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=100, **named)
+    ]
+
+    assert error == data_of(client.ask(again, 12)).error_code
+
+
+def test_a_reader_that_has_caught_up_is_told_a_new_log_start(client, topic):
+    client.create(topic)
+    produce(client, topic, b"a")
+    session = open_session(client, topic, 0)
+    first = DeleteRecordsPartition(partition_index=0, offset=1)
+    topics = [DeleteRecordsTopic(name=topic, partitions=[first])]
+    client.ask(DeleteRecordsRequest(topics=topics, timeout_ms=LONG_MS), 2)
+
+    assert 1 == data_of(client.ask(session_request(topic, session, 1, 0, offset=1), 12)).log_start_offset
+
+
 def test_a_session_grows_and_forgets(client, topic):
     client.create(topic, 3)
     for index in range(3):
