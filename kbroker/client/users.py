@@ -19,7 +19,8 @@ from kbroker.security.sasl.scram import BY_CODE, BY_NAME, salt_of
 
 async def describe_users(cluster: Cluster, name: str | None = None) -> dict[str, dict[str, int]]:
     """Return the iterations of each credential, by user and mechanism: of all users, or of one if it exists."""
-    request = DescribeUserScramCredentialsRequest(users=None if name is None else [UserName(name=name)])
+    # An empty list means all users too. Apache Kafka fails to answer a null list when it denies the request.
+    request = DescribeUserScramCredentialsRequest(users=[] if name is None else [UserName(name=name)])
     answer = await (await cluster.controller()).ask(request)
     raise_error(answer)
     users = {}
