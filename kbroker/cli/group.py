@@ -14,8 +14,8 @@ from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers
 from kbroker.cli.output import heading, on_terminal, printable, table
 from kbroker.client.lag import Progress, progress_of, total_lag
 from kbroker.client.open_transactions import Hold, Status, holds
-from kbroker.client.positions import Position, offsets_of, within_logs
-from kbroker.client.resets import NothingCommitted, obstacle_to_reset, shifted
+from kbroker.client.positions import Position
+from kbroker.client.resets import NothingCommitted, plan_reset
 
 if TYPE_CHECKING:
     from kbroker.client.admin import Place
@@ -192,28 +192,18 @@ async def reset_offsets(
     if (where is None) == (shift is None):
         raise click.UsageError("say where to go: either --to WHERE or --by N")
     async with session.cluster() as cluster:
-        known = await groups.committed(cluster, group)
-        wanted = await requested_partitions(cluster, topics) if topics else sorted(known)
-        if not wanted:
-            raise Failure(f"group {group} has committed nothing: name its topics with --topic")
-        asked: dict[Place, int] = {}
-        if where is not None:
-            new = await offsets_of(cluster, wanted, where)
-            if where.offset is not None:
-                asked = dict.fromkeys(wanted, where.offset)
-        else:
-            try:
-                asked = shifted(wanted, {place: known[place].offset for place in known}, shift or 0)
-            except NothingCommitted as error:
-                raise Failure(f"{error}: go there with --to") from None
-            new = await within_logs(cluster, asked)
-        obstacle = await obstacle_to_reset(cluster, group)
+        wanted = await requested_partitions(cluster, topics) if topics else None
+        try:
+            old, new, asked, obstacle = await plan_reset(cluster, group, wanted, where or shift or 0)
+        except NothingCommitted as error:
+            fix = "go there with --to" if topics else "name its topics with --topic"
+            raise Failure(f"{error}: {fix}") from None
         if execute:
             if obstacle is not None:
                 raise Failure(obstacle)
             await groups.commit(cluster, group, new)
     names = ("topic", "partition", "from", "to")
-    rows = [(*place, known[place].offset if place in known else None, new[place]) for place in sorted(new)]
+    rows = [(*place, old.get(place), new[place]) for place in sorted(new)]
     if session.json:
         moves = [dict(zip(names, row, strict=True)) for row in rows]
         for move, place in zip(moves, sorted(new), strict=True):

@@ -50,19 +50,23 @@ class Stretch(NamedTuple):
 class LogReader:
     """Reads the partitions of one topic within the bounds that they had when it was opened."""
 
-    def __init__(self, cluster: Cluster, topic: str, bounds: dict[int, Bounds]) -> None:
+    def __init__(
+        self, cluster: Cluster, topic: str, bounds: dict[int, Bounds], *, fetch_bytes: int = FETCH_BYTES
+    ) -> None:
         self.topic = topic
         self.bounds = bounds  # without the partitions that did not tell theirs
-        self._cluster = cluster
+        self._cluster, self._fetch_bytes = cluster, fetch_bytes
 
     @classmethod
-    async def open(cls, cluster: Cluster, topic: str, partitions: Iterable[int]) -> LogReader:
+    async def open(
+        cls, cluster: Cluster, topic: str, partitions: Iterable[int], *, fetch_bytes: int = FETCH_BYTES
+    ) -> LogReader:
         """Ask for the bounds of these partitions."""
         starts = await known_offsets(cluster, [(topic, each) for each in partitions], EARLIEST)
         stables = await known_offsets(cluster, starts, LATEST, isolation=READ_COMMITTED)
         ends = await known_offsets(cluster, stables, LATEST)
         bounds = {place[1]: Bounds(starts[place], stables[place], ends[place]) for place in sorted(ends)}
-        return cls(cluster, topic, bounds)
+        return cls(cluster, topic, bounds, fetch_bytes=fetch_bytes)
 
     async def forwards(self, partition: int, offsets: range) -> AsyncGenerator[Stretch, None]:
         """Yield the batches of a range, the oldest first."""
@@ -86,7 +90,7 @@ class LogReader:
             if stretch.offsets.stop < at:
                 span = max(1, min(span // 2, at - stretch.offsets.stop))
                 continue
-            if sum(batch.size for batch, _ in stretch.batches) < FETCH_BYTES // 3:
+            if sum(batch.size for batch, _ in stretch.batches) < self._fetch_bytes // 3:
                 span *= 2
             first = stretch.batches[0][0].base_offset if stretch.batches else at
             covered = range(max(low, min(first, stretch.offsets.start)), at)
@@ -119,11 +123,13 @@ class LogReader:
         )
 
     async def _ask(self, partition: int, offset: int, isolation: int) -> PartitionData:
-        asked = FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
+        asked = FetchPartition(
+            partition=partition, fetch_offset=offset, partition_max_bytes=self._fetch_bytes
+        )
         request = FetchRequest(
             max_wait_ms=0,
             min_bytes=0,
-            max_bytes=FETCH_BYTES,
+            max_bytes=self._fetch_bytes,
             isolation_level=isolation,
             topics=[FetchTopic(topic=self.topic, partitions=[asked])],
         )

@@ -20,7 +20,7 @@ from kbroker.client.errors import Cause, ClientError, LoginRefused
 from kbroker.console import display
 from kbroker.console.guard import Guard
 from kbroker.console.page import Console, Missing, Page, status_of
-from kbroker.console.pages import login, overview, producing, records, security, topics
+from kbroker.console.pages import group_changes, groups, login, overview, producing, records, security, topics
 from kbroker.console.visitors import same
 from kbroker.errors import KafkaError
 
@@ -56,6 +56,10 @@ PAGES: list[tuple[str, Handler, Use]] = [
     ("/topics/{name}/configs", topics.configs, Use.READ),
     ("/topics/{name}/configure", topics.configure, Use.CHANGE),
     ("/topics/{name}/delete", topics.delete, Use.CHANGE),
+    ("/groups", groups.list_all, Use.READ),
+    ("/groups/{name}", groups.show, Use.READ),
+    ("/groups/{name}/reset", group_changes.reset, Use.CHANGE),
+    ("/groups/{name}/delete", group_changes.delete, Use.CHANGE),
     ("/users", security.users, Use.READ),
     ("/acls", security.acls, Use.READ),
 ]

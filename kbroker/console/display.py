@@ -29,6 +29,7 @@ _JSON_TOKEN = re.compile(
 )
 _AS_ASCII = bytes(byte if 0x20 <= byte < 0x7F else ord(".") for byte in range(256))
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_FIRST_WORDS = ("a", "an", "no", "nobody", "only", "reads", "the", "there", "this", "you")
 _SPANS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
@@ -139,7 +140,9 @@ def counted(count: int, noun: str) -> str:
 
 
 def sentence(text: str) -> str:
-    """Return a client's message with a full stop."""
+    """Return a client's message with a full stop, and with a capital unless it may begin with a name."""
+    if text.partition(" ")[0] in _FIRST_WORDS:
+        text = text[0].upper() + text[1:]
     return text if text.endswith((".", "?")) else f"{text}."
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from kbroker.client.sasl import Credentials
-from kbroker.console.trends import Rate, Trend
+from kbroker.console.trends import GroupWatch, Rate
 
 # A login ends after this time, and its password leaves the console's memory.
 LOGIN_SECONDS = 12 * 3600
@@ -18,8 +18,8 @@ LOGIN_SECONDS = 12 * 3600
 LOGINS_MAX, LOGINS_OF_A_USER_MAX = 500, 10
 # Logins that may fail or be under way within a minute. Further ones are refused without asking the broker.
 ATTEMPTS_MAX, ATTEMPTS_OF_A_USER_MAX, ATTEMPT_SECONDS = 100, 5, 60
-# Beyond these numbers a visitor's oldest trend of lag, or oldest unread notice, is forgotten.
-TRENDS_MAX, NOTICES_MAX = 20, 20
+# Beyond these numbers a visitor's oldest samples of a group, or oldest unread notice, is forgotten.
+WATCHES_MAX, NOTICES_MAX = 20, 20
 
 
 class Notice(NamedTuple):
@@ -39,7 +39,7 @@ class Visitor:
     )
     since: float = field(default_factory=time.monotonic)
     rate: Rate = field(default_factory=Rate)
-    _lags: dict[str, Trend] = field(default_factory=dict)
+    _watches: dict[str, GroupWatch] = field(default_factory=dict)
     _notices: dict[str, Notice] = field(default_factory=dict)
 
     @property
@@ -47,12 +47,12 @@ class Visitor:
         """The proof that a form comes from a page of this visitor."""
         return _derived(self.cookie, "form")
 
-    def lag_of(self, group: str) -> Trend:
-        """Return the trend of a group's lag."""
-        trend = self._lags[group] = self._lags.pop(group, Trend())
-        if len(self._lags) > TRENDS_MAX:
-            del self._lags[next(iter(self._lags))]
-        return trend
+    def watch_of(self, group: str) -> GroupWatch:
+        """Return the samples of a group."""
+        watch = self._watches[group] = self._watches.pop(group, GroupWatch())
+        if len(self._watches) > WATCHES_MAX:
+            del self._watches[next(iter(self._watches))]
+        return watch
 
     def keep_notice(self, notice: Notice) -> str:
         """Keep a notice for the next page, and return its id."""

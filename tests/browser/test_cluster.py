@@ -1,11 +1,12 @@
 """Logins with different ACLs, and the overview of a cluster that loses brokers."""
 
 import pytest
+from confluent_kafka import Producer
 from playwright.sync_api import expect
 
 from kbroker.testing import Cluster, ExternalBroker
 from tests.support.acls import AUTHORIZER, JAAS, PASSWORD, allow, set_acls
-from tests.support.console import console
+from tests.support.console import LIMIT_S, commit, console
 from tests.support.peers import Certificates, free_ports, make_peer
 from tests.support.raw_client import RawClient
 
@@ -32,11 +33,17 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
     with ExternalBroker(peer.plain.servers) as broker, RawClient(("127.0.0.1", peer.port)) as admin:
         for name in ("annes", "bobs"):
             broker.create_topic(name)
+            commit(peer.plain.servers, name, name, 0)
+        producer = Producer({"bootstrap.servers": peer.plain.servers})
+        producer.produce("bobs", b"not even for bob")
+        assert 0 == producer.flush(LIMIT_S)
         set_acls(
             admin,
             allow("READ", "TOPIC", "annes"),
             allow("WRITE", "TOPIC", "annes"),
             allow("DESCRIBE", "CLUSTER"),
+            allow("DESCRIBE", "GROUP", "annes"),
+            allow("DESCRIBE", "GROUP", "bobs", user="bob"),
             allow("DESCRIBE", "TOPIC", "bobs", user="bob"),
         )
     url = f"http://localhost:{port}"
@@ -56,13 +63,18 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
         anne.get_by_role("button", name="Delete the topic").click()
         expect(anne.get_by_role("alert")).to_contain_text("kbroker acl allow")
         anne.goto("/acls?q=bob")
-        expect(anne.locator("tbody td")).to_have_text(["User:bob", "allow", "describe", "topic", "bobs", "*"])
+        expect(anne.locator("tbody td:nth-child(4)")).to_have_text(["topic", "group"])
 
-        assert [200, 200] == [page.goto("/").status for page in (anne, bob)]
+        for page, name in ((anne, "anne"), (bob, "bob")):
+            assert [200, 200] == [page.goto(path).status for path in ("/", f"/groups/{name}s")]
+        expect(bob.locator(".reason")).to_contain_text("you may not read the topic")
+        bob.goto("/groups")
+        expect(bob.locator("td.name a")).to_have_text(["bobs"])
         for path in (
             "/topics/annes",
             "/topics/annes/records/0/0",
             "/topics/annes/download",
+            "/groups/annes",
             "/acls",
             "/users",
         ):

@@ -146,6 +146,7 @@ def test_records_are_read_without_javascript_in_a_narrow_window(open_page, runni
     for path in (
         "/",
         "/topics",
+        "/groups",
         "/users",
         "/acls",
         f"/topics/{topic}/configs",

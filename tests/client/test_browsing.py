@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import Producer
 
 from kbroker.bootstrap import parse_servers
-from kbroker.client import browsing, log_reader
+from kbroker.client import browsing
 from kbroker.client.browsing import Browser, first_entry
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
@@ -64,12 +64,10 @@ async def everything(reader, *, backwards, count=7, seconds=None, **options):
 
 @BOTH_WAYS
 @pytest.mark.parametrize("fetch_bytes", [1, 400, 1 << 20])
-async def test_pages_have_every_record_once_in_the_order_of_time(
-    cluster, mixed, backwards, fetch_bytes, monkeypatch
-):
-    monkeypatch.setattr(log_reader, "FETCH_BYTES", fetch_bytes)
+async def test_pages_have_every_record_once_in_the_order_of_time(cluster, mixed, backwards, fetch_bytes):
+    reader = await LogReader.open(cluster, mixed, range(4), fetch_bytes=fetch_bytes)
 
-    entries = await everything(await LogReader.open(cluster, mixed, range(4)), backwards=backwards)
+    entries = await everything(reader, backwards=backwards)
 
     assert [b"<%d>" % number for number in range(300)] == [each.record.value for each in entries]
 
@@ -78,9 +76,8 @@ async def test_pages_have_every_record_once_in_the_order_of_time(
 async def test_a_search_that_is_always_out_of_time_finds_every_match_once(
     cluster, mixed, backwards, monkeypatch
 ):
-    monkeypatch.setattr(log_reader, "FETCH_BYTES", 200)
     monkeypatch.setattr(browsing, "TURN_SECONDS", 0)
-    reader = await LogReader.open(cluster, mixed, range(4))
+    reader = await LogReader.open(cluster, mixed, range(4), fetch_bytes=200)
 
     entries = await everything(reader, backwards=backwards, seconds=0, wanted=ByText("0>"))
 

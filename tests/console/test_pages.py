@@ -1,28 +1,21 @@
 """Pages without JavaScript: reading, changes and their commands, bad input, and brokers that are gone."""
 
-import html
 import json
 import os
-import re
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import closing, suppress
+from http.client import HTTPConnection
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
+from confluent_kafka import Producer
 
+from kbroker.console.app import PAGES
 from kbroker.testing import Broker
-from tests.support.console import KBROKER, LIMIT_S, Visitor, console
-
-
-def run_command_of(page):
-    """Run the first command that a page shows in a shell, and return its output."""
-    command = html.unescape(re.search(r'class="command">.*?<code>(.*?)</code>', page.body.decode(), re.S)[1])
-    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    return subprocess.run(
-        command, shell=True, env=environment, check=True, capture_output=True, timeout=LIMIT_S
-    ).stdout
+from tests.support.console import KBROKER, LIMIT_S, Visitor, console, run_command_of
 
 
 def children_of(pid):
@@ -120,7 +113,7 @@ def test_a_record_is_sent_again_byte_for_byte_but_not_to_a_mistyped_topic(broker
     send(b"\xff\r\n", key=b"", headers=[("h", None), ("i", b"\xfe")])
     path = f"/topics/{topic}/records/0/0/resend"
 
-    assert "there is no topic 'mistyped'" in visitor.submit(path, topic="mistyped").text
+    assert "There is no topic 'mistyped'" in visitor.submit(path, topic="mistyped").text
     assert 303 == visitor.submit(path, topic=topic).status
 
     first, second = broker.records(topic)
@@ -162,9 +155,9 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
 @pytest.mark.parametrize(
     "path, status, words",
     [
-        ("/topics/missing", 404, "there is no topic 'missing'"),
-        ("/topics/missing/produce", 404, "there is no topic 'missing'"),
-        ("/topics/missing/download", 404, "there is no topic 'missing'"),
+        ("/topics/missing", 404, "There is no topic 'missing'"),
+        ("/topics/missing/produce", 404, "There is no topic 'missing'"),
+        ("/topics/missing/download", 404, "There is no topic 'missing'"),
         ("/topics/a%20%FF", 400, "cannot be the name of a topic"),
         ("/nothing", 404, "no page at this address"),
         ("/topics?page=x", 400, "page is a whole number"),
@@ -173,7 +166,7 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
         ("/topics/{}?from=@99999999999999999999.1", 200, "No records"),
         ("/topics/{}?from=9999999999999999999", 200, "No records"),
         ("/topics/{}?after=9999999999999999999", 200, "No records"),
-        ("/topics/{}?before=1.x", 400, "the address is damaged"),
+        ("/topics/{}?before=1.x", 400, "The address is damaged"),
         ("/topics/{}?q=a+%3E+1&by=jmespath", 400, "backticks"),
         ("/topics/{}?q=xyz&by=key-hex", 400, "is not hex"),
         ("/topics/{}?q=a&by=regex", 400, "no search by 'regex'"),
@@ -198,8 +191,8 @@ def test_a_wrong_address_gives_a_page_that_names_the_cause(broker, visitor, topi
         ("/new-topic", {"topic": "typed", "replicas": "3"}, "INVALID_REPLICATION_FACTOR"),
         ("/new-topic", {"topic": "typed", "configs": "retention.ms=7d"}, "write 7d as 604800000"),
         ("/new-topic", {"topic": "typed", "configs": "compact"}, "is not NAME=VALUE"),
-        ("/topics/{}/produce", {"value": "typed", "value_as": "hex"}, "the value is not hex"),
-        ("/topics/{}/produce", {"value": "typed", "value_as": "null"}, "a tombstone has no value"),
+        ("/topics/{}/produce", {"value": "typed", "value_as": "hex"}, "The value is not hex"),
+        ("/topics/{}/produce", {"value": "typed", "value_as": "null"}, "A tombstone has no value"),
         (
             "/topics/{}/configure",
             {"config": "segment.bytes", "value": "1 GB", "confirmed": 1},
@@ -224,8 +217,35 @@ def test_pages_say_that_the_broker_is_dead_and_work_again_when_it_is_back():
         dead = visitor.get("/topics")
         broker.start()
 
-        assert (503, True) == (dead.status, "nobody listens at" in dead.text)
+        assert (503, True) == (dead.status, "Nobody listens at" in dead.text)
         assert 200 == visitor.get("/topics").status
+
+
+def test_looking_creates_no_topic_and_no_group():
+    with Broker() as broker, console(broker.bootstrap_servers) as running:
+        visitor = Visitor.with_link(running.link)
+
+        for path, _, _ in PAGES:
+            assert 500 > visitor.get(path.format(name="missing", partition=0, offset=0)).status
+
+        assert "No topics to show" in visitor.get("/topics", internal=1).text
+        assert "No groups to show" in visitor.get("/groups").text
+
+
+def test_a_download_that_is_broken_off_logs_no_error_and_harms_no_page():
+    with Broker() as broker, console(broker.bootstrap_servers) as running:
+        producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+        for _ in range(60):
+            producer.produce("large", b"x" * 500_000)
+        assert 0 == producer.flush(LIMIT_S)
+        visitor = Visitor.with_link(running.link)
+        cookie = "=".join(*visitor.cookies.items())
+        with closing(HTTPConnection(urlsplit(running.link).netloc, timeout=LIMIT_S)) as connection:
+            connection.request("GET", "/topics/large/download", headers={"Cookie": cookie})
+            with connection.getresponse() as response:
+                assert b'{"topic":"large"' == response.read(16)
+
+        assert [59] == visitor.get("/topics/large", **{"from": 59}).offsets
 
 
 def test_dev_starts_the_console_at_the_first_request_and_again_after_its_death():

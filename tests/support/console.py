@@ -14,6 +14,8 @@ from http.cookies import SimpleCookie
 from typing import NamedTuple
 from urllib.parse import urlencode, urlsplit
 
+from confluent_kafka import Consumer, TopicPartition
+
 from tests.support.peers import line_within
 
 LIMIT_S = 60
@@ -51,6 +53,27 @@ def console(servers: str, *options: str, **variables: str) -> Iterator[Running]:
         assert (0, False) == (process.returncode, "Traceback" in errors)
 
 
+def commit(servers: str, group: str, topic: str, offset: int) -> None:
+    """Give a group without members an offset in partition 0."""
+    consumer = Consumer({"bootstrap.servers": servers, "group.id": group, "enable.auto.commit": False})
+    try:
+        consumer.list_topics(topic, LIMIT_S)
+        consumer.committed([TopicPartition(topic, 0)], LIMIT_S)  # waits for a coordinator
+        consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
+    finally:
+        consumer.close()
+
+
+def run_command_of(page: Answer) -> bytes:
+    """Run the first command that a page shows in a shell, and return its output."""
+    command = html.unescape(re.search(r'class="command">.*?<code>(.*?)</code>', page.body.decode(), re.S)[1])
+    environment = os.environ | {"PATH": f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}"}
+    done = subprocess.run(
+        command, shell=True, env=environment, check=True, capture_output=True, timeout=LIMIT_S
+    )
+    return done.stdout
+
+
 class Answer(NamedTuple):
     status: int
     headers: http.client.HTTPMessage
@@ -59,7 +82,9 @@ class Answer(NamedTuple):
     @property
     def text(self) -> str:
         """The words of a page."""
-        return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", self.body.decode())).split())
+        return " ".join(
+            html.unescape(re.sub(r"<[^>]*>", " ", self.body.decode().replace("<wbr>", ""))).split()
+        )
 
     @property
     def offsets(self) -> list[int]:

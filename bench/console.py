@@ -1,0 +1,92 @@
+"""The console's start, memory and pages, on one broker: python -m bench.console. Needs Linux."""
+
+from __future__ import annotations
+
+import os
+import re
+import statistics
+import time
+from pathlib import Path
+
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from kbroker.testing import Broker
+from tests.support.console import Running, Visitor, commit, console
+
+RECORDS, TOPICS, GROUPS = 300_000, 5_000, 100
+ROUNDS = 5
+
+
+def memory(running: Running) -> str:
+    status = Path(f"/proc/{running.pid}/status").read_text()
+    now, peak = (int(re.search(rf"{name}:\s*(\d+)", status)[1]) * 1024 / 1e6 for name in ("VmRSS", "VmHWM"))
+    return f"{now:.0f} MB, at most {peak:.0f} MB"
+
+
+def time_page(visitor: Visitor, label: str, path: str) -> None:
+    seconds = []
+    for _ in range(ROUNDS):
+        began = time.monotonic()
+        assert 200 == visitor.get(path).status
+        seconds.append(time.monotonic() - began)
+    print(f"{label}: {1000 * statistics.median(seconds):.0f} ms")
+
+
+def time_search(visitor: Visitor, running: Running, by: str, text: str) -> None:
+    began = time.monotonic()
+    page = visitor.get("/topics/large", by=by, q=text)
+    while more := page.link("Search on"):
+        page = visitor.get(more)
+    print(f"search by {by}: {RECORDS / (time.monotonic() - began):,.0f} records/s; {memory(running)}")
+
+
+def fill(broker: Broker) -> None:
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "message.max.bytes": 11_000_000})
+    for name, partitions in {"large": 6, "wide": 500, "huge": 1}.items():
+        broker.create_topic(name, partitions)
+    for number in range(RECORDS):
+        producer.produce("large", b'{"n": %d, "pad": "%s"}' % (number, b"x" * 1000), b"%d" % number)
+        if number % 20 == 0:
+            producer.produce("wide", b"x", b"%d" % number)
+        if number % 20_000 == 0:
+            producer.flush()
+    for _ in range(6):
+        producer.produce("huge", os.urandom(10_000_000))
+    producer.flush()
+    for number in range(GROUPS):
+        commit(broker.bootstrap_servers, f"group-{number}", "large", 100 * number)
+
+
+def add_topics(broker: Broker) -> None:
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap_servers})
+    for created in admin.create_topics(
+        [NewTopic(f"topic-{number}", 1, 1) for number in range(TOPICS)]
+    ).values():
+        created.result()
+
+
+def main() -> None:
+    with Broker({"message.max.bytes": 11_000_000}) as broker:
+        began = time.monotonic()
+        with console(broker.bootstrap_servers) as running:
+            visitor = Visitor.with_link(running.link)
+            visitor.get("/")
+            print(f"start to the first page: {time.monotonic() - began:.2f} s; {memory(running)}")
+            fill(broker)
+            time_page(visitor, "overview", "/")
+            time_page(visitor, "newest records of 6 partitions", "/topics/large")
+            time_page(visitor, "newest records of 500 partitions", "/topics/wide")
+            time_page(visitor, "a group", "/groups/group-1")
+            time_page(visitor, f"{GROUPS} groups", "/groups")
+            time_search(visitor, running, "text", '"n": 7,')
+            time_search(visitor, running, "jmespath", "value.n == `7`")
+            time_page(visitor, "records of 10 MB", "/topics/huge")
+            add_topics(broker)
+            time_page(visitor, f"list of {TOPICS:,} topics", "/topics?page=20")
+            time_page(visitor, f"overview of {TOPICS:,} topics", "/")
+            print(f"at the end: {memory(running)}")
+
+
+if __name__ == "__main__":
+    main()

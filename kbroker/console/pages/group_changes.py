@@ -1,0 +1,109 @@
+"""Resetting a group's offsets after a preview, and deleting a group."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+from starlette.responses import Response
+
+from kbroker.client import groups
+from kbroker.client.admin import Place
+from kbroker.client.errors import ClientError
+from kbroker.client.resets import NothingCommitted, Reset, obstacle_to_reset, plan_reset
+from kbroker.console.display import address, counted
+from kbroker.console.page import INT32_MAX, INT64_MAX, Page
+from kbroker.console.pages.groups import group_of
+from kbroker.console.pages.selection import position_of
+
+# The previewed offsets, which the form sends back: "end" or "15m" would mean others by then.
+_Previewed = list[
+    tuple[
+        Annotated[str, msgspec.Meta(max_length=249)],
+        Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)],
+        Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)],
+    ]
+]
+
+
+async def reset(page: Page) -> Response:
+    """Show the form and the preview of a reset, and carry out the previewed one."""
+    await group_of(page)  # a commit would create a mistyped group
+    plan = None
+    with page.attempt():
+        if page.is_confirmed:
+            return await _execute(page)
+        if page.text("to") or page.text("by"):
+            plan = await _plan(page)
+    return page.render(
+        "reset.html",
+        plan=plan,
+        previewed=plan and msgspec.json.encode([(*place, at) for place, at in plan.new.items()]).decode(),
+        command=plan and _command(page),
+        topics=sorted({topic for topic, _ in await groups.committed(page.cluster, page.name)}),
+    )
+
+
+async def _plan(page: Page) -> Reset:
+    where, shift = position_of(page, "to"), page.integer("by", -INT64_MAX, INT64_MAX)
+    if where is not None and shift is not None:
+        raise ClientError("fill in either a position or a number of offsets, not both")
+    try:
+        return await plan_reset(page.cluster, page.name, await _chosen(page), where or shift or 0)
+    except NothingCommitted as error:
+        raise ClientError(f"{error}: name a topic and a position") from None
+
+
+async def _chosen(page: Page) -> list[Place] | None:
+    topic = page.text("topic")
+    if not topic:
+        if page.text("partition"):
+            raise ClientError("a partition needs its topic: name that too")
+        return None
+    count = len((await page.cluster.topic(topic)).partitions)
+    one = page.integer("partition", 0, count - 1)
+    return [(topic, each) for each in (range(count) if one is None else [one])]
+
+
+async def _execute(page: Page) -> Response:
+    try:
+        previewed = msgspec.json.decode(page.fields.get("previewed", ""), type=_Previewed)
+    except msgspec.DecodeError:
+        raise ClientError("the form has no preview: press Preview first") from None
+    if obstacle := await obstacle_to_reset(page.cluster, page.name):
+        raise ClientError(obstacle)
+    command = _command(page)
+    await groups.commit(page.cluster, page.name, {(topic, index): at for topic, index, at in previewed})
+    sentence = f"Reset {page.name} in {counted(len(previewed), 'partition')}."
+    return page.done(address("groups", page.name), sentence, command)
+
+
+def _command(page: Page) -> str:
+    topic = ":".join(filter(None, (page.text("topic"), page.text("partition"))))
+    options = ["--topic", topic] if topic else []
+    options += ["--to", _position_text(page)] if page.text("to") else ["--by", page.text("by")]
+    return page.commands.of("group reset-offsets", page.name, *options, "--execute")
+
+
+def _position_text(page: Page) -> str:
+    """Return the position for a command. A time is given in seconds, which depend on no zone and no clock."""
+    where = position_of(page, "to")
+    if where is None or where.time_ms is None or where.time_ms < 0:
+        return page.text("to")
+    return f"@{where.time_ms // 1000}.{where.time_ms % 1000:03}"
+
+
+async def delete(page: Page) -> Response:
+    """Ask, and then delete a group."""
+    await group_of(page)
+    command = page.commands.of("group delete", page.name)
+    if page.is_confirmed:
+        await groups.delete_group(page.cluster, page.name)
+        return page.done(address("groups"), f"Deleted {page.name}.", command)
+    return page.confirm(
+        question=f"Delete the group {page.name}?",
+        consequence="Its offsets are deleted for good. A consumer that comes back begins as a new one does.",
+        button="Delete the group",
+        command=command,
+        back=address("groups", page.name),
+    )

@@ -1,0 +1,53 @@
+"""Groups of each kind: members, the reason for their lag, a reset, and deleting one."""
+
+from contextlib import closing
+
+import pytest
+from confluent_kafka import Consumer, Producer
+from playwright.sync_api import expect
+
+from tests.support.console import LIMIT_S, commit
+from tests.support.prometheus import eventually
+
+MARKUP = '<img src=x id="injected">/"&amp;'
+
+
+@pytest.mark.parametrize("kind", ["classic", "consumer"])
+def test_a_stuck_group_shows_its_record_member_and_transaction_and_skips_the_record(
+    page, peer, topic, send, kind
+):
+    servers, group = peer.plain.servers, f"{kind} {MARKUP}"
+    send(b"read")
+    producer = Producer({"bootstrap.servers": servers, "transactional.id": group})
+    producer.init_transactions(LIMIT_S)
+    producer.begin_transaction()
+    producer.produce(topic, b"in the way")
+    producer.flush(LIMIT_S)
+    commit(servers, group, topic, 1)
+    options = {"group.id": group, "client.id": MARKUP, "group.protocol": kind, "enable.auto.commit": False}
+    with closing(Consumer({"bootstrap.servers": servers, **options})) as consumer:
+        consumer.subscribe([topic])
+        eventually(lambda: consumer.poll(0.1) or consumer.assignment(), "the member has its partition")
+        page.goto("/groups")
+        page.get_by_role("link", name=group).click()
+
+        expect(page.get_by_text(f"{kind} group")).to_be_visible()
+        for words in (f"wait at offset 1 for the transaction of {group}", f"{MARKUP} at", "in the way"):
+            expect(page.locator(".reason")).to_contain_text(words)
+        expect(page.get_by_role("region", name="Members")).to_contain_text(f"{topic} 0")
+        if kind == "classic":
+            expect(page.get_by_role("img", name="Lag")).to_be_visible()
+            expect(page.locator(".reason")).to_contain_text("at offset 1 for at least")
+        assert 0 == page.locator("#injected").count()
+        page.get_by_role("link", name="Skip it").click()
+        expect(page.get_by_role("alert")).to_contain_text("stop what reads with it first")
+
+    page.reload()
+    expect(page.get_by_role("region", name="Preview")).to_contain_text("skips 1 offset")
+    page.get_by_role("button", name="Reset to these offsets").click()
+    expect(page.locator(".figures")).to_contain_text("caught up")
+
+    page.get_by_role("link", name="Delete").click()
+    page.get_by_role("button", name="Delete the group").click()
+    expect(page.locator(".note.ok")).to_contain_text(f"Deleted {group}.")
+    expect(page.get_by_role("link", name=group)).to_have_count(0)

@@ -1,0 +1,131 @@
+"""The pages of groups without JavaScript: lag, the reasons for it, resets and their commands."""
+
+import html
+import re
+import subprocess
+
+import pytest
+from confluent_kafka import Producer
+from markupsafe import escape
+
+from kbroker.testing import Broker
+from tests.support.console import KBROKER, LIMIT_S, Visitor, commit, console, run_command_of
+from tests.support.prometheus import eventually
+from tests.support.transactions import leave_hanging
+
+
+@pytest.fixture
+def stand_at(broker, topic):
+    """Put the group that is named as the topic at an offset."""
+    return lambda offset: commit(broker.bootstrap_servers, topic, topic, offset)
+
+
+def previewed_in(page):
+    return html.unescape(re.search(r'name="previewed" value="([^"]*)"', page.body.decode())[1])
+
+
+def test_a_group_has_caught_up_when_only_markers_and_aborted_records_are_left(
+    broker, visitor, topic, stand_at
+):
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": topic})
+    producer.init_transactions(LIMIT_S)
+    for end in (producer.commit_transaction, producer.abort_transaction, None):
+        producer.begin_transaction()
+        if end:
+            producer.produce(topic, b"x")
+            producer.flush(LIMIT_S)
+            end(LIMIT_S)
+    eventually(
+        lambda: len(visitor.get(f"/topics/{topic}", stored=1).offsets) == 4, "the last marker is written"
+    )
+    stand_at(1)
+
+    assert f"{topic} Empty 0 caught up" in visitor.get("/groups", q=topic).text
+    assert "Why it is behind" not in visitor.get(f"/groups/{topic}").text
+
+
+def test_a_group_is_told_of_offsets_that_were_deleted_before_it_read_them(
+    broker, visitor, topic, send, stand_at
+):
+    send(b"a", b"b", b"c", b"next")
+    stand_at(1)
+    command = [*KBROKER, "topic", "delete-records", topic, "--before", "3", "-b", broker.bootstrap_servers]
+    subprocess.run(command, check=True, capture_output=True, stdin=subprocess.DEVNULL, timeout=LIMIT_S)
+
+    text = visitor.get(f"/groups/{topic}").text
+
+    assert "lost 2 offsets that the group had not read" in text
+    assert "Value next" in text
+    assert "the group has no members" in text
+
+
+def test_the_command_on_the_page_of_a_stuck_group_aborts_its_hanging_transaction():
+    with Broker() as broker:
+        broker.create_topic("orders")
+        leave_hanging(broker, "orders", producer_id=777)
+        commit(broker.bootstrap_servers, "stuck", "orders", 1)
+        with console(broker.bootstrap_servers) as running:
+            visitor = Visitor.with_link(running.link)
+            page = visitor.get("/groups/stuck")
+            assert "wait at offset 1 for the transaction of producer 777" in page.text
+
+            run_command_of(page)
+
+            assert "Value behind" in visitor.get("/groups/stuck").text
+
+
+def test_a_reset_commits_the_previewed_offsets_although_more_records_came(visitor, topic, send, stand_at):
+    send(b"a", b"b", b"c")
+    stand_at(1)
+    preview = visitor.get(f"/groups/{topic}/reset", to="end")
+    assert f"{topic}-0 1 3 skips 2 offsets" in preview.text
+    send(b"later")
+
+    done = visitor.submit(f"/groups/{topic}/reset", to="end", previewed=previewed_in(preview), confirmed=1)
+
+    assert f"{topic}-0 3 4 1" in visitor.follow(done).text
+
+
+@pytest.mark.parametrize("fields", [{"to": "2020-01-01 00:00:01"}, {"by": "-2"}, {"to": "-2"}])
+def test_the_command_of_a_preview_does_what_it_shows(visitor, topic, send, stand_at, fields, monkeypatch):
+    monkeypatch.setenv("TZ", "XYZ+5")
+    for second in range(3):
+        send(b"x", timestamp=1_577_836_800_000 + 1000 * second)
+    stand_at(3)
+    preview = visitor.get(f"/groups/{topic}/reset", topic=topic, partition=0, **fields)
+
+    run_command_of(preview)
+
+    assert f"{topic}-0 3 1 reads 2 offsets again" in preview.text
+    assert f"{topic}-0 1 3 2" in visitor.get(f"/groups/{topic}").text
+
+
+@pytest.mark.parametrize(
+    "fields, words",
+    [
+        ({"to": "end", "by": "1"}, "not both"),
+        ({"to": "soon"}, "'soon' is none of"),
+        ({"by": "1.5"}, "by is a whole number"),
+        ({"to": "end", "partition": "0"}, "needs its topic"),
+        ({"to": "end", "topic": "missing"}, "There is no topic 'missing'"),
+        ({"to": "99"}, "99 is outside the log"),
+    ],
+)
+def test_a_wrong_reset_names_the_cause(visitor, topic, stand_at, fields, words):
+    stand_at(0)
+
+    assert words in visitor.get(f"/groups/{topic}/reset", **fields).text
+
+
+@pytest.mark.parametrize("name", ["a/reset", "..", "-", "-x", "50% ü?#", "it's $(x)"])
+def test_a_group_with_an_odd_name_has_its_pages_and_its_command(broker, visitor, topic, name):
+    commit(broker.bootstrap_servers, name, topic, 0)
+    link = re.search(
+        rf'href="([^"]*)"><bdi>{re.escape(str(escape(name)))}<', visitor.get("/groups").body.decode()
+    )
+    page = visitor.get(html.unescape(link[1]))
+    assert f"Groups / {name} Empty" in page.text
+
+    run_command_of(visitor.get(page.link("Delete")))
+
+    assert 404 == visitor.get(page.link("Reset offsets")).status
