@@ -225,6 +225,16 @@ metrics:
     enabled: false
     labels: {grafana_dashboard: "1"}
 
+# The web console of docs/console.md, as the service FULLNAME-console on port 9088.
+console:
+  enabled: false
+  url: ""  # https://HOST of your ingress; default: http://localhost:9088, for `kubectl port-forward`
+  readOnly: false
+  tokenSecret: ""  # a secret with the key `token`; default: a random token, in the pod's log
+  resources:
+    requests: {cpu: 20m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
 # Additions to the broker's container and pod.
 extraEnvVars: []
 extraVolumes: []

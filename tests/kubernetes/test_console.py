@@ -1,0 +1,64 @@
+"""The console's objects, as `helm template` renders them."""
+
+import pytest
+
+from kbroker.cli.console import console
+from kbroker.console.site import Site, new_token
+from tests.kubernetes.chart import pod_specs, render
+from tests.kubernetes.cluster import CommandFailed
+
+ENABLED = "console.enabled=true"
+
+
+def options_in(objects):
+    """Return the pod's options as `kbroker console` reads them. A `Site` refuses unsafe ones."""
+    [container] = pod_specs(objects)["Deployment/kbroker-console"]["containers"]
+    assert ["kbroker", "console"] == container["command"][:2]
+    options = console.make_context("console", container["command"][2:]).params
+    assert Site(new_token(), options["host"], options["url"], options["behind_proxy"]).is_shared
+    return options
+
+
+def test_one_value_adds_a_console_that_the_brokers_admit_and_that_changes_nothing_else():
+    closed = "networkPolicy.allowExternal=false"
+    objects, without = render(ENABLED, closed), render(closed)
+    labels = objects["Deployment/kbroker-console"]["spec"]["template"]["metadata"]["labels"].items()
+    admitted = objects["NetworkPolicy/kbroker"]["spec"]["ingress"][0]["from"]
+
+    assert {"Deployment/kbroker-console", "Service/kbroker-console"} == objects.keys() ^ without.keys()
+    assert "kbroker.shop.svc.cluster.local:9092" == options_in(objects)["bootstrap"]
+    assert any(peer["podSelector"]["matchLabels"].items() <= labels for peer in admitted)
+    assert ["Service/kbroker-console"] == [
+        name
+        for name, each in objects.items()
+        if "Service/" in name and each["spec"]["selector"].items() <= labels
+    ]
+
+
+def test_a_console_for_tls_gets_the_certificate_of_the_authority_and_no_key_or_password():
+    values = "console.url=https://kafka.example.com,console.readOnly=true,console.tokenSecret=ours"
+    objects = render(ENABLED, values, "listeners.client.protocol=SASL_SSL")
+    pod, options = pod_specs(objects)["Deployment/kbroker-console"], options_in(objects)
+
+    assert [{"secretName": "kbroker-ca", "items": [{"key": "tls.crt", "path": "ca.crt"}]}] == [
+        volume["secret"] for volume in pod["volumes"]
+    ]
+    assert f"{pod['containers'][0]['volumeMounts'][0]['mountPath']}/ca.crt" == str(options["ca"])
+    assert ("https://kafka.example.com", True) == (options["url"], options["read_only"])
+    assert {"name": "ours", "key": "token"} == pod["containers"][0]["env"][0]["valueFrom"]["secretKeyRef"]
+
+
+@pytest.mark.parametrize(
+    "values, message",
+    [
+        (
+            "listeners.client.protocol=SSL,listeners.client.sslClientAuth=required",
+            "has no client certificate",
+        ),
+        ("console.url=http://kafka.example.com", "url"),
+        ("console.url=https://example.com/kafka", "url"),
+    ],
+)
+def test_a_console_that_could_not_start_is_refused(values, message):
+    with pytest.raises(CommandFailed, match=message):
+        render(ENABLED, values)
