@@ -6,6 +6,8 @@ from functools import partial
 
 import pytest
 
+from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from kbroker.protocol.messages.groups import ListGroupsRequest
 from tests.compat.driver import Client, Record
 from tests.compat.group import Member, offsets, places, settled, until, write
@@ -25,7 +27,14 @@ def at(consumer_peer: Peer, helper: Client, topic: str) -> Endpoint:
     """The broker, with five records in each partition of the test's topic."""
     helper.create(consumer_peer.plain, topic, partitions=PARTITIONS)
     write(helper, consumer_peer.plain, topic, PARTITIONS, 5)
+    # librdkafka's admin client crashes when an OffsetFetch gets NOT_COORDINATOR, as it may from a new broker.
+    eventually(partial(error_of_coordinator, consumer_peer.plain, topic), ErrorCode.GROUP_ID_NOT_FOUND)
     return consumer_peer.plain
+
+
+def error_of_coordinator(at: Endpoint, group: str) -> int:
+    with RawClient(address_of(coordinator_of(at, group).servers)) as raw:
+        return int(raw.ask(ConsumerGroupDescribeRequest(group_ids=[group]), 1).groups[0].error_code)
 
 
 def type_of(at: Endpoint, group: str) -> str | None:
