@@ -2,9 +2,7 @@
 {{- $console := .Values.console | default dict }}
 {{- if $console.enabled }}
 {{- $name := include "kbroker.fullname" . }}
-{{- $plan := include "kbroker.plan" . | fromYaml }}
-{{- $listener := $plan.listeners.client }}
-{{- $authority := $listener.authority | default $plan.authority }}
+{{- $listener := (include "kbroker.plan" . | fromYaml).listeners.client }}
 {{- if and $listener.tls (eq $listener.sslClientAuth "required") }}
 {{- fail "console.enabled: the console has no client certificate, and listeners.client.sslClientAuth is required. Use SASL_SSL without client certificates, or run `kbroker console` with your own certificate" }}
 {{- end -}}
@@ -59,8 +57,8 @@ spec:
       volumes:
         - name: authority
           secret:
-            secretName: {{ quote $authority.secret }}
-            items: [{key: {{ $authority.key }}, path: ca.crt}]
+            secretName: {{ quote $listener.authority.secret }}
+            items: [{key: {{ $listener.authority.key }}, path: ca.crt}]
           {{- end }}
 ---
 apiVersion: v1
