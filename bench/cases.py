@@ -20,6 +20,7 @@ from bench import (
     neighbours,
     replicated,
     scrape,
+    shares,
     transactions,
 )
 from bench.brokers import Peer
@@ -54,6 +55,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "group-memory": groups.memory,
     "consumer-groups": consumer_groups.consumer_groups,
     "transactions": transactions.transactions,
+    "shares": shares.shares,
     "keyed": keyed.keyed,
     "compaction": compaction.compaction,
     "logins": logins.logins,

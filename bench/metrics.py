@@ -61,6 +61,18 @@ def _transactions(*, fsync: bool) -> Iterator[Metric]:
             yield _less(f"{prefix}{key}_{rank}", f"the same: {words}", unit, digits=digits, against=against)
 
 
+def _shares(*, fsync: bool) -> Iterator[Metric]:
+    """Yield the rows of share consumers. With fsync they are compared with Kafka's, which has none."""
+    prefix, title = ("fsync_", "share consumers with fsync") if fsync else ("", "share consumers")
+    for key, consumers in (("share1", "1 consumer"), ("share8", "8 consumers")):
+        words = f"{title}, 100 B records of one partition, {consumers}"
+        yield _more(
+            f"{prefix}{key}", words, "records/s", 1.0 if fsync else 1.5, against=key if fsync else None
+        )
+        against = f"{key}_cpu" if fsync else None
+        yield _less(f"{prefix}{key}_cpu", "the same: server CPU", "us/record", digits=2, against=against)
+
+
 def _neighbours(*, fsync: bool) -> Iterator[Metric]:
     """Yield the rows of a quiet client beside a loud one. Kafka has no fsync in any of them."""
     prefix, client = ("fsync_", "quiet client with fsync") if fsync else ("", "quiet client")
@@ -231,6 +243,8 @@ METRICS = (
     _less("compaction_100_p99_without", "the same without compaction", "ms", digits=2),
     *_transactions(fsync=False),
     *_transactions(fsync=True),
+    *_shares(fsync=False),
+    *_shares(fsync=True),
     *(metric for setup in SETUPS for row in ROWS for metric in _keyed(setup, row)),
     *_neighbours(fsync=False),
     *_neighbours(fsync=True),

@@ -15,7 +15,7 @@ ROOT = Path(__file__).resolve().parent.parent
 SOURCE = ROOT / "kbroker"
 
 # Folders whose state must have one owner each.
-OWNED = ("storage", "server", "groups", "net", "replication", "coordination", "transactions")
+OWNED = ("storage", "server", "groups", "net", "replication", "coordination", "transactions", "share")
 
 MESSAGES = "kbroker.protocol.messages"
 # Variables that hold a message outside the handlers.

@@ -23,6 +23,7 @@ class GroupMetrics:
 
     def __init__(self, services: Services) -> None:
         self._coordinator = services.groups
+        self._shares = services.shares
         self._partitions = services.partitions
         self._topics = services.cluster.state.topics
         self._node_id = services.node_id
@@ -43,6 +44,8 @@ class GroupMetrics:
         if self._coordinator.shards.loading:
             return
         for _ in self._read_groups():
+            yield b""
+        for _ in self._read_share_states():
             yield b""
         yield render_labelled(m.GROUPS, self._by_state)
         yield from self._groups.render()
@@ -70,6 +73,20 @@ class GroupMetrics:
                 self._offsets.add(labels, offset)
                 if (end := self._high_watermark(topic, index)) is not None:
                     self._lags.add(labels, max(0, end - offset))
+            if self._pace.over(OFFSET_WEIGHT):
+                yield
+
+    def _read_share_states(self) -> Work[None]:
+        """Add the start offsets of share groups. Their share coordinators have them, not the group's."""
+        for key, state in self._shares.stored():
+            topic = self._coordinator.env.topics.name_of(key.topic_id)
+            if self._offsets.truncated:
+                return
+            if topic is not None and state.start >= 0:
+                labels = (label_value(key.group_id), label_value(topic), key.partition)
+                self._offsets.add(labels, state.start)
+                if (end := self._high_watermark(topic, key.partition)) is not None:
+                    self._lags.add(labels, state.lag(end))
             if self._pace.over(OFFSET_WEIGHT):
                 yield
 

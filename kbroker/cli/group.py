@@ -93,7 +93,7 @@ async def describe(session: Session, group: str) -> None:
         return
     count = len(described.members)
     heading(f"{group}  {state}, {count} member{_plural_s(count)}, lag {lag_in_words(rows)}")
-    rows += _without_partitions(described, rows)
+    rows += _without_partitions(described)
     columns = ["topic", ">partition", ">committed", ">end", ">lag", "member", "client", "host"]
     if on_terminal():
         table(columns, rows)
@@ -153,13 +153,12 @@ def _plural_s(count: int) -> str:
     return "s" * (count != 1)
 
 
-def _without_partitions(described: Description, rows: list[Progress]) -> list[Progress]:
+def _without_partitions(described: Description) -> list[Progress]:
     """Members that have none: as many as there may be, while a group rebalances all of them."""
-    seen = {row.member for row in rows}
     return [
         NOTHING._replace(member=member.member_id, client=member.client_id, host=member.client_host)
         for member in described.members
-        if member.member_id not in seen
+        if not member.assigned
     ]
 
 

@@ -12,10 +12,13 @@ from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.protocol.messages import consumer_protocol
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from kbroker.protocol.messages.groups import DescribeGroupsRequest
+from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
 
 CLASSIC = "classic"
 CONSUMER = "consumer"  # a kind, and the protocol type of consumers in both kinds
+SHARE = "share"
 DEAD = "Dead"
+_NOT_OF_THE_KIND = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_GROUP_ID)
 _MEMBER_PROTOCOLS = {0: CLASSIC, 1: CONSUMER}
 
 
@@ -82,11 +85,7 @@ async def _consumer(coordinator: Connection, group: str) -> Description | None:
     if not coordinator.offers(ConsumerGroupDescribeRequest):
         return None
     [found] = (await coordinator.ask(ConsumerGroupDescribeRequest(group_ids=[group]))).groups
-    if found.error_code in (
-        ErrorCode.GROUP_ID_NOT_FOUND,
-        ErrorCode.UNSUPPORTED_VERSION,
-        ErrorCode.INVALID_GROUP_ID,
-    ):
+    if found.error_code in _NOT_OF_THE_KIND:
         return None
     raise_error(found)
     members = [
@@ -106,8 +105,32 @@ async def _consumer(coordinator: Connection, group: str) -> Description | None:
     return Description(group, CONSUMER, found.group_state, CONSUMER, found.assignor_name, members, *epochs)
 
 
+async def describe_share_group(coordinator: Connection, group: str) -> Description | None:
+    """Describe a share group: a `Describer`."""
+    if not coordinator.offers(ShareGroupDescribeRequest):
+        return None
+    [found] = (await coordinator.ask(ShareGroupDescribeRequest(group_ids=[group]))).groups
+    if found.error_code in _NOT_OF_THE_KIND:
+        return None
+    raise_error(found)
+    members = [
+        Member(
+            each.member_id,
+            None,
+            each.client_id,
+            each.client_host,
+            _places(each.assignment.topic_partitions),
+            SHARE,
+            each.member_epoch,
+        )
+        for each in found.members
+    ]
+    epochs = found.group_epoch, found.assignment_epoch
+    return Description(group, SHARE, found.group_state, SHARE, found.assignor_name, members, *epochs)
+
+
 def _places(topics: Iterable[Any]) -> list[Place]:
     return sorted((each.topic_name, index) for each in topics for index in each.partitions)
 
 
-DESCRIBERS: tuple[Describer, ...] = (_classic, _consumer)
+DESCRIBERS: tuple[Describer, ...] = (_classic, _consumer, describe_share_group)

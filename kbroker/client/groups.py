@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
+from kbroker.client import share_offsets
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import error_about, error_of, raise_error
@@ -106,7 +107,10 @@ _NOT_FOUND = ErrorCode.GROUP_ID_NOT_FOUND
 async def committed(
     cluster: Cluster, group: str, places: Iterable[Place] | None = None
 ) -> dict[Place, Committed]:
-    """Return a group's committed offsets for `places`, or for all partitions. Partitions without one are left out."""
+    """Return a group's committed offsets for `places`, or for all partitions. Partitions without one are left out.
+
+    All partitions of a share group come with their start offsets.
+    """
     topics: dict[str, list[int]] = defaultdict(list)
     for topic, partition in places or ():
         topics[topic].append(partition)
@@ -131,13 +135,17 @@ async def committed(
                     )
         return found
 
-    return await cluster.retry(fetch)
+    found = await cluster.retry(fetch)
+    if found or places is not None or not await share_offsets.is_share_group(cluster, group):
+        return found
+    starts = (await share_offsets.start_offsets(cluster, group)).items()
+    return {place: Committed(at.offset, "", at.leader_epoch) for place, at in starts if at.offset is not None}
 
 
 async def commit(
     cluster: Cluster, group: str, offsets: Mapping[Place, int], *, generation: int = -1, member_id: str = ""
 ) -> None:
-    """Commit offsets, as a member or, to a group that has none, from outside."""
+    """Commit offsets, as a member or, to a group that has none, from outside. A share group takes them as start offsets."""
     topics: dict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
     for (topic, partition), offset in offsets.items():
         topics[topic].append(
@@ -159,13 +167,19 @@ async def commit(
                 if part.error_code:
                     raise error_about(f"offsets of group {group} are not taken", part.error_code)
 
-    await cluster.retry(send)
+    try:
+        await cluster.retry(send)
+    except KafkaError as error:
+        if member_id or error.code != _NOT_FOUND or not await share_offsets.is_share_group(cluster, group):
+            raise
+        await share_offsets.set_start_offsets(cluster, group, offsets)
 
 
 async def delete_offsets(
     cluster: Cluster, group: str, places: Iterable[Place]
 ) -> dict[Place, KafkaError | None]:
-    """Delete committed offsets, and return the error of each partition."""
+    """Delete committed offsets, and return the error of each partition. A share group deletes only whole topics."""
+    places = list(places)
     topics: dict[str, list[OffsetDeleteRequestPartition]] = defaultdict(list)
     for topic, partition in places:
         topics[topic].append(OffsetDeleteRequestPartition(partition_index=partition))
@@ -183,4 +197,14 @@ async def delete_offsets(
             for part in topic.partitions
         }
 
-    return await cluster.retry(delete)
+    try:
+        return await cluster.retry(delete)
+    except KafkaError as error:
+        if error.code != _NOT_FOUND or not await share_offsets.is_share_group(cluster, group):
+            raise
+    for topic, partition in (await committed(cluster, group)).keys() - set(places):
+        if topic in topics:
+            why = f"a share group deletes the offsets of whole topics: name {topic}-{partition} too"
+            raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+    errors = await share_offsets.delete_start_offsets(cluster, group, topics)
+    return {place: errors[place[0]] for place in places}

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from uuid import UUID
 
 from kbroker.cluster.commands import AdoptedTopic
+from kbroker.cluster.internal_topics import PRUNED
 from kbroker.cluster.names import TRANSACTIONS_TOPIC
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition, uuid_text
@@ -17,7 +18,7 @@ from kbroker.model import TopicPartition, uuid_text
 INTERNAL_CONFIGS = {
     "__consumer_offsets": {"cleanup.policy": "compact"},
     "__transaction_state": {"cleanup.policy": "compact", "unclean.leader.election.enable": "false"},
-    "__share_group_state": {"retention.ms": "-1"},
+    "__share_group_state": PRUNED,
 }
 # What every other topic gets: our default retention would delete what theirs kept for longer.
 KEPT_FOR_EVER = {"retention.ms": "-1", "retention.bytes": "-1"}

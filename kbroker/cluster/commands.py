@@ -353,6 +353,13 @@ class EnableTransactions(msgspec.Struct, frozen=True, array_like=True, tag="tran
     """
 
 
+class EnableShareGroups(msgspec.Struct, frozen=True, array_like=True, tag="share groups"):
+    """Begin to use `__share_group_state`, and keep older versions out. Result: None or a KafkaError.
+
+    No record of a share group is written before it.
+    """
+
+
 class UseLevel(msgspec.Struct, frozen=True, array_like=True, tag="level"):
     """Keep versions out that do not know a feature level. Result: None.
 
@@ -376,6 +383,7 @@ Command = (
     | RaiseEpochs
     | RaiseTombstoneBounds
     | EnableTransactions
+    | EnableShareGroups
     | UseLevel
     | AdoptTopics
     | AlterInSync

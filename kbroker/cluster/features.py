@@ -19,8 +19,9 @@ REPAIR = 5  # the cluster works around damaged disks and broken paths
 TRANSACTIONS = 6  # transaction coordinators, markers, and calls between brokers
 MOVES = 7  # the controller balances, empties brokers, and rebuilds the replicas of gone ones
 CONSUMER_GROUPS = 8  # groups of the consumer protocol (KIP-848) and their records
+SHARE_GROUPS = 9  # share groups (KIP-932), their records and their calls between brokers
 
-LEVEL = CONSUMER_GROUPS  # the highest that this version knows
+LEVEL = SHARE_GROUPS  # the highest that this version knows
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
 _LEVELS: dict[type, int] = {
@@ -32,6 +33,7 @@ _LEVELS: dict[type, int] = {
     c.ReportReplicas: REPAIR,
     c.RaiseTombstoneBounds: REPAIR,
     c.EnableTransactions: TRANSACTIONS,
+    c.EnableShareGroups: SHARE_GROUPS,
     **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
 }
 

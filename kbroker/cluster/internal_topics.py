@@ -4,8 +4,16 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config import Settings
+
+# The configs of a topic whose coordinators delete the records that they need no more.
+PRUNED = {
+    "cleanup.policy": "delete",
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "unclean.leader.election.enable": "false",
+}
 
 
 class InternalTopic(NamedTuple):
@@ -39,6 +47,13 @@ def internal_topics(settings: Settings) -> dict[str, InternalTopic]:
             _compacted(settings.transaction_state_log_segment_bytes)
             | {"compression.type": "uncompressed", "unclean.leader.election.enable": "false"},
             settings.transaction_state_log_min_isr,
+        ),
+        SHARE_STATE_TOPIC: InternalTopic(
+            settings.share_coordinator_state_topic_num_partitions,
+            settings.share_coordinator_state_topic_replication_factor,
+            "share.coordinator.state.topic.replication.factor",
+            PRUNED | {"segment.bytes": str(settings.share_coordinator_state_topic_segment_bytes)},
+            settings.share_coordinator_state_topic_min_isr,
         ),
     }
 

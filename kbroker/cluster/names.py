@@ -9,7 +9,8 @@ from kbroker.errors import ErrorCode, KafkaError
 TOPIC_NAME_LENGTH_MAX = 249  # so that "name-partition.uuid-delete" still is a file name of 255 bytes
 GROUPS_TOPIC = "__consumer_offsets"  # groups and the offsets they commit
 TRANSACTIONS_TOPIC = "__transaction_state"  # the state of each transactional id
-INTERNAL_TOPICS = frozenset({GROUPS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"})
+SHARE_STATE_TOPIC = "__share_group_state"  # the start offsets and delivery states of share groups
+INTERNAL_TOPICS = frozenset({GROUPS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC})
 _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
 

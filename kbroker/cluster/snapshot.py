@@ -41,6 +41,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     transaction_partitions: int = 0  # 0: transactions are not enabled
     intents: Intents = Intents()
     planned: list[tuple[UUID, int]] = []  # those of `reassignments` that the planner has begun
+    share_partitions: int = 0  # 0: share groups are not enabled
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

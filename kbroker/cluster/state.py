@@ -17,7 +17,7 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import features, snapshot
 from kbroker.cluster.entities import Broker, Change, Intents, PartitionState, Reassignment, Topic
 from kbroker.cluster.leadership import Leadership
-from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC, collision_key
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, collision_key
 from kbroker.cluster.snapshot import Row, Snapshot
 from kbroker.config.alter import altered
 from kbroker.config.options import ResourceType
@@ -449,7 +449,13 @@ class ClusterState:
         """Do nothing more: `apply` notes the level of every command."""
 
     def _enable_transactions(self, command: c.EnableTransactions, change: Change) -> KafkaError | None:
-        topic = self.topics.get(TRANSACTIONS_TOPIC)
+        return self._begin_use(TRANSACTIONS_TOPIC, command, change)
+
+    def _enable_share_groups(self, command: c.EnableShareGroups, change: Change) -> KafkaError | None:
+        return self._begin_use(SHARE_STATE_TOPIC, command, change)
+
+    def _begin_use(self, name: str, command: c.Command, change: Change) -> KafkaError | None:
+        topic = self.topics.get(name)
         if topic is None:
             return KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         try:
@@ -457,7 +463,7 @@ class ClusterState:
             features.check(command, self.brokers.values())
         except KafkaError as refusal:
             return refusal.with_traceback(None)
-        self.shard_counts.setdefault(TRANSACTIONS_TOPIC, len(topic.partitions))
+        self.shard_counts.setdefault(name, len(topic.partitions))
         change.shards_changed = True
         return None
 
@@ -499,6 +505,7 @@ class ClusterState:
                 ],
                 tombstone_bounds=sorted(self.tombstone_bounds.values()),
                 transaction_partitions=self.shard_counts.get(TRANSACTIONS_TOPIC, 0),
+                share_partitions=self.shard_counts.get(SHARE_STATE_TOPIC, 0),
                 intents=self.intents,
                 planned=[
                     (topic.id, index) for topic, index, each in self.partitions() if each.is_moved_by_plan
@@ -536,9 +543,14 @@ class ClusterState:
         self.deleted = dict.fromkeys(saved.deleted)
         if saved.group_partitions:
             self.shard_counts[GROUPS_TOPIC] = saved.group_partitions
-        if saved.transaction_partitions:
-            change.shards_changed = TRANSACTIONS_TOPIC not in self.shard_counts
-            self.shard_counts[TRANSACTIONS_TOPIC] = saved.transaction_partitions
+        enabled = {
+            TRANSACTIONS_TOPIC: saved.transaction_partitions,
+            SHARE_STATE_TOPIC: saved.share_partitions,
+        }
+        for name, count in enabled.items():
+            if count:
+                change.shards_changed |= name not in self.shard_counts
+                self.shard_counts[name] = count
         self.level_in_use = saved.level_in_use
         return change
 
@@ -591,6 +603,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.RaiseTombstoneBounds: ClusterState._raise_tombstone_bounds,
     c.UseLevel: ClusterState._use_level,
     c.EnableTransactions: ClusterState._enable_transactions,
+    c.EnableShareGroups: ClusterState._enable_share_groups,
     c.AdoptTopics: ClusterState._adopt_topics,
     c.AlterInSync: ClusterState._alter_in_sync,
     c.ElectLeaders: ClusterState._elect_leaders,

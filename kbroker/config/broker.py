@@ -591,6 +591,104 @@ class BrokerOptions:
         doc="Segment size of a new __transaction_state.",
     )  # fmt: skip
 
+    # Share groups
+    group_share_session_timeout_ms: int = option(
+        "group.share.session.timeout.ms", INT, 45_000, at_least=1,
+        doc="A member of a share group that is silent for longer is removed.",
+    )  # fmt: skip
+    group_share_min_session_timeout_ms: int = option(
+        "group.share.min.session.timeout.ms", INT, 45_000, at_least=1,
+        doc="Lowest `share.session.timeout.ms` of a group.",
+    )  # fmt: skip
+    group_share_max_session_timeout_ms: int = option(
+        "group.share.max.session.timeout.ms", INT, 60_000, at_least=1,
+        doc="Highest `share.session.timeout.ms` of a group.",
+    )  # fmt: skip
+    group_share_heartbeat_interval_ms: int = option(
+        "group.share.heartbeat.interval.ms", INT, 5000, at_least=1,
+        doc="Time between two heartbeats of a member of a share group.",
+    )  # fmt: skip
+    group_share_min_heartbeat_interval_ms: int = option(
+        "group.share.min.heartbeat.interval.ms", INT, 5000, at_least=1,
+        doc="Lowest `share.heartbeat.interval.ms` of a group.",
+    )  # fmt: skip
+    group_share_max_heartbeat_interval_ms: int = option(
+        "group.share.max.heartbeat.interval.ms", INT, 15_000, at_least=1,
+        doc="Highest `share.heartbeat.interval.ms` of a group.",
+    )  # fmt: skip
+    group_share_max_size: int = option(
+        "group.share.max.size", INT, 200, at_least=1, at_most=1000,
+        doc="Most members of a share group.",
+    )  # fmt: skip
+    group_share_assignment_interval_ms: int = option(
+        "group.share.assignment.interval.ms", INT, 1000, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Least time between two assignments of a share group.",
+    )  # fmt: skip
+    group_share_min_assignment_interval_ms: int = option(
+        "group.share.min.assignment.interval.ms", INT, 0, at_least=0,
+        doc="Lowest `share.assignment.interval.ms` of a group.",
+    )  # fmt: skip
+    group_share_max_assignment_interval_ms: int = option(
+        "group.share.max.assignment.interval.ms", INT, 15_000, at_least=0,
+        doc="Highest `share.assignment.interval.ms` of a group.",
+    )  # fmt: skip
+    group_share_delivery_count_limit: int = option(
+        "group.share.delivery.count.limit", INT, 5, at_least=2, at_most=10,
+        doc="Deliveries after which a record that is not accepted is archived.",
+    )  # fmt: skip
+    group_share_max_delivery_count_limit: int = option(
+        "group.share.max.delivery.count.limit", INT, 10, at_least=5, at_most=25,
+        doc="Highest `share.delivery.count.limit` of a group.",
+    )  # fmt: skip
+    group_share_min_delivery_count_limit: int = option(
+        "group.share.min.delivery.count.limit", INT, 2, at_least=2, at_most=5,
+        doc="Lowest `share.delivery.count.limit` of a group.",
+    )  # fmt: skip
+    group_share_record_lock_duration_ms: int = option(
+        "group.share.record.lock.duration.ms", INT, 30_000, at_least=1000, at_most=3_600_000,
+        doc="Time that a member has to acknowledge a record.",
+    )  # fmt: skip
+    group_share_min_record_lock_duration_ms: int = option(
+        "group.share.min.record.lock.duration.ms", INT, 15_000, at_least=1000, at_most=30_000,
+        doc="Lowest `share.record.lock.duration.ms` of a group.",
+    )  # fmt: skip
+    group_share_max_record_lock_duration_ms: int = option(
+        "group.share.max.record.lock.duration.ms", INT, 60_000, at_least=30_000, at_most=3_600_000,
+        doc="Highest `share.record.lock.duration.ms` of a group.",
+    )  # fmt: skip
+    group_share_partition_max_record_locks: int = option(
+        "group.share.partition.max.record.locks", INT, 2000, at_least=100, at_most=10_000,
+        doc="Offsets of a partition that a share group may have in flight.",
+    )  # fmt: skip
+    group_share_max_partition_max_record_locks: int = option(
+        "group.share.max.partition.max.record.locks", INT, 4000, at_least=2000, at_most=10_000,
+        doc="Highest `share.partition.max.record.locks` of a group.",
+    )  # fmt: skip
+    group_share_min_partition_max_record_locks: int = option(
+        "group.share.min.partition.max.record.locks", INT, 100, at_least=100, at_most=2000,
+        doc="Lowest `share.partition.max.record.locks` of a group.",
+    )  # fmt: skip
+    group_share_max_share_sessions: int = option(
+        "group.share.max.share.sessions", INT, 2000, at_least=1,
+        doc="Most share consumers that fetch from this broker.",
+    )  # fmt: skip
+    share_coordinator_state_topic_num_partitions: int = option(
+        "share.coordinator.state.topic.num.partitions", INT, 50, at_least=1,
+        doc="Partitions of a new __share_group_state.",
+    )  # fmt: skip
+    share_coordinator_state_topic_replication_factor: int = option(
+        "share.coordinator.state.topic.replication.factor", SHORT, 3, at_least=1,
+        doc="Replicas of __share_group_state; no more than there are brokers.",
+    )  # fmt: skip
+    share_coordinator_state_topic_min_isr: int = option(
+        "share.coordinator.state.topic.min.isr", SHORT, 2, at_least=1,
+        doc="min.insync.replicas of a new __share_group_state; at least a majority of its replicas, and at most all.",
+    )  # fmt: skip
+    share_coordinator_state_topic_segment_bytes: int = option(
+        "share.coordinator.state.topic.segment.bytes", INT, 100 << 20, at_least=1,
+        doc="Segment size of a new __share_group_state.",
+    )  # fmt: skip
+
     # TLS; each also as listener.name.<listener>.<option>
     ssl_client_auth: str = option(
         "ssl.client.auth", STRING, "none", choices=("required", "requested", "none"), dynamic=PER_BROKER,

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from kbroker.config.options import BOOLEAN, INT, STRING, BadValue, Option, option, options_of
 
 _DURATION = re.compile(
-    r"[-+]?P(?=.)(?:[-+]?\d+D)?(?:T(?=.)(?:[-+]?\d+H)?(?:[-+]?\d+M)?(?:[-+]?\d+(?:[.,]\d{0,9})?S)?)?",
+    r"([-+]?)P(?=.)(?:([-+]?\d+)D)?(?:T(?=.)(?:([-+]?\d+)H)?(?:([-+]?\d+)M)?(?:([-+]?\d+(?:[.,]\d{0,9})?)S)?)?",
     re.ASCII | re.IGNORECASE,
 )
 _BY_DURATION = "by_duration:"
@@ -28,11 +28,19 @@ def check_offset_reset(value: str) -> str | None:
     return "The value must be either 'earliest', 'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'."
 
 
+def duration_ms_of(reset: str) -> int:
+    """Return the time of a `by_duration:` that `check_offset_reset` has passed. A negative one is 0."""
+    found = _DURATION.fullmatch(reset.removeprefix(_BY_DURATION))
+    assert found is not None
+    sign, *parts = found.groups("0")
+    units = (86_400_000, 3_600_000, 60_000, 1000)
+    total = sum(float(part.replace(",", ".")) * unit for part, unit in zip(parts, units, strict=True))
+    return int(min(max(0.0, -total if sign == "-" else total), 2.0**62))
+
+
 def _row(name: str, *, at_least: int, doc: str) -> Any:
     """A number whose default is the broker's option of the same name behind "group."."""
-    words = (
-        doc if name.startswith("consumer.") else f"{doc} Has no effect yet: groups of the kind are to come."
-    )
+    words = f"{doc} Has no effect: there are no streams groups." if name.startswith("streams.") else doc
     return option(name, INT, None, at_least=at_least, falls_back_to=[(f"group.{name}", 1)], doc=words)
 
 
@@ -72,16 +80,15 @@ class GroupOptions:
     )
     share_auto_offset_reset = option(
         "share.auto.offset.reset", STRING, "latest", check=check_offset_reset,
-        doc="Where a new share group begins. Has no effect yet: groups of the kind are to come.",
+        doc="Where a share group begins in a partition: `latest`, `earliest` or `by_duration:PT1H`.",
     )  # fmt: skip
     share_isolation_level = option(
         "share.isolation.level", STRING, "read_uncommitted", choices=("read_committed", "read_uncommitted"),
-        doc="Whether records of open and aborted transactions are handed out. Has no effect yet: groups of the kind are "
-        "to come.",
+        doc="Whether records of open and aborted transactions are handed out.",
     )  # fmt: skip
     share_renew_acknowledge_enable = option(
         "share.renew.acknowledge.enable", BOOLEAN, True,
-        doc="Whether a member may keep a record for longer. Has no effect yet: groups of the kind are to come.",
+        doc="Whether a member may keep a record for longer.",
     )  # fmt: skip
     streams_session_timeout_ms = _row(
         "streams.session.timeout.ms", at_least=1, doc="A member that is silent for longer is taken for dead."

@@ -17,7 +17,10 @@ _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
 
 
 class Method(Generic[Q, A]):
-    """One kind of call. Its number is on the wire; a new one needs a feature level."""
+    """One kind of call. Its number is on the wire; a new one needs a feature level.
+
+    An answer is an array that is not empty: the frame of a single small number would be refused as too short.
+    """
 
     def __init__(self, number: int, request: type[Q], answer: type[A]) -> None:
         self.number = number

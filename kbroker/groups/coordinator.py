@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import cast
+from typing import TYPE_CHECKING, cast
 from uuid import UUID
 
 from kbroker.cluster.names import GROUPS_TOPIC
@@ -37,7 +37,7 @@ from kbroker.groups.events import (
 )
 from kbroker.groups.group import Group, GroupEnvironment
 from kbroker.groups.group_shard import GroupContext, GroupShard, HostedGroup, is_other
-from kbroker.groups.kinds import CLASSIC
+from kbroker.groups.kinds import CLASSIC, SHARE
 from kbroker.groups.limits import GroupLimits
 from kbroker.groups.topic_catalog import TopicCatalog
 from kbroker.observe import logs
@@ -47,6 +47,9 @@ from kbroker.replication.replicas import Replicas
 from kbroker.replication.transaction_rules import EndMarker
 from kbroker.seams import Clock, Random, Threads, Timer
 from kbroker.turn import Turn
+
+if TYPE_CHECKING:
+    from kbroker.groups.share.group import ShareGroup
 
 logger = logs.get_logger("groups")
 
@@ -317,6 +320,13 @@ class GroupCoordinator:
         """Return a group of any kind, to be read. KafkaError unless its shard serves here."""
         hosted = self.shards.serving(group_id).groups.get(group_id)
         return None if hosted is None else hosted.group
+
+    def was_assigned(self, group_id: str, topic_id: bytes, partition: int) -> bool:
+        """Tell whether a share group lists a partition. KafkaError unless its shard serves here."""
+        group = self.group(group_id)
+        if group is None or group.kind != SHARE:
+            return False
+        return partition in cast("ShareGroup", group).partitions.get(topic_id, ())
 
     def hosted_groups(self) -> Iterator[HostedGroup]:
         """Yield the groups of all shards that are loaded."""

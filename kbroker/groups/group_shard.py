@@ -40,7 +40,7 @@ from kbroker.groups.events import (
 )
 from kbroker.groups.group import Group, GroupEnvironment, Kind, Opened
 from kbroker.groups.group_offsets import TOMBSTONES_PER_SLICE, GroupOffsets
-from kbroker.groups.kinds import CLASSIC, KINDS, module_of
+from kbroker.groups.kinds import CLASSIC, KINDS, SHARE, module_of
 from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
 from kbroker.groups.records import (
     Entry,
@@ -438,7 +438,7 @@ class GroupShard:
     def delete_offsets(self, group_id: str, request: DeleteOffsets) -> None:
         """Delete offsets of partitions that no member reads."""
         hosted = self.groups.get(group_id)
-        if hosted is None or hosted.group.state == "Dead":
+        if hosted is None or hosted.group.state == "Dead" or hosted.group.kind == SHARE:
             return reply(request.to, DeleteOffsetsResult(ErrorCode.GROUP_ID_NOT_FOUND))
         hosted.delete_offsets(request)
 

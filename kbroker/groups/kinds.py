@@ -10,6 +10,7 @@ from kbroker.cluster import features
 
 CLASSIC = "classic"
 CONSUMER = "consumer"
+SHARE = "share"
 
 
 class KindRow(NamedTuple):
@@ -23,6 +24,7 @@ class KindRow(NamedTuple):
 KINDS: dict[str, KindRow] = {
     CLASSIC: KindRow("classic_kind", (2,), 0),
     CONSUMER: KindRow("consumer.kind", (3, 4, 5, 6, 7, 8, 16), features.CONSUMER_GROUPS),
+    SHARE: KindRow("share.kind", (10, 11, 12, 13, 14, 15), features.SHARE_GROUPS),
 }
 
 KIND_OF_KEY_TYPE = {key_type: name for name, row in KINDS.items() for key_type in row.key_types}

@@ -63,9 +63,11 @@ class Changes:
             self._follow_acls(change.acls_added, change.acls_removed)
         services.groups.shards.resign_moved(change)
         services.transactions.shards.resign_moved(change)
+        services.shares.shards.resign_moved(change)
         services.partitions.apply(change)
         services.groups.apply(change)
         services.transactions.apply(change)
+        services.shares.apply(change)
 
     def _follow_acls(self, added: list[Acl], removed: list[Acl]) -> None:
         services = self._services

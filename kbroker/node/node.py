@@ -41,7 +41,9 @@ from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.quotas.limits import Quotas, Windows
 from kbroker.server.services import Services
+from kbroker.server.share_sessions import ShareSessions
 from kbroker.server.unsupported_clients import UnsupportedClients
+from kbroker.share.shares import Shares
 from kbroker.storage.directory import LogDirectory
 from kbroker.storage.scrubber import Scrubber
 from kbroker.transactions.coordinator import TransactionCoordinator
@@ -230,6 +232,7 @@ class Node:
         services = parts.services
         self._after_flush.callback(services.groups.stop)
         self._after_flush.callback(services.transactions.stop)
+        self._after_flush.callback(services.shares.stop)
         await self.membership.recover(services, parts.storage.opened, parts.changes)
         if (authenticator := services.authenticator) is not None:
             self._after_flush.callback(authenticator.stop)
@@ -238,6 +241,7 @@ class Node:
         await self.membership.unfence(services)
         services.groups.start()
         services.transactions.start()
+        services.shares.start()
         await self._wait_for_coordinators()
         await self.membership.end_transactions(services)
         if self.failure is not None:
@@ -297,6 +301,17 @@ class Node:
             random=self._random,
             leased=self.membership.leased,
         )
+        calls = Calls(settings.node_id, self.membership.calls)
+        shares = Shares(
+            cluster=storage.cluster.state,
+            partitions=partitions,
+            groups=groups,
+            calls=calls,
+            turn=self._turn,
+            clock=clock,
+            threads=self._threads,
+            leased=self.membership.leased,
+        )
         services = Services(
             node_id=settings.node_id,
             settings=settings,
@@ -307,7 +322,7 @@ class Node:
                 settings=settings,
                 cluster=storage.cluster,
                 partitions=partitions,
-                calls=Calls(settings.node_id, self.membership.calls),
+                calls=calls,
                 write_to_groups=groups.write_marker,
                 new_producer_id=self._new_producer_id,
                 turn=self._turn,
@@ -321,6 +336,8 @@ class Node:
             sessions=FetchSessions(
                 settings.max_incremental_fetch_session_cache_slots, clock=clock, random=self._random
             ),
+            shares=shares,
+            share_sessions=ShareSessions(settings.group_share_max_share_sessions, shares),
             producer_ids=ProducerIds(settings.node_id),
             quotas=self.quotas,
             metadata_cache=MetadataCache(),

@@ -231,11 +231,12 @@ GROUP_REBALANCING = _groups.add(
 )
 GROUP_OFFSET = _groups.add(
     Gauge, "kbroker_group_committed_offset", "group", "topic", "partition",
-    help="Offset that the group has committed last.",
+    help="Offset that the group has committed last; of a share group, its start offset.",
 )
 GROUP_LAG = _groups.add(
     Gauge, "kbroker_group_lag", "group", "topic", "partition",
-    help="High watermark minus committed offset, at least 0. Only for partitions with a replica on the coordinator.",
+    help="High watermark minus committed offset, at least 0. Of a share group, without its processed records. "
+    "Only for partitions with a replica on the coordinator.",
 )
 
 _transactions = Section("Transactions")

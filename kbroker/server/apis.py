@@ -213,6 +213,27 @@ APIS: dict[int, Api] = {
     ),
     74: _api("handlers.configs.handle_list_config_resources", 0, 1, on_cluster(Op.DESCRIBE_CONFIGS)),
     75: _api("handlers.topic_partitions.handle_describe_topic_partitions", 0, 0, on_each(Op.DESCRIBE, TOPIC)),
+    76: _api(
+        "handlers.share_groups.handle_share_group_heartbeat", 1, 1, on_group(Op.READ, topics=Op.DESCRIBE)
+    ),
+    77: _api("handlers.share_groups.handle_share_group_describe", 1, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)),
+    78: _api("handlers.share_fetch.handle_share_fetch", 1, 2, on_group(Op.READ, topics=Op.READ)),
+    79: _api("handlers.share_acknowledge.handle_share_acknowledge", 1, 2, on_group(Op.READ, topics=Op.READ)),
+    90: _api(
+        "handlers.share_offsets.handle_describe_share_group_offsets", 0, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)
+    ),
+    91: _api(
+        "handlers.share_offsets.handle_alter_share_group_offsets",
+        0,
+        0,
+        on_group(Op.READ, topics=Op.READ, audited=True),
+    ),
+    92: _api(
+        "handlers.share_offsets.handle_delete_share_group_offsets",
+        0,
+        0,
+        on_group(Op.DELETE, topics=Op.READ, audited=True),
+    ),
 }
 
 # APIs that Kafka does not have. ApiVersions names them only to kbroker's command line.

@@ -349,8 +349,9 @@ class Dispatcher:
         connection.close(None)
 
     def on_close(self, connection: Connection) -> None:
-        """Call `on_lost` of the responses that a closed connection still waited for."""
+        """End the share sessions of a closed connection, and call `on_lost` of the responses that it waited for."""
         self._quotas.throttled.forget(connection)
+        self._services.share_sessions.connection_closed(connection)
         if self._tracer is not None:
             self._tracer.connection_closed(connection)
         peer: Peer = connection.context

@@ -21,7 +21,9 @@ if TYPE_CHECKING:
     from kbroker.server.metadata_cache import MetadataCache
     from kbroker.server.producer_ids import ProducerIds
     from kbroker.server.quotas.limits import Quotas
+    from kbroker.server.share_sessions import ShareSessions
     from kbroker.server.unsupported_clients import UnsupportedClients
+    from kbroker.share.shares import Shares
     from kbroker.storage.directory import LogDirectory
     from kbroker.transactions.coordinator import TransactionCoordinator
     from kbroker.turn import Turn
@@ -37,10 +39,12 @@ class Services:
     partitions: Replicas
     groups: GroupCoordinator
     transactions: TransactionCoordinator
+    shares: Shares
     directory: LogDirectory
     clock: Clock
     random: Random
     sessions: FetchSessions
+    share_sessions: ShareSessions
     producer_ids: ProducerIds
     quotas: Quotas
     metadata_cache: MetadataCache

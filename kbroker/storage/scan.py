@@ -78,8 +78,13 @@ class NotCached(Exception):
         self._file.read_into(memoryview(bytearray(_HEADERS_CHUNK)), self._position)
 
 
-def walk(file: File, at: int, end: int, *, chunk: int = _HEADERS_CHUNK) -> Iterator[BatchHeader]:
-    """Yield the headers of the batches between file positions `at` and `end`. Raises Damaged at an invalid one."""
+def walk(
+    file: File, at: int, end: int, *, chunk: int = _HEADERS_CHUNK, wait: bool = True
+) -> Iterator[BatchHeader]:
+    """Yield the headers of the batches between file positions `at` and `end`. Raises Damaged at an invalid one.
+
+    Without `wait`, raises NotCached at a header that is not in the page cache.
+    """
     unpack = _HEADER.unpack_from
     buffer = memoryview(bytearray(min(chunk, max(end - at, HEADER_SIZE))))
     from_, have = at, 0  # buffer[:have] is the file from position `from_` on
@@ -88,7 +93,7 @@ def walk(file: File, at: int, end: int, *, chunk: int = _HEADERS_CHUNK) -> Itera
             raise Damaged(at, f"{end - at} bytes are no batch header")
         if at + HEADER_SIZE > from_ + have:
             from_ = at
-            have = file.read_into(buffer[: min(len(buffer), end - at)], at)
+            have = _read_headers(file, buffer[: min(len(buffer), end - at)], at, wait=wait)
             if have < HEADER_SIZE:
                 raise Damaged(at, "the file is shorter than it was")
         batch = BatchHeader(at, *unpack(buffer, at - from_))

@@ -39,6 +39,7 @@ TEST_CONFIG = {
     "kbroker.fsync.before.ack": "false",
     "group.initial.rebalance.delay.ms": "0",
     "group.consumer.assignment.interval.ms": "0",
+    "group.share.assignment.interval.ms": "0",
     "log.segment.delete.delay.ms": "0",
 }
 

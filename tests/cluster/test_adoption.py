@@ -30,7 +30,15 @@ def test_folders_of_one_id_are_a_topic_with_the_epochs_that_they_note():
     [
         ("__consumer_offsets", {"cleanup.policy": "compact"}),
         ("__transaction_state", {"cleanup.policy": "compact", "unclean.leader.election.enable": "false"}),
-        ("__share_group_state", {"retention.ms": "-1"}),
+        (
+            "__share_group_state",
+            {
+                "cleanup.policy": "delete",
+                "retention.ms": "-1",
+                "retention.bytes": "-1",
+                "unclean.leader.election.enable": "false",
+            },
+        ),
         ("orders", {"retention.ms": "-1", "retention.bytes": "-1"}),
     ],
 )

@@ -49,6 +49,7 @@ EXAMPLES = [
     c.AlterAcls([c.Acl(2, "t", 3, "User:ann", "*", 3, 3)], []),
     c.AllocateProducerIds(1, 1000),
     c.EnableTransactions(),
+    c.EnableShareGroups(),
     c.UseLevel(8),
     c.RaiseEpochs([c.EpochFloor(ID, 3, 9)]),
     c.RaiseTombstoneBounds([c.TombstoneBound(ID, 3, 9, 100)]),

@@ -13,6 +13,8 @@ from kbroker.protocol.messages import (
     metadata,
     offsets,
     security,
+    share_fetch,
+    share_groups,
     topics,
     transactions,
 )
@@ -20,11 +22,13 @@ from kbroker.protocol.wire import Message
 from kbroker.security.acls import CLUSTER_NAME, Resource
 from tests.compat import group_requests, transaction_requests
 from tests.compat.test_versions_raw import REQUESTS
+from tests.support import raw_share
 from tests.support.acls import allow, creating, deleting
 
 NAME, MISSING = "shop.orders", "shop.missing"  # of a topic and of a group each
 CONSUMERS = "shop.consumers"  # a consumer group whose member has the partitions of the topic
 TOPIC, GROUP, CLUSTER = {Resource.TOPIC: NAME}, {Resource.GROUP: NAME}, {Resource.CLUSTER: CLUSTER_NAME}
+SHARERS, IDLE_SHARERS, SHARER = "shop.sharers", "shop.idle", "AAAAAAAAAAAAAAAAAAAAAQ"
 TRANSACTIONAL_ID = {Resource.TRANSACTIONAL_ID: NAME}
 # No coordinator knows this producer, so its requests change no transaction.
 STRANGER = transaction_requests.Producer(NAME, 1 << 40, 0)
@@ -56,6 +60,7 @@ def probes(key, version, topic_id):
         yield Probe(REQUESTS[key](version, at), USUAL[key])
     yield from _of_topics(key, version, at)
     yield from _of_groups(key, version, at)
+    yield from _of_share_groups(key, at)
     yield from _of_transactions(key, version)
     yield from _of_configs(key)
     yield from (Probe(request, CLUSTER) for request in _of_cluster(key, version, at))
@@ -106,6 +111,36 @@ def joining_consumers():
         subscribed_topic_names=[NAME],
         topic_partitions=[],
     )
+
+
+def _of_share_groups(key, at):
+    busy, idle = {Resource.GROUP: SHARERS} | TOPIC, {Resource.GROUP: IDLE_SHARERS} | TOPIC
+    if key == 76:
+        yield Probe(joining_sharers(), busy)
+    if key == 77:
+        yield Probe(share_groups.ShareGroupDescribeRequest(group_ids=[SHARERS]), busy)
+    if key in (78, 79):  # the fetch opens the session for the acknowledgement
+        yield Probe(
+            raw_share.fetch_request(SHARERS, SHARER, 0, raw_share.acknowledging(at.id), max_wait_ms=0), busy
+        )
+    if key == 79:
+        acks = raw_share.acknowledging(at.id, (0, 0, raw_share.RELEASE))
+        session = {"group_id": SHARERS, "member_id": SHARER, "share_session_epoch": -1}
+        yield Probe(share_fetch.ShareAcknowledgeRequest(topics=acks, **session), busy)
+    if key == 90:
+        yield Probe(raw_share.describe_offsets_request(SHARERS, NAME), busy)
+    if key == 91:
+        yield Probe(resetting_idle_sharers(), idle)
+    if key == 92:
+        yield Probe(raw_share.delete_offsets_request(IDLE_SHARERS, NAME), idle)
+
+
+def joining_sharers():
+    return raw_share.heartbeat_request(SHARERS, SHARER, 0, [NAME])
+
+
+def resetting_idle_sharers():
+    return raw_share.alter_offsets_request(IDLE_SHARERS, NAME, 0)
 
 
 def fetching_offsets(version, at):

@@ -117,6 +117,18 @@ def peers(
                 "group.consumer.assignment.interval.ms": "0",
             },
         ),
+        "shares": _Peers(
+            peer_kind,
+            tmp_path_factory.mktemp("shares"),
+            certificates,
+            {
+                "group.share.min.heartbeat.interval.ms": "200",
+                "group.share.heartbeat.interval.ms": "200",
+                "group.share.assignment.interval.ms": "0",
+                "group.share.min.record.lock.duration.ms": "1000",
+                "group.share.max.record.lock.duration.ms": "600000",
+            },
+        ),
         "transactions": _Peers(
             peer_kind,
             tmp_path_factory.mktemp("transactions"),

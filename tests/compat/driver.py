@@ -33,6 +33,12 @@ A member of a group lives from `join` to `leave`, under a name of the test's, an
     alter_offset    group, topic, partition, offset                      -> {}
     delete_offset   group, topic, partition                              -> {}
 
+A share consumer lives from `share_join` to `share_leave`. Every operation has `sharer`, a name of the test's:
+    share_join      group, topic                                         -> {}
+    share_poll      verdicts {value: release or reject}: poll once,
+                    accept the other records, wait for the broker        -> records [[value, delivery count]]
+    share_leave                                                          -> {}
+
 A transactional producer lives from `txn_open` to `txn_close`. Every operation has `producer`, a name of the test's:
     txn_open        transactional_id, timeout_ms: initialise the id      -> {}
     txn_begin                                                            -> {}

@@ -73,6 +73,7 @@ GROUPS = frozenset(
 EPOCHS = frozenset({"commits epochs", "tells epochs"})
 NEW_GROUPS = frozenset({"new groups"})  # by KIP-848, when told so
 TRANSACTIONS = frozenset({"transaction scenarios"})  # its driver has the operations txn_*
+SHARE_GROUPS = frozenset({"share groups"})  # its driver has the operations share_*
 RESTART = frozenset({"restart"})  # also takes part in the scenarios that restart the broker
 
 
@@ -242,7 +243,7 @@ CLIENTS = {
     ),
     "confluent": Spec(
         _python("confluent_driver.py", "confluent_kafka", "confluent-kafka"),
-        can=EVERYTHING | RESTART | TRANSACTIONS | NEW_GROUPS | GROUPS - {"delete offsets"},
+        can=EVERYTHING | SHARE_GROUPS | RESTART | TRANSACTIONS | NEW_GROUPS | GROUPS - {"delete offsets"},
         versions={"Produce": {10}, "Fetch": {16}, "Metadata": {13}},
         group_versions=_group_versions(9, 9, 2, 5, 3, 1, 3),
     ),
@@ -256,13 +257,13 @@ CLIENTS = {
     ),
     "java": Spec(
         _java,
-        can=EVERYTHING | RESTART | TRANSACTIONS | NEW_GROUPS | GROUPS,
+        can=EVERYTHING | SHARE_GROUPS | RESTART | TRANSACTIONS | NEW_GROUPS | GROUPS,
         versions={"Produce": {13}, "Fetch": {18}, "Metadata": {13}},
         group_versions=_group_versions(9, 9, 6, 9, 4, 5, 5),
     ),
     "franz-go": Spec(
         _go("franz-go"),
-        can=EVERYTHING | RESTART | TRANSACTIONS | NEW_GROUPS | GROUPS,
+        can=EVERYTHING | SHARE_GROUPS | RESTART | TRANSACTIONS | NEW_GROUPS | GROUPS,
         versions={"Produce": {13}, "Fetch": {18}, "Metadata": {13}},
         group_versions=_group_versions(10, 10, 6, 9, 4, 5, 5),
     ),

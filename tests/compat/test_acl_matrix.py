@@ -18,7 +18,15 @@ from kbroker.security.acls import Operation as Op
 from kbroker.server.apis import APIS, CLUSTER, GROUP, TOPIC, TRANSACTIONAL_ID
 from kbroker.server.needs import DENIAL_CODES
 from tests.compat import group_requests, transaction_requests
-from tests.compat.acl_probes import MISSING, NAME, STRANGER, joining_consumers, probes
+from tests.compat.acl_probes import (
+    MISSING,
+    NAME,
+    STRANGER,
+    joining_consumers,
+    joining_sharers,
+    probes,
+    resetting_idle_sharers,
+)
 from tests.compat.scenario import eventually
 from tests.support.acls import allow, deny, logged_in, random_acl, set_acls, twin_allows
 from tests.support.raw import error_codes
@@ -64,6 +72,7 @@ def world(acl_peer):
         topic_id = admin.create(NAME, 2)
         at = SimpleNamespace(name=NAME, id=topic_id, ask=admin.ask)
         group_requests.committed(at)
+        eventually(lambda: any(error_codes(admin.ask(resetting_idle_sharers(), 0))), False)
         transactional_id = transaction_requests.begun(at).transactional_id
         yield SimpleNamespace(
             admin=admin,
@@ -90,6 +99,7 @@ def differences(world, client, may, choose_versions):
     eventually(
         lambda: has_partitions(world.admin.ask(joining_consumers(), 1)), True
     )  # its session may have ended
+    eventually(lambda: has_partitions(world.admin.ask(joining_sharers(), 1)), True)
     for key, api in APIS.items():
         for version in choose_versions(range(api.served[0], api.served[1] + 1)):
             for request, names in probes(key, version, world.topic_id):

@@ -23,6 +23,7 @@ from tests.support.peers import Endpoint as At
 from tests.support.raw_client import RawClient, address_of, fetch_request, stored
 from tests.support.raw_consumers import RawConsumer, Scene
 from tests.support.raw_members import Group
+from tests.support.raw_share import ACCEPT, REJECT, RELEASE, Queue
 from tools import kafka
 from tools.kafka import Kafka
 
@@ -190,6 +191,38 @@ def test_an_idempotent_producer_goes_on_from_kafka_to_kbroker(
         read = helper.consume(at, ONE, "earliest", 200)
         assert [record.value for record in records] == [record.value for record in read]
         assert 200 == helper.offset(at, ONE, "latest")
+    finally:
+        successor.close()
+        broker.close()
+
+
+def test_a_share_group_goes_on_from_kafka_to_kbroker(certificates: Certificates, tmp_path: Path) -> None:
+    why = kafka.missing()
+    require("Apache Kafka", (why or "").partition(": ")[2], found=why is None)
+    broker = Kafka(port=free_ports(1)[0], folder=tmp_path / "kafka")
+    at = At(broker.bootstrap_servers)
+    broker.start()
+    successor = Successor(tmp_path / "kbroker", certificates, broker.data_dir, broker.port)
+    try:
+        with Queue(at, "jobs") as queue:
+            queue.produce(10, 5)
+            worker = queue.worker()
+            worker.take(max_records=10)
+            assert 0 == worker.acknowledge((0, 1, ACCEPT), (3, 3, RELEASE), (5, 6, REJECT), (9, 9, ACCEPT))
+            before, epoch = queue.progress(), queue.described().group_epoch
+            broker.kill()
+
+        successor.start()
+
+        with Queue(at, queue.name, topic_id=queue.topic_id) as queue:
+            assert (before, 10) == (queue.progress(), queue.lag())
+            described = queue.described()
+            assert (epoch, [worker.id]) == (
+                described.group_epoch,
+                [each.member_id for each in described.members],
+            )
+            assert 0 == queue.heartbeat(worker.id, worker.epoch).error_code
+            assert [(2, 2, 1), (3, 3, 2), (4, 4, 1), (7, 8, 1), (10, 14, 1)] == queue.worker().take()
     finally:
         successor.close()
         broker.close()

@@ -15,7 +15,8 @@ from kbroker.cli.kafka_tools import main
 from tests.compat import registry
 from tests.compat.scenario import eventually
 from tests.compat.tools import RUN_LIMIT_S, Tools
-from tests.support.peers import start_peer
+from tests.support.peers import Endpoint, start_peer
+from tests.support.raw_share import ACCEPT, Queue
 
 PACKAGE = "org.apache.kafka.tools"
 CLASSES = {
@@ -26,6 +27,7 @@ CLASSES = {
     "kafka-console-consumer": f"{PACKAGE}.consumer.ConsoleConsumer",
     "kafka-groups": f"{PACKAGE}.GroupsCommand",
     "kafka-consumer-groups": f"{PACKAGE}.consumer.group.ConsumerGroupCommand",
+    "kafka-share-groups": f"{PACKAGE}.consumer.group.ShareGroupCommand",
 }
 # Log entries with their stack traces. Kafka's start scripts send them to stderr; the driver has them on stdout.
 LOG_ENTRY = re.compile(
@@ -282,6 +284,40 @@ def test_both_tools_end_a_refused_command_with_the_same_code(theirs, ours, line)
     (their_code, their_out), (our_code, our_out) = theirs(line), ours(line)
 
     assert (their_code, "\nError: " in their_out) == (our_code, "\nError: " in our_out)
+
+
+def test_both_tools_show_and_change_a_share_group_alike(theirs, ours, servers):
+    def check(*endings):
+        for line in commands("kafka-share-groups", *endings):
+            (their_code, their_out), (our_code, our_out) = theirs(line), ours(line)
+            assert (their_code, their_out.split()) == (our_code, our_out.split()), line
+
+    views = [
+        f"--describe --group jobs {view} {more}"
+        for view in ("", "--members", "--state")
+        for more in ("", "--verbose")
+    ]
+    with Queue(Endpoint(servers), "jobs") as queue:
+        queue.produce(5)
+        worker = queue.worker()
+        worker.take()
+        worker.acknowledge((0, 0, ACCEPT), (2, 2, ACCEPT))
+        check("--list", "--list --state", *views)
+        worker.acknowledge(epoch=-1)
+        worker.leave()
+        check(
+            "--describe --group jobs --members",
+            "--reset-offsets --group jobs --all-topics --to-latest --execute",
+        )
+        assert (5, 0) == queue.progress()
+        for line in "--delete-offsets --group jobs --topic jobs", "--delete --group jobs":
+            told = []
+            for tool in theirs, ours:
+                queue.alter(1)
+                told.append(tool(f"kafka-share-groups {line}")[1].split())
+                assert -1 == queue.progress()[0]
+            assert told[0] == told[1]
+    ours("kafka-topics --delete --topic jobs")
 
 
 def test_both_tools_make_the_same_changes(theirs, ours):

@@ -94,7 +94,7 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.records import Record, build_batch
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
-from tests.compat import group_requests, transaction_requests
+from tests.compat import group_requests, share_requests, transaction_requests
 from tests.support import raw_client
 from tests.support.peers import Endpoint
 from tests.support.raw import RawClient, error_codes
@@ -279,6 +279,7 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
     75: lambda version, at: DescribeTopicPartitionsRequest(topics=[TopicRequest(name=at.name)]),
     **group_requests.REQUESTS,
     **transaction_requests.REQUESTS,
+    **share_requests.REQUESTS,
 }
 
 

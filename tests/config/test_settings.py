@@ -106,8 +106,6 @@ def test_a_stock_file_is_taken(tmp_path):
         "num.network.threads",
         "num.recovery.threads.per.data.dir",
         "process.roles",
-        "share.coordinator.state.topic.min.isr",
-        "share.coordinator.state.topic.replication.factor",
     ] == settings.ignored
 
 
@@ -155,11 +153,11 @@ def test_a_file_that_is_not_there_is_said():
         "listener.name.internal.ssl.client.auth",
         "listener.name.internal.plain.sasl.login.class",
         "sasl.kerberos.service.name",
-        "group.share.max.size",
+        "group.streams.max.size",
     ],
 )
 def test_what_kafka_knows_is_accepted(name):
-    value = {"listener.name.internal.ssl.client.auth": "none", "group.share.max.size": "5"}.get(name, "x")
+    value = {"listener.name.internal.ssl.client.auth": "none", "group.streams.max.size": "5"}.get(name, "x")
     settings = load(f"{name}={value}")
 
     assert [name] == [words.split()[0] for words in settings.ignored]

@@ -19,6 +19,7 @@ from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.handlers.api_versions import handle_api_versions
 from kbroker.server.needs import NOTHING
 from kbroker.server.quotas.limits import Quotas, Windows
+from kbroker.server.share_sessions import ShareSessions
 from tests.support.fake_net import Wire, frame
 from tests.support.storage import ManualClock
 
@@ -45,7 +46,10 @@ class House:
         self.clock = ManualClock()
         self.quotas = Quotas(self.clock, windows=Windows(11, 1), mutation_windows=Windows(11, 1))
         services = SimpleNamespace(
-            authorizer=None, quotas=self.quotas, cluster=SimpleNamespace(state=ClusterState())
+            authorizer=None,
+            share_sessions=ShareSessions(0, None),
+            quotas=self.quotas,
+            cluster=SimpleNamespace(state=ClusterState()),
         )
         self.dispatcher = Dispatcher(
             services, apis, start_task=lambda work, name: self.tasks.append(asyncio.ensure_future(work))

@@ -67,6 +67,9 @@ class FakeGroups:
         yield 1
         return self.fetch(group_id, partitions)
 
+    def group(self, group_id: str) -> None:
+        return None
+
     def delete(self, group_ids: list[str], to: Callable[[dict[str, ErrorCode]], None]) -> None:
         self.asked.append((",".join(group_ids), None))
         to({group_id: self.errors.get(group_id, ErrorCode.NONE) for group_id in group_ids})

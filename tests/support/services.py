@@ -34,6 +34,7 @@ from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.quotas.limits import Quotas, Windows
 from kbroker.server.services import Services
+from kbroker.server.share_sessions import ShareSessions
 from kbroker.server.unsupported_clients import UnsupportedClients
 from kbroker.storage.disk import RealDisk
 from tests.support.storage import Broker, ManualClock, batch
@@ -106,6 +107,7 @@ class House:
             "propose": self.propose,
             "producer_ids": ProducerIds(NODE),
             "quotas": self.quotas,
+            "share_sessions": ShareSessions(0, None),
             "metadata_cache": MetadataCache(),
             "unsupported_clients": UnsupportedClients(self.clock),
         }

@@ -251,13 +251,13 @@ groups:
 
       - alert: KbrokerConsumerStalled
         expr: |-
-          count by (job, namespace, instance, group, topic) (
+          count by (job, namespace, service, instance, group, topic) (
             (
               min_over_time(kbroker_group_lag[5m]) > 0 or
               (kbroker_group_committed_offset unless kbroker_group_lag) < on (namespace, service, topic, partition) group_left ()
               max by (namespace, service, topic, partition) (kbroker_partition_high_watermark)
             ) and changes(kbroker_group_committed_offset[5m]) == 0
-          ) and on (instance, group) kbroker_group_members > 0
+          ) and on (job, namespace, service, group) kbroker_group_members > 0
         for: 10m
         labels:
           severity: warning

@@ -26,6 +26,7 @@ TOOLS = {
     "kafka-console-consumer": "console_consumer",
     "kafka-consumer-groups": "consumer_groups",
     "kafka-groups": "groups",
+    "kafka-share-groups": "share_groups",
     "kafka-transactions": "transactions",
     "kafka-storage": "storage",
     "cub": "cub",
@@ -33,7 +34,6 @@ TOOLS = {
 
 _FROM_KAFKA = "run it from Apache Kafka's image or download, with this broker's address"
 _NO_ZOOKEEPER = "kbroker keeps nothing in ZooKeeper; use kafka-topics or kafka-configs"
-_CLASSIC_GROUPS = "kbroker has classic groups only; use kafka-consumer-groups"
 
 # tool that kbroker does not have -> what to use in its place
 REPLACEMENTS = {
@@ -43,7 +43,7 @@ REPLACEMENTS = {
     "connect-standalone": _FROM_KAFKA,
     "kafka-acls": "kbroker acl allow, deny, list and remove manage ACLs",
     "kafka-client-metrics": _FROM_KAFKA,
-    "kafka-console-share-consumer": "kbroker has no share groups; use kafka-console-consumer",
+    "kafka-console-share-consumer": _FROM_KAFKA,
     "kafka-consumer-perf-test": _FROM_KAFKA,
     "kafka-delegation-tokens": "kbroker has no delegation tokens; use TLS with client certificates",
     "kafka-delete-records": "use `kbroker topic delete-records TOPIC --before OFFSET`",
@@ -65,13 +65,12 @@ REPLACEMENTS = {
     "kafka-run-class": _FROM_KAFKA,
     "kafka-server-start": "use `kbroker start --config FILE`",
     "kafka-server-stop": "send SIGTERM to the broker, as `docker stop` does",
-    "kafka-share-consumer-perf-test": "kbroker has no share groups; use Apache Kafka's kafka-consumer-perf-test",
-    "kafka-share-groups": _CLASSIC_GROUPS,
+    "kafka-share-consumer-perf-test": _FROM_KAFKA,
     "kafka-streams-application-reset": _FROM_KAFKA,
-    "kafka-streams-groups": _CLASSIC_GROUPS,
+    "kafka-streams-groups": "kbroker has no streams groups; use kafka-consumer-groups",
     "kafka-verifiable-consumer": _FROM_KAFKA,
     "kafka-verifiable-producer": _FROM_KAFKA,
-    "kafka-verifiable-share-consumer": "kbroker has no share groups; use Apache Kafka's kafka-verifiable-consumer",
+    "kafka-verifiable-share-consumer": _FROM_KAFKA,
     "trogdor": _FROM_KAFKA,
     "zookeeper-security-migration": _NO_ZOOKEEPER,
     "zookeeper-shell": _NO_ZOOKEEPER,

@@ -72,7 +72,7 @@ def main(args: Sequence[str]) -> None:
     actions = {
         "--list": _list,
         "--describe": _describe,
-        "--delete": _delete,
+        "--delete": delete_groups,
         "--reset-offsets": group_offsets.reset,
         "--delete-offsets": group_offsets.delete,
     }
@@ -211,26 +211,32 @@ async def _member_rows(cluster: Cluster, group: Description) -> list[Row]:
             "CLIENT-ID": member.client_id,
             "#PARTITIONS": len(member.assigned),
             "CURRENT-EPOCH": member.epoch,
-            "CURRENT-ASSIGNMENT": _assignment(member.assigned) or None,
+            "CURRENT-ASSIGNMENT": assignment_text(member.assigned) or None,
             "TARGET-EPOCH": group.target_epoch,
-            "TARGET-ASSIGNMENT": _assignment(member.target or ()) or None,
+            "TARGET-ASSIGNMENT": assignment_text(member.target or ()) or None,
             "UPGRADED": str(member.protocol == CONSUMER).lower(),
         }
         for member in group.members
     ]
 
 
-def _assignment(places: Sequence[Place]) -> str:
+def assignment_text(places: Sequence[Place]) -> str:
+    """Return sorted partitions as Kafka's tools print them."""
     by_topic = groupby(places, lambda place: place[0])
     return ";".join(f"{topic}:{','.join(str(index) for _, index in some)}" for topic, some in by_topic)
 
 
-async def _state_rows(cluster: Cluster, group: Description) -> list[Row]:
-    address = (await cluster.coordinator(group.group_id)).address
+async def coordinator_text(cluster: Cluster, group: str) -> str:
+    """Return the address and the id of a group's coordinator."""
+    address = (await cluster.coordinator(group)).address
     node = next((node for node, known in cluster.brokers.items() if known == address), "-")
+    return f"{address}  ({node})"
+
+
+async def _state_rows(cluster: Cluster, group: Description) -> list[Row]:
     return [
         {
-            "COORDINATOR (ID)": f"{address}  ({node})",
+            "COORDINATOR (ID)": await coordinator_text(cluster, group.group_id),
             "ASSIGNMENT-STRATEGY": group.protocol_data or None,
             "STATE": group.group_state,
             "GROUP-EPOCH": group.epoch,
@@ -240,7 +246,8 @@ async def _state_rows(cluster: Cluster, group: Description) -> list[Row]:
     ]
 
 
-async def _delete(cluster: Cluster, flags: Namespace) -> None:
+async def delete_groups(cluster: Cluster, flags: Namespace, kind: str = CONSUMER) -> None:
+    """Delete each --group, and print the outcome."""
     deleted, failures = [], []
     for name in sorted(set(flags.group)):
         try:
@@ -249,8 +256,8 @@ async def _delete(cluster: Cluster, flags: Namespace) -> None:
         except KafkaError as error:
             failures.append(printable(f"* Group '{name}' could not be deleted due to: {say(error)}"))
     if not failures:
-        print(f"Deletion of requested consumer groups ({', '.join(deleted)}) was successful.")
+        print(f"Deletion of requested {kind} groups ({', '.join(deleted)}) was successful.")
         return
-    print("\nError: Deletion of some consumer groups failed:", *failures, sep="\n")
+    print(f"\nError: Deletion of some {kind} groups failed:", *failures, sep="\n")
     if deleted:
-        print(f"\nThese consumer groups were deleted successfully: {', '.join(deleted)}")
+        print(f"\nThese {kind} groups were deleted successfully: {', '.join(deleted)}")

@@ -1,10 +1,11 @@
-"""--reset-offsets and --delete-offsets of kafka-consumer-groups."""
+"""--reset-offsets and --delete-offsets of kafka-consumer-groups. kafka-share-groups has the same reset."""
 
 from __future__ import annotations
 
 import csv
 import sys
 from argparse import ArgumentTypeError, Namespace
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -36,6 +37,8 @@ TARGETS = (
 )
 RESET_COLUMNS = {"GROUP": 15, "TOPIC": 15, "PARTITION": 10, "NEW-OFFSET": 0}
 DELETE_COLUMNS = {"TOPIC": 15, "PARTITION": 10, "STATUS": 15}
+
+Store = Callable[[Cluster, str, Mapping[Place, int]], Awaitable[None]]
 
 
 def declare(parser: Parser) -> None:
@@ -100,8 +103,8 @@ def check_reset(flags: Namespace) -> None:
         warn("WARN: nothing is changed without --execute")
 
 
-async def reset(cluster: Cluster, flags: Namespace) -> None:
-    """Print the new offsets of each group, and commit them with --execute."""
+async def reset(cluster: Cluster, flags: Namespace, store: Store = groups.commit) -> None:
+    """Print the new offsets of each group, and `store` them with --execute."""
     names = sorted(set(flags.group))
     rows: list[tuple[str, str, int, int]] = []
     for group in names:
@@ -115,7 +118,7 @@ async def reset(cluster: Cluster, flags: Namespace) -> None:
             continue
         offsets = await _new_offsets(cluster, group, flags)
         if flags.execute and offsets:
-            await groups.commit(cluster, group, offsets)
+            await store(cluster, group, offsets)
         rows += [(group, *place, offset) for place, offset in sorted(offsets.items())]
     if flags.export:
         one_group = len(names) == 1 and not flags.all_groups

@@ -98,6 +98,26 @@ def _delete_offsets(request: offsets.OffsetDeleteRequest, response: offsets.Offs
             yield "GROUP", request.group_id, each.error_code, details
 
 
+def _alter_share_offsets(request: Any, response: Any) -> Changes:
+    if response.error_code:
+        yield "GROUP", request.group_id, response.error_code, None
+    for asked, topic in zip(request.topics, response.responses, strict=False):
+        for wanted, each in zip(asked.partitions, topic.partitions, strict=True):
+            details = {
+                "topic": topic.topic_name,
+                "partition": each.partition_index,
+                "offset": wanted.start_offset,
+            }
+            yield "GROUP", request.group_id, each.error_code, details
+
+
+def _delete_share_offsets(request: Any, response: Any) -> Changes:
+    if response.error_code:
+        yield "GROUP", request.group_id, response.error_code, None
+    for topic in response.responses:
+        yield "GROUP", request.group_id, topic.error_code, {"topic": topic.topic_name}
+
+
 def _elect_leaders(request: cluster.ElectLeadersRequest, response: cluster.ElectLeadersResponse) -> Changes:
     for topic in response.replica_election_results:
         for each in topic.partition_result:
@@ -200,5 +220,7 @@ CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     51: _alter_users,
     57: _update_features,
     64: _unregister_broker,
+    91: _alter_share_offsets,
+    92: _delete_share_offsets,
     27502: _alter_moves,
 }

@@ -42,6 +42,7 @@ def _for_group(handler: Handler) -> Handler:
         access = call.access
         if (
             access is None
+            or request.group_id is None  # ShareFetch and ShareAcknowledge refuse that
             or request.group_id in access.groups
             or call.allows(Resource.GROUP, request.group_id)
         ):

@@ -28,6 +28,7 @@ METADATA_VERSION_MIN, METADATA_VERSION_MAX = 7, 30  # 3.3, the first of KRaft, a
 FOLLOWING_BROKERS = {
     "transaction.version": (2, features.TRANSACTIONS),
     "group.version": (1, features.CONSUMER_GROUPS),
+    "share.version": (1, features.SHARE_GROUPS),
 }
 LEVEL_ZERO_FROM = 4  # earlier versions of the response cannot name a supported feature that begins at 0
 

@@ -41,7 +41,7 @@ def handle_find_coordinator(
     to ask for one waits for that topic to be made, and is answered like all others; Kafka answers
     COORDINATOR_NOT_AVAILABLE then. While an older broker keeps transactions off, this broker names itself and refuses the
     producer at InitProducerId: an error here is retried by sarama fifty times, and KafkaJS does not tell which it was.
-    Not done: share groups (INVALID_REQUEST, as for any other type of key).
+    Not done: share coordinators, which only brokers call (INVALID_REQUEST, as for any other type of key).
     v1 key types (KIP-98) · v3 flexible · v4 many keys at once (KIP-699) · v5 TRANSACTION_ABORTABLE (KIP-890) · v6 share
     groups (KIP-932)
     """

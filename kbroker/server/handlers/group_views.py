@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from kbroker.cooperative import Pace, Work, is_large, slices
-from kbroker.errors import ErrorCode
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.events import Listed
+from kbroker.groups.kinds import SHARE
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.groups import (
     DeletableGroupResult,
@@ -142,15 +143,27 @@ def handle_delete_groups(
     """DeleteGroups: v0-2.
 
     Groups with members are refused, each by itself. Answers when the deletion is durable; a name that comes twice is
-    answered once.
+    answered once. The stored states of a share group are deleted before it.
     v2 flexible
     """
     names = list(dict.fromkeys(request.groups_names))
-    if is_large(len(names)) or call.access is not None:
+    if (
+        is_large(len(names))
+        or call.access is not None
+        or any(_is_share_group(services, name) for name in names)
+    ):
         return in_slices(call, _delete(services, call, names))
     to = PendingResponse(_deleted, call.version)
     services.groups.delete(names, to)
     return to.outcome()
+
+
+def _is_share_group(services: Services, group_id: str) -> bool:
+    try:
+        group = services.groups.group(group_id)
+    except KafkaError:  # the deletion says it
+        return False
+    return group is not None and group.kind == SHARE
 
 
 def _deleted(errors: dict[str, ErrorCode], version: int) -> DeleteGroupsResponse:
@@ -166,7 +179,14 @@ def _delete(services: Services, call: Call, names: list[str]) -> Work[DeleteGrou
     results: list[DeletableGroupResult] = []
     for some in slices(names):
         errors = dict.fromkeys(some, ErrorCode.GROUP_AUTHORIZATION_FAILED)
-        if allowed := [name for name in some if call.allows(Resource.GROUP, name)]:
+        allowed = [name for name in some if call.allows(Resource.GROUP, name)]
+        for name in [name for name in allowed if _is_share_group(services, name)]:
+            from kbroker.server.handlers.share_offsets import delete_all_states
+
+            if error := (yield from delete_all_states(services, call, name)):
+                errors[name] = error
+                allowed.remove(name)
+        if allowed:
             ended = Awaited[dict[str, ErrorCode]]()
             services.groups.delete(allowed, ended)
             yield ended

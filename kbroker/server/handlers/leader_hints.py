@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER
 from kbroker.protocol.messages import fetch, produce
 from kbroker.server.services import Services
+
+if TYPE_CHECKING:
+    from kbroker.protocol.messages.share_fetch import ShareAcknowledgeResponse, ShareFetchResponse
 
 FIRST_PRODUCE = 10
 FIRST_FETCH = 16
@@ -48,6 +53,22 @@ class LeaderHints:
                     each.current_leader = fetch.LeaderIdAndEpoch(leader_id=led[0], leader_epoch=led[1])
         response.node_endpoints = [
             fetch.NodeEndpoint(node_id=broker, host=host, port=port, rack=rack)
+            for broker, (host, port, rack) in self._named.items()
+        ]
+
+    def add_to_share(self, response: ShareFetchResponse | ShareAcknowledgeResponse) -> None:
+        """Complete a ShareFetch or ShareAcknowledge response."""
+        from kbroker.protocol.messages.share_fetch import LeaderIdAndEpoch, NodeEndpoint
+
+        for topic in response.responses:
+            for each in topic.partitions:
+                errors = each.error_code, getattr(each, "acknowledge_error_code", ErrorCode.NONE)
+                if ErrorCode.NOT_LEADER_OR_FOLLOWER in errors and (
+                    led := self._name(topic.topic_id, each.partition_index)
+                ):
+                    each.current_leader = LeaderIdAndEpoch(leader_id=led[0], leader_epoch=led[1])
+        response.node_endpoints = [
+            NodeEndpoint(node_id=broker, host=host, port=port, rack=rack)
             for broker, (host, port, rack) in self._named.items()
         ]
 

@@ -8,6 +8,8 @@ from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.events import Join, Leave, LeavingMember, MemberView, Protocol
 from kbroker.groups.group import Group
 from kbroker.groups.group_shard import HostedGroup
+from kbroker.groups.share.events import LEAVE_EPOCH, ShareHeartbeat
+from kbroker.groups.share.group import ShareGroup
 from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 from kbroker.testing.faults.rules import suggestion
@@ -20,6 +22,10 @@ def rebalance(services: Services, group: str) -> None:
     """Have the members of a group join again. ValueError if it has none."""
     if not _hosted(services, group).group.members:
         raise _no_members(group)
+    if isinstance(_hosted(services, group).group, ShareGroup):
+        raise ValueError(
+            f"group {group!r} is a share group, whose members give nothing up: use expire_member"
+        )
     begin_rebalance(services, group)
 
 
@@ -54,13 +60,19 @@ def begin_rebalance(services: Services, group: str) -> None:
 
 def expire_member(services: Services, group: str, client_id: str | None) -> str:
     """Remove the oldest member of a group, or the oldest with this client id. Return its member id."""
-    members = _members(_hosted(services, group).group)
+    found = _hosted(services, group).group
+    members = _members(found)
     if not members:
         raise _no_members(group)
     for member in members:
         if client_id in (None, member.client_id):
-            leaving = LeavingMember(member.member_id, member.instance_id, "the test ends its session")
-            services.groups.handle(group, Leave(_ignore, (leaving,)))
+            if isinstance(found, ShareGroup):
+                services.groups.handle(
+                    group, ShareHeartbeat(_ignore, member.member_id, LEAVE_EPOCH), found.kind
+                )
+            else:
+                leaving = LeavingMember(member.member_id, member.instance_id, "the test ends its session")
+                services.groups.handle(group, Leave(_ignore, (leaving,)))
             return member.member_id
     near = suggestion(client_id, [member.client_id for member in members])
     raise KeyError(f"group {group!r} has no member with the client id {client_id!r}{near}")
@@ -68,7 +80,10 @@ def expire_member(services: Services, group: str, client_id: str | None) -> str:
 
 async def lose_offsets(services: Services, group: str) -> None:
     """Remove all committed offsets of a group, also of partitions that its members read. ValueError if it has none."""
-    offsets = _hosted(services, group).offsets
+    hosted = _hosted(services, group)
+    if isinstance(hosted.group, ShareGroup):
+        raise ValueError(f"group {group!r} is a share group: stop its consumers, and delete the group")
+    offsets = hosted.offsets
     partitions = offsets.partitions(lambda _: True)
     if not partitions:
         raise ValueError(f"group {group!r} has no offsets: wait_for('OffsetCommit', group={group!r}) first")
@@ -101,6 +116,11 @@ def _no_members(group: str) -> ValueError:
 
 
 def _members(group: Group) -> list[MemberView]:
+    if isinstance(group, ShareGroup):
+        return [
+            MemberView(each.id, None, each.profile.client_id, "", b"", b"")
+            for each in group.description().members
+        ]
     if not isinstance(group, ConsumerGroup):
         return list(group.described().members)
     return [

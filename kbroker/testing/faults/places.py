@@ -19,7 +19,7 @@ KEY, RESOURCE, MARKER = "key", "resource", "marker"
 NAMING_FIELDS = {
     GROUP: ("group_id",),
     TRANSACTIONAL_ID: ("transactional_id",),
-    TOPIC: ("name", "topic"),
+    TOPIC: ("name", "topic", "topic_name"),
     PARTITION: ("index", "partition", "partition_index"),
     KEY: ("key",),
     RESOURCE: ("resource_name",),
@@ -89,6 +89,12 @@ _PATHS: dict[str, list[Path]] = {
     "FindCoordinator": [(Level(KEY, "coordinator_keys", "coordinators"),)],
     "DescribeGroups": [(Level(GROUP, "groups", "groups"),)],
     "ConsumerGroupDescribe": [(Level(GROUP, "group_ids", "groups"),)],
+    "ShareGroupDescribe": [(Level(GROUP, "group_ids", "groups"),)],
+    # ShareFetch has no row: a partition that is taken out of its request would never be added to its session.
+    "ShareAcknowledge": [(Level(TOPIC, "topics", "responses"), _PARTITIONS)],
+    "DescribeShareGroupOffsets": [(Level(GROUP, "groups", "groups"), _TOPICS, _PARTITIONS)],
+    "AlterShareGroupOffsets": [(Level(TOPIC, "topics", "responses"), _PARTITIONS)],
+    "DeleteShareGroupOffsets": [(Level(TOPIC, "topics", "responses"),)],
     "DeleteGroups": [(Level(GROUP, "groups_names", "results"),)],
     "DescribeConfigs": [(Level(RESOURCE, "resources", "results"),)],
     "AlterConfigs": [(Level(RESOURCE, "resources", "responses"),)],

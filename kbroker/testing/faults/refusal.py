@@ -8,8 +8,10 @@ from typing import Any
 from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages import APIS, RESPONSES
+from kbroker.protocol.messages.share_fetch import AcknowledgedPartition
 from kbroker.protocol.wire import Message, Struct
 from kbroker.server.authorization.denials import denied
+from kbroker.server.handlers.share_acknowledge import NO_LEADER
 from kbroker.testing.faults.places import (
     GROUP,
     NAMING_FIELDS,
@@ -80,8 +82,9 @@ class Refusal:
         request = self._outline.request
         if self._path:
             self._cut(request, [level.request for level in self._path], self._outline.top)
-        # The brokers of a Metadata response stand outside its topics.
-        return bool(self._path) and (bool(getattr(request, self._path[0].request)) or _is_metadata(request))
+        return bool(self._path) and (
+            bool(getattr(request, self._path[0].request)) or _is_always_served(request)
+        )
 
     def response(self, answered: Message | None) -> Message:
         """Return the handler's response, if there is one, with the error in place of the refused elements."""
@@ -134,6 +137,8 @@ class Refusal:
 
     def _set_error(self, struct: Struct) -> None:
         self._set(struct, **dict.fromkeys(_ERROR_FIELDS, self._code.value), **_BESIDE_AN_ERROR)
+        if isinstance(struct, AcknowledgedPartition):
+            self._set(struct, current_leader=NO_LEADER)
 
     def _set(self, struct: Struct, **values: Any) -> None:
         """Set those of the fields that the struct has in this version."""
@@ -151,5 +156,9 @@ def _path_to(code: ErrorCode, outline: Outline) -> Path:
     return () if "error_code" in fields_of(RESPONSES[key], outline.version) else path
 
 
-def _is_metadata(request: Message) -> bool:
-    return APIS[request.API_KEY][1] == "Metadata"
+def _is_always_served(request: Message) -> bool:
+    """Tell whether a request without elements is served.
+
+    The brokers of a Metadata response stand outside its topics, and a share session counts every request.
+    """
+    return APIS[request.API_KEY][1] in ("Metadata", "ShareAcknowledge")

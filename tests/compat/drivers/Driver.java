@@ -89,6 +89,9 @@ public class Driver {
         if (group != null) {
             return group;
         }
+        if (ask.has("sharer")) {
+            return Shares.perform(ask);
+        }
         if (ask.has("producer")) {
             return Transactions.perform(ask);
         }

@@ -15,6 +15,7 @@ from confluent_kafka.admin import (
     NewTopic,
     ResourceType,
 )
+from confluent_shares import share_ops
 from confluent_transactions import ConfluentTransactional
 from transactions import transaction_ops
 
@@ -210,6 +211,7 @@ OPS = {
     "produce": produce,
     "consume": consume,
     "offset": offset,
+    **share_ops(common),
     **group_ops(common, admin),
     **transaction_ops(lambda ask: ConfluentTransactional(common(ask), ask)),
 }

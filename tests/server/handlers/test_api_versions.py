@@ -46,12 +46,18 @@ def test_an_unknown_version_is_told_the_range_of_this_api() -> None:
 def test_the_features_are_the_versions_of_metadata_and_transactions() -> None:
     answer = ask()
 
-    assert [("metadata.version", 7, 30), ("transaction.version", 0, 2), ("group.version", 0, 1)] == [
-        (each.name, each.min_version, each.max_version) for each in answer.supported_features
-    ]
-    assert [("metadata.version", 30, 30), ("transaction.version", 2, 2), ("group.version", 1, 1)] == [
-        (each.name, each.min_version_level, each.max_version_level) for each in answer.finalized_features
-    ]
+    assert [
+        ("metadata.version", 7, 30),
+        ("transaction.version", 0, 2),
+        ("group.version", 0, 1),
+        ("share.version", 0, 1),
+    ] == [(each.name, each.min_version, each.max_version) for each in answer.supported_features]
+    assert [
+        ("metadata.version", 30, 30),
+        ("transaction.version", 2, 2),
+        ("group.version", 1, 1),
+        ("share.version", 1, 1),
+    ] == [(each.name, each.min_version_level, each.max_version_level) for each in answer.finalized_features]
     assert answer.finalized_features_epoch >= 0
     assert ["metadata.version"] == [each.name for each in ask(version=3).supported_features]  # KAFKA-17011
 

@@ -26,6 +26,7 @@ from kbroker.server.apis import Api
 from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.needs import NOTHING
 from kbroker.server.quotas.limits import PRODUCE, REQUEST, Quotas, Windows
+from kbroker.server.share_sessions import ShareSessions
 from tests.support.fake_net import Wire
 from tests.support.inside import Broker
 from tests.support.raw_client import LIMIT_S, RawClient, address_of, fetch_request, produce_request
@@ -44,7 +45,9 @@ class Served:
         self.quotas.load({EVERYBODY: limits})
         apis = {METADATA: Api(lambda services, call, request: serve(self, call), (0, 13), (0, 13), NOTHING)}
         dispatcher = Dispatcher(
-            SimpleNamespace(authorizer=None, quotas=self.quotas), apis, start_task=lambda work, name: None
+            SimpleNamespace(authorizer=None, share_sessions=ShareSessions(0, None), quotas=self.quotas),
+            apis,
+            start_task=lambda work, name: None,
         )
         self.wire = Wire(on_frame=dispatcher.on_frame, on_close=dispatcher.on_close)
         self.wire.connection.context = Peer("PLAINTEXT", "User:ANONYMOUS")

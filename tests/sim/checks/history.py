@@ -52,7 +52,7 @@ class History:
         for expected in self.records[start:end]:
             record = found.get(expected.offset)
             if record is None:
-                self.require(self._may_be_gone(expected), "record lost", f"{reader} lacks {expected}")
+                self.require(self.may_be_gone(expected), "record lost", f"{reader} lacks {expected}")
             elif record != expected:
                 self.require(False, "two values at one offset", f"{reader} has {record}, not {expected}")
 
@@ -69,7 +69,7 @@ class History:
             there == list(values), "acknowledged and not committed", f"{values} at {offset}, found {there}"
         )
 
-    def _may_be_gone(self, record: Record) -> bool:
+    def may_be_gone(self, record: Record) -> bool:
         if record.offset in self._transactional:
             return self.compacted
         superseded = self._last_offsets[record.key] > record.offset or record.value is None

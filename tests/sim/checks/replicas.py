@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 
+from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.errors import ProtocolError
 from kbroker.protocol.records import Record, RecordBatch
 from kbroker.replication.partition import Partition
@@ -58,6 +59,7 @@ class ReplicaCheck:
                 return False
             if sum(map(len, batches)) != sum(map(len, files)):
                 return False
+            self._note_pruning(partition)
             try:
                 records = [each for batch in batches for each in self._records_of(broker, history, batch)]
                 history.check_read(broker, records, 0, history.end)
@@ -111,6 +113,7 @@ class ReplicaCheck:
             start, files = history.end, segment_files(self._sim[min(members)], _key(partition))
         records: list[Record] = []
         first = max(start, partition.log.start)
+        self._note_pruning(partition)
         for batch in batches_in(files, start, end):
             found = [each for each in self._records_of(broker, history, batch) if first <= each.offset < end]
             if found and found[-1].offset >= history.end:
@@ -122,6 +125,12 @@ class ReplicaCheck:
             records += found
         history.check_read(broker, records, start, end)
         return records
+
+    def _note_pruning(self, partition: Partition) -> None:
+        """A share coordinator deletes records by itself. The members of the share group would notice a loss."""
+        if partition.tp.topic == SHARE_STATE_TOPIC:
+            history = self._history_of(partition)
+            history.deleted_before = max(history.deleted_before, partition.log.start)
 
     def _records_of(self, broker: SimBroker, history: History, batch: bytes) -> list[Record]:
         """Decode a batch, and check its leader epoch, which no CRC covers."""

@@ -11,15 +11,16 @@ from itertools import product
 from random import Random
 from unittest.mock import patch
 
-from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.raft import log as raft_log
 from kbroker.cluster.state import Topic
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.share import state_shard
 from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL, STAYING
 from tests.sim.faults.schedule import overlapping_faults, staying_fault
-from tests.sim.runs import consumers
+from tests.sim.runs import consumers, sharers
 from tests.sim.runs.admin import Balances, Moves, Quotas, Topics
 from tests.sim.runs.groups import Commits, Member
 from tests.sim.runs.liveness import SESSION_SECONDS
@@ -41,6 +42,7 @@ OPTIONS = {
     "offsets.topic.num.partitions": "2",
     "transaction.state.log.num.partitions": "2",
     **consumers.OPTIONS,
+    **sharers.OPTIONS,
     "log.initial.task.delay.ms": "500",
     "log.flush.offset.checkpoint.interval.ms": "2000",
     "log.retention.check.interval.ms": "3000",
@@ -95,6 +97,8 @@ WORK = [
     "offsets committed",
     "groups joined",
     "partitions assigned by a coordinator",
+    "shared records accepted",
+    "shared records delivered again",
     *(f"transactions that {end}" for end in ("commit", "abort", "die", "time out")),
     "topics created and configured",
     "topics deleted",
@@ -136,6 +140,7 @@ def run_seed(
         SimCluster(size, seed=seed, voters=voters, options=options, named=True) as sim,
         checking_raft_messages(sim),
         patch.object(raft_log, "JOURNAL_BYTES_MAX", random.choice((0, 0, 4096))),
+        patch.object(state_shard, "PRUNE_RECORDS", 10),
     ):
         sim.network.latency = (0.0001, random.choice((0.0005, 0.002, 0.02)))
         sim.network.window_bytes = random.choice((300, 1 << 20, 1 << 20))
@@ -188,7 +193,7 @@ async def _with_three_replicas(stage: Stage, kinds: Sequence[str]) -> None:
     """Let one fault stay, once the replicated topics have their replicas and some records."""
     stage.keeps_replicas = True
     await asyncio.sleep(stage.sim.random.uniform(0.5, 2))
-    internal = (GROUPS_TOPIC, TRANSACTIONS_TOPIC)
+    internal = (GROUPS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC)
     while not _is_settled(stage) or not all(
         _has_three_replicas(stage.states.state.topics.get(name)) for name in internal
     ):
@@ -216,11 +221,21 @@ def _workloads(stage: Stage) -> list[Workload]:
         Member(stage, "second", "events", 2, owners),
         consumers.Consumer(stage, "third", {"events": 2, "table": 1}),
         consumers.Bystander(stage, "fourth", {"events": 2, "table": 1}),
+        *sharers.sharers_of(stage),
         Transactions(stage, version=1),
         Transactions(stage, version=2),
         Topics(stage),
         Quotas(stage),
-        Moves(stage, [*REPLICATED, LEDGER, ACCOUNTS, *product((GROUPS_TOPIC, TRANSACTIONS_TOPIC), (0, 1))]),
+        Moves(
+            stage,
+            [
+                *REPLICATED,
+                LEDGER,
+                ACCOUNTS,
+                *product((GROUPS_TOPIC, TRANSACTIONS_TOPIC), (0, 1)),
+                (SHARE_STATE_TOPIC, 0),
+            ],
+        ),
         Balances(stage),
     ]
 

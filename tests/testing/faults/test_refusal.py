@@ -35,7 +35,7 @@ def test_the_refusal_of_a_request_carries_its_error_in_every_version(api):
             is_handled = refusal.cut_request()
             sent = b"".join(encode(refusal.response(None), version))
 
-            assert ({code}, api == "Metadata") == (
+            assert ({code}, api in ("Metadata", "ShareAcknowledge")) == (
                 set(errors_in(decode(response, version, sent))),
                 is_handled,
             ), version

@@ -23,6 +23,9 @@ func (franz) Code(err error) *int {
 func (f franz) Perform(ask *Ask) (map[string]any, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second+ms(ask.GiveUpMs))
 	defer cancel()
+	if ask.Sharer != "" {
+		return f.share(ctx, ask)
+	}
 	if ask.Producer != "" {
 		return map[string]any{}, f.transact(ctx, ask)
 	}

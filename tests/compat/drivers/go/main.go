@@ -75,6 +75,9 @@ type Ask struct {
 	Since       int     `json:"since"`
 	Metadata    *string `json:"metadata"`
 
+	Sharer   string            `json:"sharer"`
+	Verdicts map[string]string `json:"verdicts"`
+
 	Producer string  `json:"producer"`
 	Values   []Value `json:"values"`
 	Target   string  `json:"target"`

@@ -1,0 +1,90 @@
+"""The requests of a share group, their answers, and its members. Data only; knows no wire versions."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from kbroker.errors import ErrorCode
+from kbroker.groups.target import NOTHING, Assignment
+
+JOIN_EPOCH = 0
+LEAVE_EPOCH = -1
+
+
+class Profile(NamedTuple):
+    """A member's client and subscription."""
+
+    rack_id: str | None = None
+    client_id: str = ""
+    client_host: str = ""
+    topics: frozenset[str] = frozenset()
+
+
+class Member(NamedTuple):
+    """A member, with the epoch and the partitions that it was told last."""
+
+    id: str
+    profile: Profile = Profile()
+    epoch: int = JOIN_EPOCH
+    previous_epoch: int = JOIN_EPOCH
+    assigned: Assignment = NOTHING
+
+
+class ShareHeartbeat(NamedTuple):
+    """Event: a member joins, stays or leaves (ShareGroupHeartbeat). None: unchanged."""
+
+    to: Any
+    member_id: str
+    epoch: int
+    topics: frozenset[str] | None = None
+    rack_id: str | None = None
+    client_id: str = ""
+    client_host: str = ""
+
+    def refused(self, error: ErrorCode) -> ShareHeartbeatResult:
+        """Return the answer with this error."""
+        return ShareHeartbeatResult(error)
+
+
+class ShareHeartbeatResult(NamedTuple):
+    """Answer to ShareHeartbeat."""
+
+    error: ErrorCode
+    message: str | None = None
+    member_id: str | None = None
+    epoch: int = 0
+    interval_ms: int = 0
+    assignment: Assignment | None = None  # None: unchanged
+
+
+class ChangePartitions(NamedTuple):
+    """Event: an admin changes the partitions that a group without members has states for.
+
+    Its answer follows a write even if nothing changes, so it proves that the group is empty.
+    """
+
+    to: Any
+    add: Assignment = NOTHING
+    remove: frozenset[bytes] = frozenset()  # topic ids
+    creates: bool = False  # a missing group
+
+    def refused(self, error: ErrorCode) -> PartitionsChanged:
+        """Return the answer with this error."""
+        return PartitionsChanged(error)
+
+
+class PartitionsChanged(NamedTuple):
+    """Answer to ChangePartitions."""
+
+    error: ErrorCode
+    message: str | None = None
+    partitions: Assignment = NOTHING
+
+
+class Description(NamedTuple):
+    """A group in ShareGroupDescribe. Later changes of the group do not reach it."""
+
+    state: str
+    group_epoch: int
+    assignment_epoch: int
+    members: list[Member]

@@ -1,0 +1,274 @@
+"""`ShareGroup`: the members of a share group, their assignment, and the partitions that it may have states for.
+
+A pure state machine. No member has to give a partition up, so each takes its target with its next heartbeat.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kbroker.coordination.record_building import Record, size_of
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.deadlines import Deadlines
+from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Log, Now, Reply, Run, Save, Tick
+from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.kinds import SHARE
+from kbroker.groups.share import planning, records
+from kbroker.groups.share.events import (
+    JOIN_EPOCH,
+    LEAVE_EPOCH,
+    ChangePartitions,
+    Description,
+    Member,
+    PartitionsChanged,
+    Profile,
+    ShareHeartbeat,
+    ShareHeartbeatResult,
+)
+from kbroker.groups.share.planning import Planned
+from kbroker.groups.target import NOTHING, Assignment, Target
+
+# A member whose group awaits a new target asks again this long after it can be computed.
+TARGET_MARGIN_MS = 50
+
+
+class ShareGroup:
+    """One share group. Changes only in `handle`."""
+
+    kind = SHARE
+    protocol_type = "share"
+    expires = False  # its start offsets stay until an admin deletes them, as in Kafka
+    state_timestamp_ms = -1
+
+    def __init__(self, group_id: str, stored: records.StoredGroup, env: GroupEnvironment, now: Now) -> None:
+        self.group_id = group_id
+        self.partitions = stored.partitions  # all that were assigned or given a start offset
+        self._env = env
+        self._members = stored.members
+        self._target = Target(
+            env.topics,
+            group_epoch=stored.group_epoch,
+            metadata_hash=stored.metadata_hash,
+            epoch=stored.target_epoch,
+            assigned_ms=stored.assigned_ms,
+            assignments=stored.targets,
+        )
+        self._sessions = Deadlines()
+        self._planning = False
+        self._records: list[Record] = []  # of the event at hand
+        self._effects: list[Effect] = []
+        for member in self._members.values():
+            self._target.resubscribe((), member.profile.topics)
+            self._renew_session(member.id, now)
+
+    @property
+    def state(self) -> str:
+        """Kafka's name of the group's state."""
+        return "Stable" if self._members else "Empty"
+
+    @property
+    def members(self) -> int:
+        """The number of members."""
+        return len(self._members)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the group has no members."""
+        return not self._members
+
+    @property
+    def alarm_at(self) -> float:
+        """The time at which a session may be over."""
+        return self._sessions.alarm_at
+
+    # -- events
+
+    def serves(self, kind: str, request: object) -> bool:
+        """Tell whether a request is one of share groups."""
+        return kind == SHARE
+
+    def handle(self, event: Any, now: Now) -> list[Effect]:
+        """Handle one event. Returns its effects, in the order in which they must be carried out."""
+        answer: Answer | None = None
+        try:
+            match event:
+                case ShareHeartbeat():
+                    answer = self._heartbeat(event, now)
+                case ChangePartitions():
+                    answer = self._change_partitions(event)
+                case Planned():
+                    self._take_target(event, now)
+                case Tick():
+                    for member_id in self._sessions.take_due(now.monotonic):
+                        self._remove(self._members[member_id], "its session timed out")
+        except KafkaError as error:
+            answer = event.refused(error.code)._replace(message=error.message)
+        effects, self._effects = self._effects, []
+        if self._records:
+            effects.insert(0, Save(self._records))
+            self._records = []
+        if answer is not None:
+            effects.append(Reply(event.to, answer))
+        return effects
+
+    def close(self, error: ErrorCode, now: Now) -> list[Effect]:
+        """Return no effects: no request waits in a share group."""
+        return []
+
+    # -- members
+
+    def _heartbeat(self, beat: ShareHeartbeat, now: Now) -> ShareHeartbeatResult:
+        before = self._members.get(beat.member_id)
+        self._check_sender(beat, before)
+        if before is not None and beat.epoch == LEAVE_EPOCH:
+            self._remove(before, "it has left")
+            return ShareHeartbeatResult(ErrorCode.NONE, None, beat.member_id, LEAVE_EPOCH)
+        member = self._update_profile(before, beat)
+        self._advance(changed=before is None or member.profile.topics != before.profile.topics)
+        config, target = self._env.config_of(self.group_id), self._target
+        interval_ms = config.share_heartbeat_interval_ms
+        if target.is_outdated:
+            wait_ms = target.wait_ms(now.wall_ms, config.share_assignment_interval_ms)
+            interval_ms = min(interval_ms, wait_ms + TARGET_MARGIN_MS)
+            if not wait_ms:
+                self._plan()
+        told = member.assigned
+        is_known = beat.topics is None and beat.epoch == member.epoch  # else it may have missed an answer
+        if member.epoch != target.epoch:
+            assigned = target.assignments.get(member.id, NOTHING)
+            member = Member(member.id, member.profile, target.epoch, member.epoch, assigned)
+            self._records.append(records.current(self.group_id, member))
+        self._members[member.id] = member
+        self._renew_session(member.id, now)
+        is_known = is_known and (member.assigned is told or member.assigned == told)
+        return ShareHeartbeatResult(
+            ErrorCode.NONE, None, member.id, member.epoch, interval_ms, None if is_known else member.assigned
+        )
+
+    def _check_sender(self, beat: ShareHeartbeat, member: Member | None) -> None:
+        if beat.epoch == JOIN_EPOCH:  # KAFKA-19233: also of a known member, which was fenced
+            size_max = self._env.settings.group_share_max_size
+            if member is None and len(self._members) >= size_max:
+                why = f"The share group has its maximum of {size_max} members: raise group.share.max.size."
+                raise KafkaError(ErrorCode.GROUP_MAX_SIZE_REACHED, why)
+        elif member is None:
+            why = f"Member {beat.member_id} is not a member of group {self.group_id}."
+            raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, why)
+        elif beat.epoch not in (LEAVE_EPOCH, member.epoch, member.previous_epoch):  # its answer may be lost
+            why = f"The member has epoch {member.epoch}, not {beat.epoch}: it must join again."
+            raise KafkaError(ErrorCode.FENCED_MEMBER_EPOCH, why)
+
+    def _update_profile(self, before: Member | None, beat: ShareHeartbeat) -> Member:
+        member = before or Member(beat.member_id)
+        old = member.profile
+        topics = old.topics if beat.topics is None else beat.topics
+        profile = Profile(beat.rack_id or old.rack_id, beat.client_id, beat.client_host, topics)
+        if before is not None and profile == old:
+            return member
+        member = member._replace(profile=profile)
+        record = records.profile(self.group_id, member)
+        if size_of([record]) > self._env.batch_bytes():
+            why = "The subscription is larger than the max.message.bytes of __consumer_offsets."
+            raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+        self._records.append(record)
+        self._members[member.id] = member
+        self._target.resubscribe(old.topics, topics)
+        if before is None:
+            self._log("member joined", member)
+        return member
+
+    def _renew_session(self, member_id: str, now: Now) -> None:
+        timeout_ms = self._env.config_of(self.group_id).share_session_timeout_ms
+        self._sessions.set(member_id, now.monotonic + timeout_ms * 0.001)
+
+    def _remove(self, member: Member, why: str) -> None:
+        del self._members[member.id]
+        self._sessions.drop(member.id)
+        self._target.assignments.pop(member.id, None)
+        self._target.resubscribe(member.profile.topics, ())
+        self._records += records.member_tombstones(self.group_id, member.id)
+        self._advance(changed=True)
+        self._log("member removed", member, why=why)
+
+    def _log(self, event: str, member: Member, **fields: object) -> None:
+        named = {"member": member.id, "client_id": member.profile.client_id, "members": len(self._members)}
+        self._effects.append(Log(event, named | fields))
+
+    # -- the target
+
+    def _advance(self, *, changed: bool) -> None:
+        if self._target.advance(changed=changed):
+            self._records.append(records.group_epoch(self.group_id, self._target))
+
+    def _plan(self) -> None:
+        if not self._planning:
+            self._planning = True
+            target, members = self._target, sorted(self._members.values())
+            previous = dict(target.assignments)
+            self._effects.append(
+                Run(planning.compute(self.group_id, target.group_epoch, members, previous, self._env.topics))
+            )
+
+    def _take_target(self, planned: Planned, now: Now) -> None:
+        self._planning = False
+        new = {id: n for id, n in sorted(planned.counts.items()) if len(self.partitions.get(id, ())) < n}
+        if new:  # before the target: a leader creates a state only for a partition that is listed
+            self._list_partitions({id: frozenset(range(count)) for id, count in new.items()})
+        changed = {id: assignment for id, assignment in planned.changed.items() if id in self._members}
+        self._target.install(planned.epoch, changed, now.wall_ms)
+        self._records += [planned.records[member_id] for member_id in changed]
+        self._records.append(records.target_epoch(self.group_id, self._target))
+
+    # -- the partitions that it may have states for
+
+    def _change_partitions(self, change: ChangePartitions) -> PartitionsChanged:
+        if self._members:
+            raise KafkaError(ErrorCode.NON_EMPTY_GROUP, "The group has members: stop its consumers first.")
+        self._records.append(records.group_epoch(self.group_id, self._target))
+        self._list_partitions(change.add, change.remove)
+        return PartitionsChanged(ErrorCode.NONE, None, self.partitions)
+
+    def _list_partitions(self, add: Assignment, remove: frozenset[bytes] = frozenset()) -> None:
+        """Add partitions and remove topics. Deleted topics are removed too: their states have gone with them."""
+        topics = self._env.topics
+        listed = {id: some for id, some in self.partitions.items() if id not in remove and topics.name_of(id)}
+        self.partitions = listed | {id: some | listed.get(id, frozenset()) for id, some in add.items()}
+        self._records.append(records.partitions(self.group_id, self.partitions, topics))
+
+    # -- requests that all kinds get
+
+    def check_commit(self, commit: Commit, now: Now) -> ErrorCode:
+        """Refuse a commit: a share group has no committed offsets."""
+        return ErrorCode.GROUP_ID_NOT_FOUND
+
+    def check_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
+        """Let an OffsetFetch pass. It finds nothing."""
+        return ErrorCode.NONE
+
+    def subscribed(self) -> frozenset[str]:
+        """Return the names of the subscribed topics."""
+        return self._target.subscribed()
+
+    def deletion_error(self) -> ErrorCode:
+        """Return NONE once the group has no members, and its states are deleted."""
+        if self._members:
+            return ErrorCode.NON_EMPTY_GROUP
+        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if self.partitions else ErrorCode.NONE
+
+    def tombstones(self) -> list[Record]:
+        """Return the records that remove the group."""
+        return records.group_tombstones(self.group_id)
+
+    def listed(self) -> Listed:
+        """Return the group for ListGroups."""
+        return Listed(self.group_id, self.protocol_type, self.state, SHARE)
+
+    def described(self) -> Described:
+        """Return the answer of DescribeGroups, which finds only classic groups."""
+        return Described(ErrorCode.GROUP_ID_NOT_FOUND, "Dead")
+
+    def description(self) -> Description:
+        """Return the group for ShareGroupDescribe."""
+        return Description(
+            self.state, self._target.group_epoch, self._target.epoch, list(self._members.values())
+        )

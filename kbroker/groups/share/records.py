@@ -1,0 +1,160 @@
+"""Encode and decode the records of one share group, as Kafka 4.3 writes them. Knows no log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from kbroker.cooperative import Pace, Work
+from kbroker.coordination.record_building import Record
+from kbroker.groups.records import decoded, key_of, value_of
+from kbroker.groups.share.events import Member, Profile
+from kbroker.groups.target import FIRST_EPOCH, Assignment, Target
+from kbroker.groups.topic_catalog import TopicCatalog
+from kbroker.protocol.messages import share_group_records as m
+from kbroker.protocol.messages.consumer_group_records import (
+    MemberKey,
+    TargetEpochValue,
+    TargetPartitions,
+    TargetValue,
+)
+from kbroker.protocol.messages.group_records import GroupMetadataKey
+
+# Items of a `Pace` that decoding a record counts for, beside its size.
+_RECORD_ITEMS = 10
+
+
+def group_epoch(group_id: str, of: Target) -> Record:
+    """Return the record of the group epoch."""
+    value = m.ShareEpochValue(epoch=of.group_epoch, metadata_hash=of.metadata_hash)
+    return _group_key(m.GROUP_EPOCH, group_id), value_of(value)
+
+
+def target_epoch(group_id: str, of: Target) -> Record:
+    """Return the record of the assignment epoch."""
+    value = TargetEpochValue(assignment_epoch=of.epoch, assignment_timestamp=of.assigned_ms)
+    return _group_key(m.TARGET_EPOCH, group_id), value_of(value)
+
+
+def partitions(group_id: str, of: Assignment, topics: TopicCatalog) -> Record:
+    """Return the record of the partitions that the group may have states for."""
+    listed = [
+        m.TopicPartitionsInfo(topic_id=id, topic_name=topics.name_of(id) or "", partitions=sorted(some))
+        for id, some in of.items()
+    ]
+    return _group_key(m.PARTITIONS, group_id), value_of(m.SharePartitionsValue(initialized_topics=listed))
+
+
+def profile(group_id: str, member: Member) -> Record:
+    """Return the record of a member's profile."""
+    rack_id, client_id, client_host, topics = member.profile
+    value = m.ShareMemberValue(
+        rack_id=rack_id, client_id=client_id, client_host=client_host, subscribed_topic_names=sorted(topics)
+    )
+    return _member_key(m.MEMBER, group_id, member.id), value_of(value)
+
+
+def target(group_id: str, member_id: str, assignment: Assignment) -> Record:
+    """Return the record of a member's part of the target."""
+    value = TargetValue(topic_partitions=_listed(assignment))
+    return _member_key(m.TARGET, group_id, member_id), value_of(value)
+
+
+def current(group_id: str, member: Member) -> Record:
+    """Return the record of a member's epoch and partitions."""
+    value = m.ShareCurrentValue(
+        member_epoch=member.epoch,
+        previous_member_epoch=member.previous_epoch,
+        assigned_partitions=_listed(member.assigned),
+    )
+    return _member_key(m.CURRENT, group_id, member.id), value_of(value)
+
+
+def member_tombstones(group_id: str, member_id: str) -> list[Record]:
+    """Return the records that remove a member."""
+    return [
+        (_member_key(key_type, group_id, member_id), None) for key_type in (m.CURRENT, m.TARGET, m.MEMBER)
+    ]
+
+
+def group_tombstones(group_id: str) -> list[Record]:
+    """Return the records that remove a group without members."""
+    return [
+        (_group_key(key_type, group_id), None) for key_type in (m.TARGET_EPOCH, m.PARTITIONS, m.GROUP_EPOCH)
+    ]
+
+
+def _group_key(key_type: int, group_id: str) -> bytes:
+    return key_of(key_type, GroupMetadataKey(group=group_id))
+
+
+def _member_key(key_type: int, group_id: str, member_id: str) -> bytes:
+    return key_of(key_type, MemberKey(group_id=group_id, member_id=member_id))
+
+
+def _listed(assignment: Assignment) -> list[TargetPartitions]:
+    return [TargetPartitions(topic_id=id, partitions=sorted(some)) for id, some in assignment.items()]
+
+
+def _assignment_of(topics: Iterable[TargetPartitions | m.TopicPartitionsInfo]) -> Assignment:
+    found: dict[bytes, frozenset[int]] = {}
+    for each in topics:
+        if each.partitions:
+            found[each.topic_id] = found.get(each.topic_id, frozenset()).union(each.partitions)
+    return found
+
+
+class StoredGroup:
+    """The content of a group's records. A member that lacks some of its three has defaults in their place."""
+
+    def __init__(self, topics: TopicCatalog) -> None:
+        self.group_epoch = self.target_epoch = FIRST_EPOCH
+        self.metadata_hash = self.assigned_ms = 0
+        self.members: dict[str, Member] = {}
+        self.targets: dict[str, Assignment] = {}
+        self.partitions: Assignment = {}
+        self._topics = topics
+
+    def read(self, records: Mapping[bytes, bytes]) -> Work[None]:
+        """Take the newest value of each key, in any order. ProtocolError if one is damaged."""
+        pace = Pace()
+        for key, value in records.items():
+            self._take(*decoded(m.TYPES, key, value))
+            if pace.over(_RECORD_ITEMS + len(value) // 50):
+                yield
+
+    def _take(self, key: Any, value: Any) -> None:
+        match value:
+            case m.ShareEpochValue():
+                self.group_epoch, self.metadata_hash = value.epoch, value.metadata_hash
+            case TargetEpochValue():
+                self.target_epoch, self.assigned_ms = value.assignment_epoch, value.assignment_timestamp
+            case m.SharePartitionsValue():
+                listed = value.initializing_topics + value.initialized_topics
+                self.partitions = _assignment_of(listed + self._half_deleted(value))
+            case _:
+                self._take_of_member(self.members.get(key.member_id) or Member(key.member_id), value)
+
+    def _half_deleted(self, value: m.SharePartitionsValue) -> list[m.TopicPartitionsInfo]:
+        """Return the topics whose states Kafka had begun to delete. The next deletion must find what is left."""
+        shapes = [self._topics.get(each.topic_name) for each in value.deleting_topics]
+        return [
+            m.TopicPartitionsInfo(topic_id=shape.id, partitions=list(range(shape.partitions)))
+            for shape in shapes
+            if shape is not None
+        ]
+
+    def _take_of_member(self, member: Member, value: Any) -> None:
+        if isinstance(value, m.ShareMemberValue):
+            topics = frozenset(value.subscribed_topic_names)
+            member = member._replace(
+                profile=Profile(value.rack_id, value.client_id, value.client_host, topics)
+            )
+        elif isinstance(value, m.ShareCurrentValue):
+            assigned = _assignment_of(value.assigned_partitions)
+            member = Member(
+                member.id, member.profile, value.member_epoch, value.previous_member_epoch, assigned
+            )
+        else:
+            self.targets[member.id] = _assignment_of(value.topic_partitions)
+        self.members[member.id] = member

@@ -1,0 +1,187 @@
+"""ShareAcknowledge, and the acknowledgements that ShareFetch carries."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import groupby
+
+from kbroker.cluster.commands import EnableShareGroups
+from kbroker.cluster.features import check
+from kbroker.cluster.names import SHARE_STATE_TOPIC
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.net.responses import Slot
+from kbroker.protocol.messages.share_fetch import (
+    AcknowledgedPartition,
+    AcknowledgementBatch,
+    LeaderIdAndEpoch,
+    ShareAcknowledgeRequest,
+    ShareAcknowledgeResponse,
+    ShareAcknowledgeTopicResponse,
+    ShareFetchRequest,
+)
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
+from kbroker.server.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH
+from kbroker.server.handlers.leader_hints import LeaderHints
+from kbroker.server.services import Services
+from kbroker.server.share_sessions import PARTITIONS_MAX, Member, ShareSession, too_many_partitions
+from kbroker.share.partition import SharePartition
+from kbroker.share.stored import ShareKey
+from kbroker.share.window import GAP, RENEW, Acknowledgement
+
+MEMBER_ID_CHARACTERS_MAX = 36  # of a UUID, as in Kafka
+
+NO_LEADER = LeaderIdAndEpoch(leader_id=-1, leader_epoch=-1)  # shared by most answers: never change it
+
+Request = ShareFetchRequest | ShareAcknowledgeRequest
+Outcomes = dict[ShareKey, KafkaError | None]
+
+
+def handle_share_acknowledge(
+    services: Services, call: Call, request: ShareAcknowledgeRequest
+) -> ShareAcknowledgeResponse | Slot:
+    """ShareAcknowledge: v1-2.
+
+    The acknowledgements of a partition count or fail together. Success is answered once they are on the disks of the
+    in-sync replicas of `__share_group_state`. Epoch -1 closes the session, and releases the member's other records.
+    v2 renewing locks (KIP-1222)
+    """
+    try:
+        member = member_of(services, call, request)
+        if request.share_session_epoch == INITIAL_EPOCH:
+            raise KafkaError(ErrorCode.INVALID_SHARE_SESSION_EPOCH)
+        session = services.share_sessions.use(member, request.share_session_epoch, call.connection)
+    except KafkaError as error:
+        return ShareAcknowledgeResponse(error_code=error.code, error_message=error.message)
+    slot = Slot()
+    Acknowledging(services, call, session, partial(_respond, services, call, member, slot)).apply(request)
+    if request.share_session_epoch == FINAL_EPOCH:
+        services.share_sessions.close(session)
+    return slot
+
+
+def _respond(services: Services, call: Call, member: Member, slot: Slot, outcomes: Outcomes) -> None:
+    topics: dict[bytes, list[AcknowledgedPartition]] = {}
+    for key, error in outcomes.items():
+        answer = AcknowledgedPartition(partition_index=key.partition, current_leader=NO_LEADER)
+        if error is not None:
+            answer.error_code, answer.error_message = error.code, error.message
+        topics.setdefault(key.topic_id, []).append(answer)
+    response = ShareAcknowledgeResponse(
+        acquisition_lock_timeout_ms=services.groups.config_of(member.group_id).share_record_lock_duration_ms,
+        responses=[ShareAcknowledgeTopicResponse(topic_id=id, partitions=of) for id, of in topics.items()],
+    )
+    if any(outcomes.values()):
+        LeaderHints(services, call.listener).add_to_share(response)
+    slot.fill(response)
+
+
+def member_of(services: Services, call: Call, request: Request) -> Member:
+    """Return the sender of a request. KafkaError if the request as a whole is not valid."""
+    state = services.cluster.state
+    if SHARE_STATE_TOPIC not in state.shard_counts:
+        check(EnableShareGroups(), state.brokers.values())
+    if not request.group_id:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "The request names no group.")
+    if not request.member_id or len(request.member_id) > MEMBER_ID_CHARACTERS_MAX:
+        why = f"A member id has 1 to {MEMBER_ID_CHARACTERS_MAX} characters."
+        raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+    if sum([len(topic.partitions) or 1 for topic in request.topics]) > PARTITIONS_MAX:
+        raise too_many_partitions()
+    return Member(call.principal, request.group_id, request.member_id)
+
+
+def may_read(call: Call, topic_id: bytes) -> bool:
+    """Tell whether the client may read a topic."""
+    access = call.access
+    return access is None or topic_id in access.topics or access.allows(Resource.TOPIC, topic_id, True)
+
+
+class Acknowledging:
+    """The acknowledgements of one request. Calls `done` once, when each partition's are stored or have failed."""
+
+    __slots__ = ("_call", "_done", "_left", "_outcomes", "_services", "_session")
+
+    def __init__(
+        self, services: Services, call: Call, session: ShareSession, done: Callable[[Outcomes], None]
+    ) -> None:
+        self._services = services
+        self._call = call
+        self._session = session
+        self._done = done
+        self._outcomes: Outcomes = {}
+        self._left = 1
+
+    def apply(self, request: Request) -> None:
+        """Apply the acknowledgements to their share partitions."""
+        group_id = self._session.member.group_id
+        named: dict[ShareKey, list[AcknowledgementBatch]] = {}
+        for topic in request.topics:
+            for each in topic.partitions:
+                if each.acknowledgement_batches or isinstance(request, ShareAcknowledgeRequest):
+                    key = ShareKey(group_id, topic.topic_id, each.partition_index)
+                    named.setdefault(key, []).extend(each.acknowledgement_batches)
+        for key, batches in named.items():
+            try:
+                if not may_read(self._call, key.topic_id):
+                    raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+                acknowledgements = _acknowledgements_of(batches, may_renew=request.is_renew_ack)
+                share = self._share_partition(key)
+                share.acknowledge(self._session.member, acknowledgements)
+            except KafkaError as error:
+                self._outcomes[key] = error.with_traceback(None)
+            else:
+                self._outcomes[key] = None
+                self._left += 1
+                share.when_written(partial(self._written, key))
+        self._one_less()
+
+    def _share_partition(self, key: ShareKey) -> SharePartition:
+        shares = self._services.shares
+        share = shares.if_open(key)
+        if share is not None:
+            return share
+        shares.led_partition(key.topic_id, key.partition)
+        if key in self._session.entries:
+            raise KafkaError(ErrorCode.INVALID_RECORD_STATE, "The member holds no record of this partition.")
+        raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The group does not fetch this partition.")
+
+    def _written(self, key: ShareKey, error: ErrorCode) -> None:
+        if error is ErrorCode.FENCED_STATE_EPOCH:  # clients know only this way of losing their locks
+            error = ErrorCode.NOT_LEADER_OR_FOLLOWER
+        if error:
+            self._outcomes[key] = KafkaError(error)
+        self._one_less()
+
+    def _one_less(self) -> None:
+        self._left -= 1
+        if not self._left:
+            self._done(self._outcomes)
+
+
+def _acknowledgements_of(batches: list[AcknowledgementBatch], *, may_renew: bool) -> list[Acknowledgement]:
+    """Return ranges of one type each. KafkaError INVALID_REQUEST for batches that are not well formed."""
+    found: list[Acknowledgement] = []
+    previous = -1
+    for batch in batches:
+        first, last, types = batch.first_offset, batch.last_offset, batch.acknowledge_types
+        if not previous <= first <= last:
+            raise _invalid(f"The offsets {first} to {last} are out of order.")
+        if len(types) not in (1, last - first + 1):
+            raise _invalid(f"The offsets {first} to {last} need one acknowledge type, or one for each.")
+        if min(types) < GAP or max(types) > (RENEW if may_renew else RENEW - 1):
+            raise _invalid("An acknowledge type is 0 to 3, or 4 in a request with IsRenewAck.")
+        previous = last
+        if len(types) == 1:
+            found.append(Acknowledgement(first, last, types[0]))
+            continue
+        for kind, same in groupby(types):
+            count = len(list(same))
+            found.append(Acknowledgement(first, first + count - 1, kind))
+            first += count
+    return found
+
+
+def _invalid(why: str) -> KafkaError:
+    return KafkaError(ErrorCode.INVALID_REQUEST, why)

@@ -1,0 +1,322 @@
+"""ShareFetch: acquires records for a member of a share group, at once or when some become available."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import islice
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.net.responses import Slot
+from kbroker.observe import logs
+from kbroker.protocol.messages.share_fetch import (
+    AcquiredRecords,
+    ShareFetchableTopicResponse,
+    ShareFetchRequest,
+    ShareFetchResponse,
+    SharePartitionData,
+)
+from kbroker.server.call import Call
+from kbroker.server.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH
+from kbroker.server.handlers.leader_hints import LeaderHints
+from kbroker.server.handlers.share_acknowledge import NO_LEADER, Acknowledging, Outcomes, may_read, member_of
+from kbroker.server.read_step import WAIT_MS_MAX, ReadStep
+from kbroker.server.services import Services
+from kbroker.server.share_sessions import PARTITIONS_MAX, FollowedPartition, ShareSession, too_many_partitions
+from kbroker.share.partition import Delivery, SharePartition
+from kbroker.share.stored import ShareKey
+from kbroker.storage.scan import NotCached
+
+logger = logs.get_logger("server")
+
+BATCH_OPTIMIZED, RECORD_LIMIT = range(2)  # the modes of acquiring
+# Ready partitions that one look reads: some milliseconds if all have to be opened. The next look reads the others.
+PARTITIONS_PER_LOOK = 200
+
+
+def handle_share_fetch(
+    services: Services, call: Call, request: ShareFetchRequest
+) -> ShareFetchResponse | Slot:
+    """ShareFetch: v1-2.
+
+    Applies the acknowledgements, then acquires about `max_records` from the session's partitions. The response waits
+    for both. Only a partition's leader serves it. `batch_size` is a hint that is not used: acquired records that are
+    alike are one range.
+    v2 a strict limit of records (KIP-1206), renewing locks (KIP-1222)
+    """
+    try:
+        session = _session_of(services, call, request)
+    except KafkaError as error:
+        return _refusal(services, request, error)
+    fetch = _ShareFetch(services, call, request, session)
+    Acknowledging(services, call, session, fetch.acknowledged).apply(request)
+    if request.share_session_epoch == FINAL_EPOCH:
+        services.share_sessions.close(session)
+    fetch.begin()
+    return fetch.slot
+
+
+def _session_of(services: Services, call: Call, request: ShareFetchRequest) -> ShareSession:
+    """Return the request's session, which follows the partitions that the request says."""
+    member, epoch = member_of(services, call, request), request.share_session_epoch
+    _check(request)
+    sessions = services.share_sessions
+    if epoch == INITIAL_EPOCH:
+        session = sessions.open(member, call.connection)
+    else:
+        session = sessions.use(member, epoch, call.connection)
+    try:
+        for topic in request.topics:
+            for each in topic.partitions:
+                session.follow(ShareKey(member.group_id, topic.topic_id, each.partition_index))
+    except KafkaError:
+        sessions.close(session)
+        raise
+    for forgotten in request.forgotten_topics_data:
+        for index in forgotten.partitions:
+            session.forget(ShareKey(member.group_id, forgotten.topic_id, index))
+    return session
+
+
+def _check(request: ShareFetchRequest) -> None:
+    why = None
+    if request.share_acquire_mode not in (BATCH_OPTIMIZED, RECORD_LIMIT):
+        why = "The acquire mode is 0 or 1."
+    elif request.is_renew_ack and (
+        request.max_wait_ms or request.min_bytes or request.max_bytes or request.max_records
+    ):
+        why = "A request that renews locks fetches nothing: its wait, bytes and records must be 0."
+    elif request.share_session_epoch == INITIAL_EPOCH and any(
+        each.acknowledgement_batches for topic in request.topics for each in topic.partitions
+    ):
+        why = "The first request of a session cannot acknowledge records."
+    if why is not None:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+    if sum([len(topic.partitions) or 1 for topic in request.forgotten_topics_data]) > PARTITIONS_MAX:
+        raise too_many_partitions()
+
+
+def _refusal(services: Services, request: ShareFetchRequest, error: KafkaError) -> ShareFetchResponse | Slot:
+    response = ShareFetchResponse(error_code=error.code, error_message=error.message)
+    if error.code is not ErrorCode.SHARE_SESSION_LIMIT_REACHED:
+        return response
+    # Clients ask again at once.
+    clock, slot = services.clock, Slot()
+    when = clock.monotonic() + min(request.max_wait_ms, WAIT_MS_MAX) * 0.001
+    clock.call_at(when, partial(slot.fill, response))
+    return slot
+
+
+class _ShareFetch:
+    """One request until it is answered. Waits for its acknowledgements, for records, and for the proof of leadership."""
+
+    __slots__ = (
+        "_answers",
+        "_call",
+        "_deliveries",
+        "_exact",
+        "_failed",
+        "_left",
+        "_max_bytes",
+        "_max_records",
+        "_min_bytes",
+        "_services",
+        "_session",
+        "_step",
+        "slot",
+    )
+
+    def __init__(
+        self, services: Services, call: Call, request: ShareFetchRequest, session: ShareSession
+    ) -> None:
+        self._services = services
+        self._call = call
+        self._session = session
+        self._max_bytes = min(request.max_bytes, services.settings.fetch_max_bytes)
+        if services.quotas.active and (quota := services.quotas.fetch_bytes_max(call)) is not None:
+            self._max_bytes = min(self._max_bytes, quota)
+        self._min_bytes = min(request.min_bytes, self._max_bytes)
+        self._max_records = request.max_records
+        self._exact = request.share_acquire_mode == RECORD_LIMIT
+        self._answers: dict[ShareKey, SharePartitionData] = {}
+        self._deliveries: list[tuple[SharePartition, Delivery]] = []
+        self._failed = False  # a partition has an error
+        self._left = 2  # parts of the response: the acknowledgements, the read, and each proof of leadership
+        self._step = ReadStep(services, self, request.max_wait_ms)
+        self.slot = Slot()
+        if request.share_session_epoch == INITIAL_EPOCH:
+            for key in session.entries:
+                self._answer_for(key)
+
+    def acknowledged(self, outcomes: Outcomes) -> None:
+        """Put the outcomes of the acknowledgements into the response."""
+        for key, error in outcomes.items():
+            answer = self._answer_for(key)
+            if error is not None:
+                self._failed = True
+                answer.acknowledge_error_code, answer.acknowledge_error_message = error.code, error.message
+        self._one_less()
+
+    # -- reading
+
+    def begin(self) -> None:
+        """Read for the first time."""
+        self._session.set_waiting(self)
+        if self._max_records <= 0 or not self._session.entries:
+            return self.answer_now()
+        try:
+            self.look()
+        except BaseException:
+            self._abandon()
+            raise
+
+    def ready(self) -> None:
+        """Look again: a partition may have records."""
+        self._step.ready()
+
+    def look(self) -> None:
+        """Acquire records from the ready partitions. End the read if there are any, an error, or no time."""
+        step, session = self._step, self._session
+        entries = list(islice(session.ready, PARTITIONS_PER_LOOK))
+        has_more = len(session.ready) > len(entries)
+        not_cached: list[NotCached] = []
+        if step.is_over or self._min_bytes <= 1 or has_more or self._has_min_bytes(entries, not_cached):
+            self._acquire(entries, not_cached)
+        if self._deliveries or self._failed or (step.is_over and not not_cached):
+            return self._end_read()
+        if not_cached:
+            return step.load(not_cached)
+        step.wait_for_records()
+        if has_more:
+            self._services.clock.call_at(self._services.clock.monotonic(), step.ready)
+
+    def _has_min_bytes(self, entries: list[FollowedPartition], not_cached: list[NotCached]) -> bool:
+        size = 0
+        for entry in entries:
+            try:
+                share = self._serving(entry)
+                if share is not None:
+                    size += share.bytes_available(self._max_bytes, wait=self._step.waits)
+                    share.watch(entry)
+            except NotCached as headers:
+                not_cached.append(headers.with_traceback(None))
+            except KafkaError as error:
+                self._refuse(entry.key, error.code)
+        return size >= self._min_bytes
+
+    def _acquire(self, entries: list[FollowedPartition], not_cached: list[NotCached]) -> None:
+        ready, member = self._session.ready, self._session.member
+        records, room = self._max_records, self._max_bytes
+        for entry in entries:
+            is_first = not self._deliveries
+            if records <= 0 or (room <= 0 and not is_first):
+                break
+            del ready[entry]  # if it comes back, then to the end: the next read begins with the others
+            try:
+                share = self._serving(entry)
+                if share is None:
+                    continue
+                delivery = share.acquire(
+                    member, records, room, at_least_one=is_first, exact=self._exact, wait=self._step.waits
+                )
+            except NotCached as headers:
+                not_cached.append(headers.with_traceback(None))
+            except KafkaError as error:
+                self._refuse(entry.key, error.code)
+            else:
+                if delivery is not None:
+                    self._deliveries.append((share, delivery))
+                    records -= sum([each.last - each.first + 1 for each in delivery.acquired])
+                    room -= delivery.region.size
+                elif is_first:  # else the room may have been too small
+                    share.watch(entry)
+                    continue
+            ready[entry] = None
+
+    def _serving(self, entry: FollowedPartition) -> SharePartition | None:
+        if not may_read(self._call, entry.key.topic_id):
+            raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+        return entry.serving(self._services.shares)
+
+    def answer_now(self) -> None:
+        """End the read without records: the session has ended, or the next request needs it."""
+        self._end_read()
+
+    def _end_read(self) -> None:
+        self._step.end()
+        self._session.set_waiting(None)
+        quotas = self._services.quotas
+        if quotas.active and not quotas.fetched(
+            self._call, sum([d.region.size for _, d in self._deliveries])
+        ):
+            self._take_back()
+        deliveries, self._deliveries = self._deliveries, []
+        for share, delivery in deliveries:
+            if share.partition.is_replicated:
+                # A replaced leader does not know what was accepted at its successor. A write proves that there is none.
+                self._left += 1
+                share.when_written(partial(self._proved, share, delivery))
+            else:
+                self._deliver(share, delivery)
+        self._one_less()
+
+    def _take_back(self) -> None:
+        deliveries, self._deliveries = self._deliveries, []
+        for share, delivery in deliveries:
+            share.take_back(self._session.member, delivery.acquired)
+
+    def failed(self, error: BaseException) -> None:
+        """End the connection, which would wait for ever: looking broke. The turn goes on."""
+        self._abandon()
+        logger.exception("share fetch failed", error)
+        self.slot.fail(error)
+
+    def _abandon(self) -> None:
+        self._step.end()
+        self._session.set_waiting(None)
+        self._take_back()
+
+    # -- the response
+
+    def _proved(self, share: SharePartition, delivery: Delivery, error: ErrorCode) -> None:
+        if error:
+            share.take_back(self._session.member, delivery.acquired)
+        else:
+            self._deliver(share, delivery)
+        self._one_less()
+
+    def _deliver(self, share: SharePartition, delivery: Delivery) -> None:
+        answer = self._answer_for(share.key)
+        answer.records = delivery.region
+        answer.acquired_records = [
+            AcquiredRecords(first_offset=first, last_offset=last, delivery_count=deliveries)
+            for first, last, deliveries in delivery.acquired
+        ]
+        share.partition.traffic.fetched(delivery.region.size)
+
+    def _refuse(self, key: ShareKey, error: ErrorCode) -> None:
+        self._failed = True
+        self._answer_for(key).error_code = error
+
+    def _answer_for(self, key: ShareKey) -> SharePartitionData:
+        answer = self._answers.get(key)
+        if answer is None:
+            answer = self._answers[key] = SharePartitionData(
+                partition_index=key.partition, current_leader=NO_LEADER, records=b""
+            )
+        return answer
+
+    def _one_less(self) -> None:
+        self._left -= 1
+        if self._left:
+            return
+        topics: dict[bytes, list[SharePartitionData]] = {}
+        for key, answer in self._answers.items():
+            topics.setdefault(key.topic_id, []).append(answer)
+        config = self._services.groups.config_of(self._session.member.group_id)
+        response = ShareFetchResponse(
+            acquisition_lock_timeout_ms=config.share_record_lock_duration_ms,
+            responses=[ShareFetchableTopicResponse(topic_id=id, partitions=of) for id, of in topics.items()],
+        )
+        if self._failed:
+            LeaderHints(self._services, self._call.listener).add_to_share(response)
+        self.slot.fill(response)

@@ -1,0 +1,219 @@
+"""ShareGroupHeartbeat and ShareGroupDescribe: the members of share groups (KIP-932)."""
+
+from __future__ import annotations
+
+from kbroker.cluster import features
+from kbroker.cluster.commands import EnableShareGroups
+from kbroker.cluster.names import SHARE_STATE_TOPIC
+from kbroker.cooperative import Pace, Work
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.kinds import SHARE
+from kbroker.groups.share import assignor
+from kbroker.groups.share.events import JOIN_EPOCH, LEAVE_EPOCH, Member, ShareHeartbeat, ShareHeartbeatResult
+from kbroker.groups.share.group import ShareGroup
+from kbroker.groups.share.kind import not_found
+from kbroker.net.responses import Slot
+from kbroker.protocol.messages.consumer_groups import (
+    ConsumerGroupAssignment,
+    ConsumerGroupTopicPartitions,
+    HeartbeatAssignment,
+    HeartbeatTopicPartitions,
+)
+from kbroker.protocol.messages.share_groups import (
+    DescribedShareGroup,
+    DescribedShareGroupMember,
+    ShareGroupDescribeRequest,
+    ShareGroupDescribeResponse,
+    ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse,
+)
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
+from kbroker.server.handlers.coordinators import create_internal_topic
+from kbroker.server.handlers.pending import PendingResponse
+from kbroker.server.handlers.proposals import proposed_briefly
+from kbroker.server.handlers.share_acknowledge import MEMBER_ID_CHARACTERS_MAX
+from kbroker.server.handlers.shared import named_too_often
+from kbroker.server.large_requests import Answer, Awaited, in_slices, result_of
+from kbroker.server.needs import denial
+from kbroker.server.services import Services
+
+# Topics of one subscription: the group counts them in one step of some milliseconds.
+TOPICS_MAX = 10_000
+
+
+def handle_share_group_heartbeat(
+    services: Services, call: Call, request: ShareGroupHeartbeatRequest
+) -> Answer[ShareGroupHeartbeatResponse] | Slot:
+    """ShareGroupHeartbeat: v1.
+
+    The first heartbeat of a cluster creates `__share_group_state`. A member that waits for a new assignment is given a
+    short interval. UNSUPPORTED_VERSION while an older broker is registered.
+    """
+    try:
+        beat = _heartbeat_of(call, request)
+    except KafkaError as error:
+        return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
+    if SHARE_STATE_TOPIC not in services.cluster.state.shard_counts:
+        return in_slices(call, _first_heartbeat(services, call, request.group_id, beat))
+    to = PendingResponse(_heartbeat_response, call.version)
+    services.groups.handle(request.group_id, beat._replace(to=to), SHARE)
+    return to.outcome()
+
+
+def _heartbeat_of(call: Call, request: ShareGroupHeartbeatRequest) -> ShareHeartbeat:
+    names, why = request.subscribed_topic_names, None
+    if not request.group_id.strip():
+        why = "GroupId can't be empty."
+    elif not request.member_id.strip() or len(request.member_id) > MEMBER_ID_CHARACTERS_MAX:
+        why = f"MemberId must have 1 to {MEMBER_ID_CHARACTERS_MAX} characters."
+    elif request.rack_id is not None and not request.rack_id.strip():
+        why = "RackId can't be empty."
+    elif request.member_epoch < LEAVE_EPOCH:
+        why = "MemberEpoch is invalid."
+    elif request.member_epoch == JOIN_EPOCH and not names:
+        why = "SubscribedTopicNames must be set in first request."
+    elif names is not None and len(names) > TOPICS_MAX:
+        why = f"A member may subscribe to {TOPICS_MAX} topics."
+    if why is not None:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+    if not all(call.allows(Resource.TOPIC, name) for name in names or ()):
+        raise denial(Resource.TOPIC)
+    topics = None if names is None else frozenset(names)
+    return ShareHeartbeat(
+        None,
+        request.member_id,
+        request.member_epoch,
+        topics,
+        request.rack_id,
+        call.client_id or "",
+        call.client_host,
+    )
+
+
+def _first_heartbeat(
+    services: Services, call: Call, group_id: str, beat: ShareHeartbeat
+) -> Work[ShareGroupHeartbeatResponse]:
+    try:
+        yield from begin_use(services, call)
+    except KafkaError as error:
+        return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
+    answered: Awaited[ShareHeartbeatResult] = Awaited()
+    services.groups.handle(group_id, beat._replace(to=answered), SHARE)
+    yield answered
+    return _heartbeat_response(answered.value, call.version)
+
+
+def begin_use(services: Services, call: Call) -> Work[None]:
+    """Create `__share_group_state` and keep older versions out, unless that is done. KafkaError if it cannot be."""
+    state = services.cluster.state
+    if SHARE_STATE_TOPIC in state.shard_counts:
+        return
+    features.check(EnableShareGroups(), state.brokers.values())
+    if SHARE_STATE_TOPIC not in state.topics:
+        yield from result_of(create_internal_topic(services, call, SHARE_STATE_TOPIC))
+    if SHARE_STATE_TOPIC in state.topics:
+        yield from result_of(proposed_briefly(services, EnableShareGroups(), 1))
+    if SHARE_STATE_TOPIC not in state.shard_counts:
+        why = f"The topic {SHARE_STATE_TOPIC} cannot be created yet."
+        raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, why)
+
+
+def _heartbeat_response(result: ShareHeartbeatResult, version: int) -> ShareGroupHeartbeatResponse:
+    assignment = None
+    if result.assignment is not None:
+        topics = result.assignment.items()
+        assignment = HeartbeatAssignment(
+            topic_partitions=[
+                HeartbeatTopicPartitions(topic_id=id, partitions=sorted(of)) for id, of in topics
+            ]
+        )
+    return ShareGroupHeartbeatResponse(
+        error_code=result.error,
+        error_message=result.message,
+        member_id=result.member_id,
+        member_epoch=result.epoch,
+        heartbeat_interval_ms=result.interval_ms,
+        assignment=assignment,
+    )
+
+
+def handle_share_group_describe(
+    services: Services, call: Call, request: ShareGroupDescribeRequest
+) -> Answer[ShareGroupDescribeResponse]:
+    """ShareGroupDescribe: v1.
+
+    A group with an assigned topic that the client may not describe is refused. One that is named too often is too.
+    """
+    return in_slices(call, _describe_all(services, call, request))
+
+
+def _describe_all(
+    services: Services, call: Call, request: ShareGroupDescribeRequest
+) -> Work[ShareGroupDescribeResponse]:
+    response, pace, refused = ShareGroupDescribeResponse(), Pace(), named_too_often(request.group_ids)
+    for group_id in request.group_ids:
+        try:
+            if group_id in refused:
+                raise KafkaError(ErrorCode.INVALID_REQUEST)
+            described = yield from pace.all_of(_describe(services, call, group_id))
+            if request.include_authorized_operations:
+                described.authorized_operations = call.operations(Resource.GROUP, group_id)
+        except KafkaError as error:
+            described = DescribedShareGroup(
+                group_id=group_id, error_code=error.code, error_message=error.message
+            )
+        response.groups.append(described)
+        if pace.over():
+            yield None
+    return response
+
+
+def _describe(services: Services, call: Call, group_id: str) -> Work[DescribedShareGroup]:
+    if not call.allows(Resource.GROUP, group_id):
+        raise denial(Resource.GROUP)
+    view = share_group(services, group_id).description()
+    members = []
+    for member in view.members:
+        members.append(_described_member(services, call, member))
+        yield 1 + len(member.profile.topics)
+    return DescribedShareGroup(
+        group_id=group_id,
+        group_state=view.state,
+        group_epoch=view.group_epoch,
+        assignment_epoch=view.assignment_epoch,
+        assignor_name=assignor.NAME,
+        members=members,
+    )
+
+
+def _described_member(services: Services, call: Call, member: Member) -> DescribedShareGroupMember:
+    topics = []
+    for topic_id, partitions in member.assigned.items():
+        if (name := services.groups.env.topics.name_of(topic_id)) is not None:
+            if not call.allows(Resource.TOPIC, name):
+                raise denial(Resource.TOPIC)
+            topics.append(
+                ConsumerGroupTopicPartitions(
+                    topic_id=topic_id, topic_name=name, partitions=sorted(partitions)
+                )
+            )
+    return DescribedShareGroupMember(
+        member_id=member.id,
+        rack_id=member.profile.rack_id,
+        member_epoch=member.epoch,
+        client_id=member.profile.client_id,
+        client_host=member.profile.client_host,
+        subscribed_topic_names=sorted(member.profile.topics),
+        assignment=ConsumerGroupAssignment(topic_partitions=topics),
+    )
+
+
+def share_group(services: Services, group_id: str) -> ShareGroup:
+    """Return a share group that is coordinated here; else KafkaError."""
+    if not group_id:
+        raise KafkaError(ErrorCode.INVALID_GROUP_ID)
+    group = services.groups.group(group_id)
+    if not isinstance(group, ShareGroup):
+        raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, not_found(group_id, group))
+    return group

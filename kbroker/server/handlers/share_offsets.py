@@ -1,0 +1,272 @@
+"""DescribeShareGroupOffsets, AlterShareGroupOffsets, DeleteShareGroupOffsets: the start offsets of share groups.
+
+The group's coordinator serves them. It lists a partition in the group before a state is stored for it, and until that
+is deleted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+
+from kbroker.cooperative import Pace, Work, slices
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.kinds import SHARE
+from kbroker.groups.share.events import ChangePartitions, PartitionsChanged
+from kbroker.groups.target import NOTHING, Assignment
+from kbroker.protocol.messages import share_offsets as m
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
+from kbroker.server.handlers.share_groups import begin_use, share_group
+from kbroker.server.handlers.shared import named_too_often
+from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.needs import denial
+from kbroker.server.services import Services
+from kbroker.share.methods import Action, StateAnswer, StateRequest
+from kbroker.share.stored import NO_START, ShareKey
+
+_Described = m.DescribeShareGroupOffsetsResponsePartition
+
+
+def handle_describe_share_group_offsets(
+    services: Services, call: Call, request: m.DescribeShareGroupOffsetsRequest
+) -> Answer[m.DescribeShareGroupOffsetsResponse]:
+    """DescribeShareGroupOffsets: v0-1.
+
+    A partition without a start offset has -1, as has the lag of one whose leader does not answer. A group that does
+    not exist has no offsets.
+    v1 lag (KIP-1226)
+    """
+    return in_slices(call, _describe_all(services, call, request))
+
+
+def _describe_all(
+    services: Services, call: Call, request: m.DescribeShareGroupOffsetsRequest
+) -> Work[m.DescribeShareGroupOffsetsResponse]:
+    response, pace = m.DescribeShareGroupOffsetsResponse(), Pace()
+    refused = named_too_often([group.group_id for group in request.groups])
+    for asked in request.groups:
+        group = m.DescribeShareGroupOffsetsResponseGroup(group_id=asked.group_id)
+        try:
+            if asked.group_id in refused:
+                raise KafkaError(ErrorCode.INVALID_REQUEST)
+            if not call.allows(Resource.GROUP, asked.group_id):
+                raise denial(Resource.GROUP)
+            group.topics = yield from _describe(services, call, asked, pace)
+        except KafkaError as error:
+            group.error_code, group.error_message = error.code, error.message
+        response.groups.append(group)
+        if pace.over():
+            yield None
+    return response
+
+
+def _describe(
+    services: Services, call: Call, asked: m.DescribeShareGroupOffsetsRequestGroup, pace: Pace
+) -> Work[list[m.DescribeShareGroupOffsetsResponseTopic]]:
+    listed, catalog = _listed(services, asked.group_id), services.groups.env.topics
+    if asked.topics is None:
+        named = [(catalog.name_of(topic_id), sorted(some)) for topic_id, some in listed.items()]
+        wanted = sorted((name, some) for name, some in named if name and call.shows(Resource.TOPIC, name))
+    else:
+        wanted = [(topic.topic_name, topic.partitions) for topic in asked.topics]
+    topics = []
+    stored: list[tuple[ShareKey, _Described]] = []
+    for name, indexes in wanted:
+        topic = m.DescribeShareGroupOffsetsResponseTopic(topic_name=name)
+        topics.append(topic)
+        allowed = call.allows(Resource.TOPIC, name)
+        if allowed and (shape := catalog.get(name)) is not None:
+            topic.topic_id = shape.id
+        for index in indexes:
+            topic.partitions.append(answer := _Described(partition_index=index, start_offset=NO_START))
+            if not allowed:
+                answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            elif index in listed.get(topic.topic_id, ()):
+                stored.append((ShareKey(asked.group_id, topic.topic_id, index), answer))
+            if pace.over():
+                yield None
+        if pace.over():
+            yield None
+    for some in slices(stored):
+        yield from begin_use(services, call)  # a directory of Kafka has states before their first use here
+        yield from _fill(services, some)
+    return topics
+
+
+def _listed(services: Services, group_id: str) -> Assignment:
+    try:
+        return share_group(services, group_id).partitions
+    except KafkaError as error:
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
+            raise
+        return NOTHING
+
+
+def _fill(services: Services, stored: list[tuple[ShareKey, _Described]]) -> Work[None]:
+    keys = [key for key, _ in stored]
+    states = yield from _ask_all(services, [StateRequest(Action.READ, key) for key in keys])
+    ends: Awaited[dict[ShareKey, int]] = Awaited()
+    services.shares.ask_ends(keys, ends)
+    yield ends
+    for key, answer in stored:
+        state = states[key].state
+        answer.error_code = states[key].error
+        if state is not None and state.start != NO_START:
+            answer.start_offset, answer.leader_epoch = state.start, max(state.leader_epoch, 0)
+            answer.lag = state.lag(ends.value[key]) if key in ends.value else -1
+
+
+def handle_alter_share_group_offsets(
+    services: Services, call: Call, request: m.AlterShareGroupOffsetsRequest
+) -> Answer[m.AlterShareGroupOffsetsResponse]:
+    """AlterShareGroupOffsets: v0.
+
+    Only for a group without members; one that does not exist is created. The records from the new start offset on are
+    delivered as if for the first time.
+    """
+    return in_slices(call, _alter(services, call, request))
+
+
+def _alter(
+    services: Services, call: Call, request: m.AlterShareGroupOffsetsRequest
+) -> Work[m.AlterShareGroupOffsetsResponse]:
+    response, pace = m.AlterShareGroupOffsetsResponse(), Pace()
+    resets: dict[ShareKey, StateRequest] = {}
+    answers: list[tuple[ShareKey, m.AlterShareGroupOffsetsResponsePartition]] = []
+    added: dict[bytes, set[int]] = {}
+    for asked in request.topics:
+        response.responses.append(topic := m.AlterShareGroupOffsetsResponseTopic(topic_name=asked.topic_name))
+        allowed = call.allows(Resource.TOPIC, asked.topic_name)
+        shape = services.groups.env.topics.get(asked.topic_name) if allowed else None
+        for each in asked.partitions:
+            answer = m.AlterShareGroupOffsetsResponsePartition(partition_index=each.partition_index)
+            topic.partitions.append(answer)
+            if not allowed:
+                answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            elif shape is None or not 0 <= each.partition_index < shape.partitions:
+                answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            elif each.start_offset < NO_START:
+                answer.error_code, answer.error_message = (
+                    ErrorCode.INVALID_REQUEST,
+                    "An offset is not negative.",
+                )
+            else:
+                topic.topic_id = shape.id
+                key = ShareKey(request.group_id, shape.id, each.partition_index)
+                resets[key] = StateRequest(Action.RESET, key, start=each.start_offset)
+                answers.append((key, answer))
+                added.setdefault(shape.id, set()).add(key.partition)
+            if pace.over():
+                yield None
+        if pace.over():
+            yield None
+    add = {topic_id: frozenset(some) for topic_id, some in added.items()}
+    try:
+        yield from _change(services, call, request.group_id, ChangePartitions(None, add, creates=True))
+    except KafkaError as error:
+        return m.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=error.message)
+    outcomes = yield from _ask_all(services, list(resets.values()))
+    for key, answer in answers:
+        answer.error_code = outcomes[key].error
+    return response
+
+
+def handle_delete_share_group_offsets(
+    services: Services, call: Call, request: m.DeleteShareGroupOffsetsRequest
+) -> Answer[m.DeleteShareGroupOffsetsResponse]:
+    """DeleteShareGroupOffsets: v0.
+
+    Only for a group without members. Its next consumer of the topic begins where `share.auto.offset.reset` says.
+    """
+    return in_slices(call, _delete(services, call, request))
+
+
+def _delete(
+    services: Services, call: Call, request: m.DeleteShareGroupOffsetsRequest
+) -> Work[m.DeleteShareGroupOffsetsResponse]:
+    response, pace = m.DeleteShareGroupOffsetsResponse(), Pace()
+    for name in dict.fromkeys(topic.topic_name for topic in request.topics):
+        response.responses.append(answer := m.DeleteShareGroupOffsetsResponseTopic(topic_name=name))
+        if not call.allows(Resource.TOPIC, name):
+            answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        elif (shape := services.groups.env.topics.get(name)) is None:
+            answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        else:
+            answer.topic_id = shape.id
+        if pace.over():
+            yield None
+    wanted = [answer for answer in response.responses if not answer.error_code]
+    try:
+        errors = yield from _delete_states(
+            services, call, request.group_id, [each.topic_id for each in wanted]
+        )
+    except KafkaError as error:
+        return m.DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=error.message)
+    for answer in wanted:
+        answer.error_code = errors.get(answer.topic_id, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        if answer.topic_id not in errors:
+            answer.error_message = "The group has no offsets of this topic."
+    return response
+
+
+def delete_all_states(services: Services, call: Call, group_id: str) -> Work[ErrorCode]:
+    """Delete the stored states of a share group that is to be deleted. Return the error that prevents it, or NONE."""
+    try:
+        errors = yield from _delete_states(services, call, group_id, None)
+    except KafkaError as error:
+        return error.code
+    return max(errors.values(), default=ErrorCode.NONE)
+
+
+def _delete_states(
+    services: Services, call: Call, group_id: str, topic_ids: Iterable[bytes] | None
+) -> Work[dict[bytes, ErrorCode]]:
+    """Delete the states of these topics (None: of all). Return the outcome for each that the group lists."""
+    listed = yield from _change(services, call, group_id, ChangePartitions(None))
+    errors = {id: ErrorCode.NONE for id in (listed if topic_ids is None else topic_ids) if id in listed}
+    keys = [ShareKey(group_id, topic_id, index) for topic_id in errors for index in sorted(listed[topic_id])]
+    outcomes = yield from _ask_all(services, [StateRequest(Action.DELETE, key) for key in keys])
+    errors |= {key.topic_id: outcome.error for key, outcome in outcomes.items() if outcome.error}
+    deleted = frozenset(topic_id for topic_id, error in errors.items() if not error)
+    if deleted:
+        yield from _change(services, call, group_id, ChangePartitions(None, remove=deleted))
+    return errors
+
+
+def _change(services: Services, call: Call, group_id: str, change: ChangePartitions) -> Work[Assignment]:
+    """Change the partitions that a group lists, and return them. KafkaError unless the group is empty."""
+    if not change.creates:
+        share_group(services, group_id)  # without a group, no topic need be created
+    yield from begin_use(services, call)
+    changed: Awaited[PartitionsChanged] = Awaited()
+    services.groups.handle(group_id, change._replace(to=changed), SHARE)
+    yield changed
+    if changed.value.error:
+        raise KafkaError(changed.value.error, changed.value.message)
+    return changed.value.partitions
+
+
+def _ask_all(services: Services, requests: list[StateRequest]) -> Work[dict[ShareKey, StateAnswer]]:
+    """Send requests to the share coordinators, one slice after the other."""
+    answers: dict[ShareKey, StateAnswer] = {}
+    for some in slices(requests):
+        left = {request.key for request in some}
+        ended: Awaited[None] = Awaited()
+        for request in some:
+            services.shares.states.ask(request, partial(_answered, answers, left, ended, request.key))
+        yield ended
+    return answers
+
+
+def _answered(
+    answers: dict[ShareKey, StateAnswer],
+    left: set[ShareKey],
+    ended: Awaited[None],
+    key: ShareKey,
+    answer: StateAnswer,
+) -> None:
+    answers[key] = answer
+    left.discard(key)
+    if not left:
+        ended(None)

@@ -1,0 +1,194 @@
+"""Share sessions (KIP-932): the partitions that one member of a share group fetches from this broker.
+
+A session ends with its connection, and its records are released then. As in a fetch session, only the *ready*
+partitions are looked at. Knows no wire layouts.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.server.fetch_sessions import FINAL_EPOCH, WaitingRequest
+from kbroker.share.shares import Shares
+from kbroker.share.stored import ShareKey
+
+if TYPE_CHECKING:
+    from kbroker.share.partition import SharePartition
+
+# Partitions of one session, and of one request. A request beyond it is refused with INVALID_REQUEST.
+PARTITIONS_MAX = 10_000
+
+
+class Member(NamedTuple):
+    """The owner of a session and of its locks. Another principal that names the same member is another owner."""
+
+    principal: str
+    group_id: str
+    member_id: str
+
+
+class FollowedPartition:
+    """One partition of a session."""
+
+    __slots__ = ("_admitted", "_asking", "key", "session", "share")
+
+    def __init__(self, session: ShareSession, key: ShareKey) -> None:
+        self.session = session
+        self.key = key
+        self.share: SharePartition | None = None
+        self._admitted = False
+        self._asking = False
+
+    def serving(self, shares: Shares) -> SharePartition | None:
+        """Return the share partition; None until `partition_moved` is called. KafkaError for the client.
+
+        A session is admitted by a write. That finds out whether the start offset was reset since the last one.
+        """
+        share = self.share
+        if share is not None and share.ended:
+            was_admitted = self._admitted
+            self.unfollow()
+            if not was_admitted and share.ended is not ErrorCode.FENCED_STATE_EPOCH:
+                raise KafkaError(share.ended)
+            share = None
+        if share is None:
+            share = self.share = shares.follow(self.key)
+        if not self._admitted and not self._asking:
+            self._asking = True
+            share.when_written(partial(self._answered, share))
+        return share if self._admitted else None
+
+    def _answered(self, share: SharePartition, error: ErrorCode) -> None:
+        if share is self.share:
+            self._admitted, self._asking = not error, False
+            self.partition_moved()
+
+    def partition_moved(self) -> None:
+        """Become ready: there may be records to acquire."""
+        session = self.session
+        session.ready[self] = None
+        if session.on_ready is not None:
+            session.on_ready.ready()
+
+    def unfollow(self) -> None:
+        """Let go of the share partition. The member's locks stay."""
+        share, self.share = self.share, None
+        self._admitted = self._asking = False
+        if share is not None:
+            share.unfollow(self)
+
+
+class ShareSession:
+    """The partitions that one member fetches."""
+
+    __slots__ = ("connection", "entries", "epoch", "member", "on_ready", "ready")
+
+    def __init__(self, member: Member) -> None:
+        self.member = member
+        self.connection: object = None  # of the latest request
+        self.epoch = 1  # the epoch that the next request names
+        self.entries: dict[ShareKey, FollowedPartition] = {}
+        self.ready: dict[FollowedPartition, None] = {}  # in the order in which they are read
+        self.on_ready: WaitingRequest | None = None
+
+    def follow(self, key: ShareKey) -> None:
+        """Add a partition, unless the session has it. KafkaError beyond PARTITIONS_MAX."""
+        if key not in self.entries:
+            if len(self.entries) >= PARTITIONS_MAX:
+                raise too_many_partitions()
+            entry = self.entries[key] = FollowedPartition(self, key)
+            self.ready[entry] = None
+
+    def forget(self, key: ShareKey) -> None:
+        """Remove a partition."""
+        entry = self.entries.pop(key, None)
+        if entry is not None:
+            entry.unfollow()
+            self.ready.pop(entry, None)
+
+    def set_waiting(self, waiting: WaitingRequest | None) -> None:
+        """Set the request to wake when a partition becomes ready; None: none waits."""
+        self.on_ready = waiting
+
+    def end_wait(self) -> None:
+        """Have the request that waits for records answered without them."""
+        if self.on_ready is not None:
+            self.on_ready.answer_now()
+
+    def end(self) -> None:
+        """Remove all partitions."""
+        self.end_wait()
+        for key in list(self.entries):
+            self.forget(key)
+
+
+class ShareSessions:
+    """The share sessions of a broker, at most `slots`."""
+
+    def __init__(self, slots: int, shares: Shares) -> None:
+        self._slots = slots
+        self._shares = shares
+        self._sessions: dict[Member, ShareSession] = {}
+        self._by_connection: dict[object, dict[ShareSession, None]] = {}
+
+    def __len__(self) -> int:
+        return len(self._sessions)
+
+    def open(self, member: Member, connection: object) -> ShareSession:
+        """Return a new session in place of the member's former one, whose locks stay. KafkaError if no slot is free."""
+        former = self._sessions.get(member)
+        if former is not None:
+            self._remove(former)
+        if len(self._sessions) >= self._slots:
+            why = f"This broker has {self._slots} share sessions: raise group.share.max.share.sessions."
+            raise KafkaError(ErrorCode.SHARE_SESSION_LIMIT_REACHED, why)
+        session = self._sessions[member] = ShareSession(member)
+        self._bind(session, connection)
+        return session
+
+    def use(self, member: Member, epoch: int, connection: object) -> ShareSession:
+        """Return the session of a later request. KafkaError if there is none, or the epoch is not its next."""
+        session = self._sessions.get(member)
+        if session is None:
+            raise KafkaError(ErrorCode.SHARE_SESSION_NOT_FOUND)
+        if epoch not in (session.epoch, FINAL_EPOCH):
+            raise KafkaError(ErrorCode.INVALID_SHARE_SESSION_EPOCH)
+        session.epoch = 1 if epoch == 0x7FFFFFFF else epoch + 1
+        if session.connection is not connection:
+            self._bind(session, connection)
+        session.end_wait()
+        return session
+
+    def close(self, session: ShareSession) -> None:
+        """End a session, and release the member's records."""
+        self._shares.release_all(session.member.group_id, session.member)
+        self._remove(session)
+
+    def connection_closed(self, connection: object) -> None:
+        """Close the sessions of a connection."""
+        for session in list(self._by_connection.get(connection, ())):
+            session.end_wait()
+            self.close(session)
+
+    def _remove(self, session: ShareSession) -> None:
+        del self._sessions[session.member]
+        self._bind(session, None)
+        session.end()
+
+    def _bind(self, session: ShareSession, connection: object) -> None:
+        if session.connection is not None:
+            others = self._by_connection[session.connection]
+            del others[session]
+            if not others:
+                del self._by_connection[session.connection]
+        session.connection = connection
+        if connection is not None:
+            self._by_connection.setdefault(connection, {})[session] = None
+
+
+def too_many_partitions() -> KafkaError:
+    """Return the error for a session or a request beyond PARTITIONS_MAX."""
+    why = f"A share consumer may fetch {PARTITIONS_MAX} partitions from one broker: start more consumers."
+    return KafkaError(ErrorCode.INVALID_REQUEST, why)

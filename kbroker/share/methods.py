@@ -1,0 +1,48 @@
+"""The calls between brokers that share groups need, as MessagePack arrays. A new field goes to the end with a default."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+
+import msgspec
+
+from kbroker.coordination.calls import Method
+from kbroker.errors import ErrorCode
+from kbroker.share.stored import NO_START, ShareKey, Span, StoredState
+
+
+class Action(IntEnum):
+    """The things that a broker asks of a share coordinator. Each may be repeated."""
+
+    READ = 0
+    OPEN = 1  # a leader takes the state over; GROUP_ID_NOT_FOUND if there is none
+    CREATE = 2  # as OPEN, but a missing state is created
+    WRITE = 3
+    RESET = 4
+    DELETE = 5
+
+
+class StateRequest(msgspec.Struct, array_like=True):
+    """A request about the stored state of one share partition."""
+
+    action: Action
+    key: ShareKey
+    leader_epoch: int = -1
+    state_epoch: int = -1
+    start: int = NO_START
+    spans: list[Span] = []
+
+
+class StateAnswer(msgspec.Struct, array_like=True):
+    """The answer to a `StateRequest`. `state` is there after READ, OPEN and CREATE, if one is stored."""
+
+    error: ErrorCode
+    state: StoredState | None = None
+
+
+# Each request comes with its partition of `__share_group_state`.
+ASK_STATES = Method(4, list[tuple[int, StateRequest]], list[StateAnswer])
+# To a group's coordinator: NONE if the group was ever assigned this partition.
+ASK_ASSIGNED = Method(5, ShareKey, StateAnswer)
+# To the leader of partitions, each by topic id and number: their high watermarks; -1 where it cannot tell.
+ASK_ENDS = Method(6, list[tuple[bytes, int]], list[int])

@@ -1,0 +1,372 @@
+"""`SharePartition`: one partition as one share group reads it, at the partition's leader and for one leader epoch.
+
+Memory runs ahead of the stored state: an acknowledgement changes the `Window` at once, and is answered after the next
+write. One write is under way at most, and a failed one is repeated. Knows no sessions and no requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from math import inf
+from typing import NamedTuple
+
+from kbroker.config.groups import GroupConfig, duration_ms_of
+from kbroker.coordination.alarms import Alarms
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.observe import logs
+from kbroker.replication.partition import Partition, Watcher
+from kbroker.seams import Clock
+from kbroker.share import reading
+from kbroker.share.methods import Action, StateAnswer, StateRequest
+from kbroker.share.state_client import StateClient
+from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
+from kbroker.share.window import RENEW, Acknowledgement, Acquired, Window
+from kbroker.storage.region import Region
+from kbroker.turn import Turn
+
+logger = logs.get_logger("groups")
+
+# The pause before a step of opening is tried again.
+OPEN_PAUSE_SECONDS = 0.1
+
+Done = Callable[[ErrorCode], None]
+
+
+class PartitionContext(NamedTuple):
+    """The services that all share partitions of a broker use."""
+
+    turn: Turn
+    clock: Clock
+    alarms: Alarms
+    states: StateClient
+    ask_assigned: Callable[[ShareKey, Done], None]
+    forget: Callable[[ShareKey], None]
+
+
+class Delivery(NamedTuple):
+    """Acquired records, and the batches that hold them."""
+
+    region: Region
+    acquired: list[Acquired]
+
+
+class SharePartition:
+    """Lives while a session follows it, a record is locked or a change is not stored."""
+
+    def __init__(
+        self, key: ShareKey, partition: Partition, config: GroupConfig, context: PartitionContext
+    ) -> None:
+        self.key = key
+        self.partition = partition
+        self.config = config
+        self.ended = ErrorCode.NONE  # why it serves no more
+        self.armed_at = inf  # the alarm's: when the first lock ends, or earlier
+        self._context = context
+        self._leader_epoch = partition.leader_epoch
+        self._state_epoch = -1
+        self._window: Window | None = None  # None until the stored state is read
+        self._followers = 0
+        self._watchers: dict[Watcher, None] = {}
+        self._waiting: list[Done] = []  # for the next write
+        self._writing: list[Done] | None = None  # for the write under way
+        self._unstored: list[Span] = []  # of that write, or of one that has failed
+        self._write_requested = False
+
+    # -- opening and ending
+
+    def open(self) -> None:
+        """Take the stored state over from the former leader."""
+        self.partition.watch(self)
+        self._ask(Action.OPEN)
+
+    def _ask(self, action: Action) -> None:
+        self._end_if_unused()
+        if not self.ended:
+            self._context.states.ask(StateRequest(action, self.key, self._leader_epoch), self._opened)
+
+    def _opened(self, answer: StateAnswer) -> None:
+        if self.ended:
+            return
+        if answer.state is not None:
+            self._begin(answer.state)
+        elif answer.error is ErrorCode.GROUP_ID_NOT_FOUND:
+            self._context.ask_assigned(self.key, self._create_if_assigned)
+        elif answer.error is ErrorCode.FENCED_LEADER_EPOCH:
+            self.end(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        else:
+            self._later(lambda: self._ask(Action.OPEN))
+
+    def _create_if_assigned(self, error: ErrorCode) -> None:
+        """Create a state only for a partition that the group lists: deleting the group must find it."""
+        if not error:
+            self._ask(Action.CREATE)
+        elif error is ErrorCode.GROUP_ID_NOT_FOUND:
+            self.end(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        else:
+            self._later(lambda: self._ask(Action.OPEN))
+
+    def _begin(self, stored: StoredState) -> None:
+        if self.ended:
+            return
+        start = stored.start
+        if start == NO_START:
+            if not self.partition.is_watermark_current:  # rule 20
+                return self._later(lambda: self._begin(stored))
+            try:
+                start = self._first_start()
+            except KafkaError as error:
+                return self.end(error.code)
+        config = self.config
+        self._state_epoch = stored.state_epoch
+        self._window = Window(
+            start,
+            stored.spans,
+            delivery_limit=config.share_delivery_count_limit,
+            locks_max=config.share_partition_max_record_locks,
+        )
+        self._request_write()  # a later leader must not choose a later start
+
+    def _first_start(self) -> int:
+        reset, partition = self.config.share_auto_offset_reset, self.partition
+        if reset == "earliest":
+            return partition.log.start
+        found = None
+        if reset != "latest":
+            since_ms = max(0, self._context.clock.wall_ms() - duration_ms_of(reset))
+            found = partition.log.find_time(since_ms, up_to=partition.high_watermark)
+        return partition.high_watermark if found is None else found[0]
+
+    def _later(self, call: Callable[[], None], seconds: float = OPEN_PAUSE_SECONDS) -> None:
+        clock = self._context.clock
+        clock.call_at(clock.monotonic() + seconds, call)
+
+    def configure(self, config: GroupConfig) -> None:
+        """Apply a new config of the group. Locks keep their ends."""
+        self.config = config
+        if self._window is not None:
+            self._window.set_limits(
+                delivery_limit=config.share_delivery_count_limit,
+                locks_max=config.share_partition_max_record_locks,
+            )
+        self._wake()
+
+    def end(self, why: ErrorCode) -> None:
+        """Stop serving. All locks end, and callers that wait for a write get `why`."""
+        if self.ended:
+            return
+        self.ended = why
+        self._window = None
+        self.partition.unwatch(self)
+        self._context.alarms.cancel(self)
+        self._context.forget(self.key)
+        waiting, self._waiting, self._writing = (self._writing or []) + self._waiting, [], None
+        _tell(waiting, why)
+        self._wake()
+
+    def _end_if_unused(self) -> None:
+        if self._followers or self._write_requested or self._writing is not None:
+            return
+        if self._window is None or self._window.next_deadline == inf:
+            self.end(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    # -- sessions
+
+    def follow(self) -> None:
+        """Count a session that fetches from here."""
+        self._followers += 1
+
+    def unfollow(self, watcher: Watcher) -> None:
+        """Take `follow` back."""
+        self._followers -= 1
+        self._watchers.pop(watcher, None)
+        self._end_if_unused()
+
+    def watch(self, watcher: Watcher) -> None:
+        """Tell `watcher` once, when there may be records to acquire, or at the end. Those who came first hear first."""
+        self._watchers[watcher] = None
+
+    def partition_moved(self) -> None:
+        """End with the leader epoch, or wake the sessions that wait."""
+        partition = self.partition
+        if self.ended:
+            return
+        if not partition.is_leader or partition.leader_epoch != self._leader_epoch:
+            return self.end(partition.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        partition.watch(self)
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._watchers:
+            watchers, self._watchers = self._watchers, {}
+            for watcher in watchers:
+                watcher.partition_moved()
+
+    # -- records
+
+    def bytes_available(self, max_bytes: int, *, wait: bool) -> int:
+        """Return the size of the batches from the next available record on, up to about `max_bytes`."""
+        offer = None if self._window is None else self._window.offer(1)
+        region = None if offer is None else self._read(offer.first, max_bytes, True, wait)
+        return 0 if region is None else region.size
+
+    def acquire(
+        self,
+        holder: Hashable,
+        records_max: int,
+        max_bytes: int,
+        *,
+        at_least_one: bool,
+        exact: bool,
+        wait: bool,
+    ) -> Delivery | None:
+        """Lock the next records for a member; None if there are none. `exact`: no more than `records_max`.
+
+        KafkaError if the log cannot be read. Without `wait`, raises NotCached in place of reading the disk.
+        """
+        window, partition = self._window, self.partition
+        if window is None:
+            return None
+        if window.start < partition.log.start:
+            window.archive(window.start, partition.log.start - 1)
+            self._store_changes(window)
+        offer = window.offer(records_max)
+        region = None if offer is None else self._read(offer.first, max_bytes, at_least_one, wait)
+        if offer is None or region is None:
+            return None
+        decided = self._reads_committed
+        batches = reading.trim(
+            partition, region, offer, new_from=window.end, exact=exact, decided=decided, wait=wait
+        )
+        for first, last in batches.skipped:
+            window.archive(first, last)
+        self._store_changes(window)
+        acquired = window.acquire(holder, offer.first, batches.last, self._new_deadline())
+        if not acquired:
+            self._later(self._wake, 0.0)  # there may be records behind the skipped ones
+            return None
+        return Delivery(batches.region, acquired)
+
+    @property
+    def _reads_committed(self) -> bool:
+        return bool(self.config.share_isolation_level == "read_committed")
+
+    def _read(self, offset: int, max_bytes: int, at_least_one: bool, wait: bool) -> Region | None:
+        partition = self.partition
+        if offset > partition.log.end:  # a start offset may be set beyond the end
+            return None
+        return partition.read(
+            max(offset, partition.log.start),
+            max_bytes,
+            at_least_one=at_least_one,
+            decided=self._reads_committed,
+            wait=wait,
+        )
+
+    def take_back(self, holder: Hashable, acquired: list[Acquired]) -> None:
+        """Undo `acquire` for records that were never sent."""
+        if self._window is not None:
+            self._window.take_back(holder, acquired)
+            self._wake()
+
+    def acknowledge(self, holder: Hashable, acknowledgements: list[Acknowledgement]) -> None:
+        """Apply a member's acknowledgements, all or none: KafkaError. They count after `when_written`."""
+        if self._window is None:
+            raise KafkaError(
+                ErrorCode.INVALID_RECORD_STATE, "The locks have ended with a change of the leader."
+            )
+        if not self.config.share_renew_acknowledge_enable and any(
+            each.type == RENEW for each in acknowledgements
+        ):
+            why = "The group may not renew locks: set its share.renew.acknowledge.enable to true."
+            raise KafkaError(ErrorCode.INVALID_RECORD_STATE, why)
+        self._window.acknowledge(holder, acknowledgements, self._new_deadline())
+        self._locks_ended(self._window)
+
+    def release_all(self, holder: Hashable) -> None:
+        """Release all records of a member."""
+        if self._window is not None:
+            self._window.release_all(holder)
+            self._locks_ended(self._window)
+
+    def expire_locks(self) -> None:
+        """Release the records whose lock is over. The alarm calls this."""
+        window = self._window
+        if window is not None:
+            window.expire(self._context.clock.monotonic())
+            if (deadline := window.next_deadline) < self.armed_at:
+                self._context.alarms.set(self, deadline)
+            self._locks_ended(window)
+            self._end_if_unused()
+
+    def _new_deadline(self) -> float:
+        deadline: float = self._context.clock.monotonic() + self.config.share_record_lock_duration_ms * 0.001
+        if deadline < self.armed_at:
+            self._context.alarms.set(self, deadline)
+        return deadline
+
+    def _locks_ended(self, window: Window) -> None:
+        if window.has_changes:
+            self._request_write()
+            self._wake()  # KAFKA-19227: records are free, or the window has room again
+
+    # -- the stored state
+
+    def when_written(self, done: Done) -> None:
+        """Call `done` after a write that begins after this call, or with the error that ended the wait.
+
+        Success also proves that no other leader has opened the state, and that nobody has reset it.
+        """
+        if self.ended:
+            return done(self.ended)
+        self._waiting.append(done)
+        self._request_write()
+
+    def _store_changes(self, window: Window) -> None:
+        if window.has_changes:
+            self._request_write()
+
+    def _request_write(self) -> None:
+        if not self._write_requested and self._writing is None and self._window is not None:
+            self._write_requested = True
+            self._context.turn.write(self)
+
+    def write_out(self) -> None:
+        """Send all changes so far to the share coordinator."""
+        self._write_requested = False
+        window = self._window
+        if window is None:
+            return
+        self._writing, self._waiting = self._waiting, []
+        spans = self._unstored = merged(self._unstored, window.take_changes(), window.start)
+        request = StateRequest(
+            Action.WRITE, self.key, self._leader_epoch, self._state_epoch, window.start, spans
+        )
+        self._context.states.ask(request, self._written)
+
+    def failed(self, error: BaseException) -> None:
+        """End after an error of our own in `write_out`. The next fetch opens the stored state again."""
+        logger.exception("share partition stopped", error, partition=str(self.partition.tp))
+        self.end(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    def _written(self, answer: StateAnswer) -> None:
+        window, error = self._window, answer.error
+        if window is None:
+            return
+        if error and error is not ErrorCode.COORDINATOR_NOT_AVAILABLE:
+            was_reset = error is ErrorCode.FENCED_STATE_EPOCH
+            return self.end(error if was_reset else ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        waiting, self._writing = self._writing or [], None
+        if not error:
+            self._unstored = []
+        if error or self._waiting or window.has_changes:
+            self._request_write()
+        _tell(waiting, error)
+        self._end_if_unused()
+
+
+def _tell(waiting: list[Done], error: ErrorCode) -> None:
+    for done in waiting:
+        try:
+            done(error)
+        except Exception as raised:  # a door: the others are told
+            logger.exception("a request that waited for a share partition failed", raised)

@@ -1,0 +1,99 @@
+"""Read the batches for an `Offer` from a partition's log, and find the offsets that have nothing to deliver.
+
+Such offsets are archived for good, so the headers that say so are checked: damage must not look like a gap or a marker.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kbroker.protocol.records import CONTROL, TRANSACTIONAL
+from kbroker.replication.partition import Partition
+from kbroker.share.window import Offer
+from kbroker.storage import scan
+from kbroker.storage.region import Region
+from kbroker.storage.spot_checks import check_edges
+
+# Batches whose headers one read looks at: about a millisecond. The next fetch gets the others.
+BATCHES_MAX = 1000
+# Checking a gap costs as much as so many headers.
+GAP_BATCHES = 50
+
+
+class Batches(NamedTuple):
+    """Whole batches from an offer's first offset on."""
+
+    region: Region
+    last: int  # the last offset that the fetch may acquire
+    skipped: list[tuple[int, int]]  # first and last offset of gaps, markers and aborted records
+
+
+def trim(
+    partition: Partition,
+    region: Region,
+    offer: Offer,
+    *,
+    new_from: int,
+    exact: bool,
+    decided: bool,
+    wait: bool,
+) -> Batches:
+    """Cut a region behind the batch that completes an offer. KafkaError if the log cannot be read.
+
+    Skipped offsets from `new_from` on do not count against the offer. `exact`: do not go on to the end of the batch.
+    `decided`: skip aborted records. Without `wait`, raises NotCached if the first header is not in the page cache.
+    """
+    wanted, at, size, work = offer.last, offer.first, 0, 0
+    skipped: list[tuple[int, int]] = []
+    try:
+        for batch in scan.walk(region.file, region.at, region.at + region.size, wait=wait):
+            if batch.last >= partition.high_watermark or batch.last < at or (size and batch.base < at):
+                raise scan.Damaged(batch.position, f"a batch has the offsets {batch.base} to {batch.last}")
+            if batch.base > at:
+                _check_gap(partition, region, batch, at)
+                work += GAP_BATCHES
+            skip_to = batch.last + 1 if _is_empty(partition, region, batch, decided) else batch.base
+            if skip_to > at:
+                first = skipped.pop()[0] if skipped and skipped[-1][1] + 1 == at else at
+                skipped.append((first, skip_to - 1))
+                wanted = min(wanted + max(0, skip_to - max(at, new_from)), offer.bound)
+            at, size, work = batch.last + 1, size + batch.size, work + 1
+            if at > wanted or work >= BATCHES_MAX:
+                break
+    except scan.NotCached:
+        if not size:
+            raise
+    except scan.Damaged as error:
+        raise partition.log.damaged(error) from error
+    except OSError as error:
+        raise partition.log.unreadable(error) from error
+    last = min(at - 1, wanted if exact else offer.bound)
+    return Batches(Region(partition.log, region.file, region.at, size), last, skipped)
+
+
+def _is_empty(partition: Partition, region: Region, batch: scan.BatchHeader, decided: bool) -> bool:
+    if not batch.records or batch.attributes & CONTROL:
+        _check_crc(region, batch.position, batch.size)
+        return True
+    transactions = partition.log.transactions
+    if not decided or not batch.attributes & TRANSACTIONAL or transactions is None:
+        return False
+    aborted = transactions.aborted.within(batch.base, batch.last + 1)
+    return any(each.producer_id == batch.producer_id for each in aborted)
+
+
+def _check_gap(partition: Partition, region: Region, batch: scan.BatchHeader, offset: int) -> None:
+    """Check the batches on both sides of a gap that begins at `offset` and ends before `batch`."""
+    log = partition.log
+    behind = Region(log, region.file, batch.position, batch.size)
+    check_edges(log, behind, offset, gaps=True)
+    if log.end_of(behind, offset) <= batch.last:
+        raise scan.Damaged(batch.position, f"the batch at offset {batch.base} overlaps the next")
+    before = log.read(offset - 1, up_to=log.written, max_bytes=0) if offset > log.start else None
+    if before is not None:
+        _check_crc(before, before.at, before.size)
+
+
+def _check_crc(region: Region, position: int, size: int) -> None:
+    for _ in scan.check(region.file, position, position + size):
+        pass

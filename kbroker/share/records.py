@@ -1,0 +1,125 @@
+"""Encode and decode the records of `__share_group_state`, in Kafka's formats. Pure."""
+
+from __future__ import annotations
+
+from struct import Struct, error
+from typing import NamedTuple
+
+from kbroker.coordination.record_building import Record
+from kbroker.errors import ProtocolError
+from kbroker.protocol.codec import decode, encode_body
+from kbroker.protocol.messages.share_state_records import (
+    ShareSnapshotValue,
+    ShareStateKey,
+    ShareUpdateValue,
+    StateBatch,
+)
+from kbroker.protocol.wire import Message
+from kbroker.share.stored import ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, Span, StoredState, merged
+
+VERSION = 0
+_SNAPSHOT, _UPDATE = range(2)
+_INT16 = Struct(">h")
+
+
+class Update(NamedTuple):
+    """A change of a stored state."""
+
+    start: int
+    spans: list[Span]
+
+
+Entry = tuple[ShareKey, StoredState | Update | None]  # None: the state is deleted
+
+
+def read_record(key: bytes, value: bytes | None) -> Entry:
+    """Return the meaning of a record. ProtocolError if the bytes are damaged, or of a later version."""
+    try:
+        kind = _INT16.unpack_from(key)[0]
+        version = VERSION if value is None else _INT16.unpack_from(value)[0]
+    except error as torn:
+        raise ProtocolError(f"a record of {len(key)} bytes of key: {torn}") from torn
+    if kind not in (_SNAPSHOT, _UPDATE) or version != VERSION:
+        raise ProtocolError(f"a record of type {kind} and version {version}")
+    named = decode(ShareStateKey, 0, key, _INT16.size)
+    share_key = ShareKey(named.group_id, named.topic_id, named.partition)
+    if value is None:
+        return share_key, None
+    if kind == _UPDATE:
+        update = decode(ShareUpdateValue, version, value, _INT16.size)
+        return share_key, Update(update.start_offset, _spans_of(update.state_batches))
+    whole = decode(ShareSnapshotValue, version, value, _INT16.size)
+    return share_key, StoredState(
+        whole.state_epoch,
+        whole.leader_epoch,
+        whole.start_offset,
+        merged([], _spans_of(whole.state_batches), whole.start_offset),
+        whole.snapshot_epoch,
+        whole.create_timestamp,
+    )
+
+
+def snapshot_record(key: ShareKey, state: StoredState, now_ms: int) -> Record:
+    """Return the record of a whole state."""
+    value = ShareSnapshotValue(
+        snapshot_epoch=state.snapshot_epoch,
+        state_epoch=state.state_epoch,
+        leader_epoch=state.leader_epoch,
+        start_offset=state.start,
+        delivery_complete_count=_complete_of(state),
+        create_timestamp=state.created_ms,
+        write_timestamp=now_ms,
+        state_batches=_batches_of(state.spans),
+    )
+    return _key(_SNAPSHOT, key), _with_number(VERSION, value)
+
+
+def update_record(key: ShareKey, state: StoredState, changed: list[Span]) -> Record:
+    """Return the record of the change that has led to `state`."""
+    value = ShareUpdateValue(
+        snapshot_epoch=state.snapshot_epoch,
+        leader_epoch=state.leader_epoch,
+        start_offset=state.start,
+        delivery_complete_count=_complete_of(state),
+        state_batches=_batches_of(changed),
+    )
+    return _key(_UPDATE, key), _with_number(VERSION, value)
+
+
+def tombstone(key: ShareKey) -> Record:
+    """Return the record that deletes a state."""
+    return _key(_SNAPSHOT, key), None
+
+
+def _complete_of(state: StoredState) -> int:
+    return min(state.complete, 0x7FFFFFFF)  # a gap of a compacted log may be longer
+
+
+def _spans_of(batches: list[StateBatch]) -> list[Span]:
+    return [
+        Span(
+            each.first_offset,
+            each.last_offset,
+            each.delivery_state if each.delivery_state in (ACKNOWLEDGED, ARCHIVED) else AVAILABLE,
+            each.delivery_count,
+        )
+        for each in batches
+        if each.first_offset <= each.last_offset
+    ]
+
+
+def _batches_of(spans: list[Span]) -> list[StateBatch]:
+    return [
+        StateBatch(first_offset=first, last_offset=last, delivery_state=state, delivery_count=deliveries)
+        for first, last, state, deliveries in spans
+    ]
+
+
+def _key(kind: int, key: ShareKey) -> bytes:
+    named = ShareStateKey(group_id=key.group_id, topic_id=key.topic_id, partition=key.partition)
+    return _with_number(kind, named)
+
+
+def _with_number(number: int, message: Message) -> bytes:
+    body: bytes = encode_body(message, VERSION)
+    return _INT16.pack(number) + body

@@ -1,0 +1,253 @@
+"""`Shares`: a broker's parts for share groups: the share partitions that it leads, and the states that it coordinates.
+
+A broker without share groups imports little more than this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Protocol, cast
+
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC
+from kbroker.cluster.state import Change, ClusterState
+from kbroker.config.groups import GroupConfig
+from kbroker.cooperative import RoundRobin
+from kbroker.coordination.alarms import AlarmOwner, Alarms
+from kbroker.coordination.calls import Calls
+from kbroker.coordination.shards import Shards, coordinator_of
+from kbroker.coordination.state_machine_log import LogState
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import NO_BROKER, BrokerId
+from kbroker.observe import logs
+from kbroker.replication.partition import Partition
+from kbroker.replication.replicas import Replicas
+from kbroker.seams import Clock, Threads
+from kbroker.share import methods
+from kbroker.share.methods import StateAnswer, StateRequest
+from kbroker.share.stored import ShareKey, StoredState
+from kbroker.turn import Turn
+
+if TYPE_CHECKING:
+    from kbroker.share.partition import PartitionContext, SharePartition
+    from kbroker.share.state_client import StateClient
+    from kbroker.share.state_shard import StateShard
+
+logger = logs.get_logger("groups")
+
+
+class ShareGroups(Protocol):
+    """The coordinator of groups."""
+
+    def config_of(self, group_id: str) -> GroupConfig:
+        """Return the config of any share group."""
+
+    def was_assigned(self, group_id: str, topic_id: bytes, partition: int) -> bool:
+        """Tell whether a share group lists a partition. KafkaError unless the group is coordinated here."""
+
+
+class Shares:
+    """Finds share partitions and stored states, and serves the calls of other brokers about them."""
+
+    def __init__(
+        self,
+        *,
+        cluster: ClusterState,
+        partitions: Replicas,
+        groups: ShareGroups,
+        calls: Calls,
+        turn: Turn,
+        clock: Clock,
+        threads: Threads,
+        leased: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self._cluster = cluster
+        self._partitions = partitions
+        self._groups = groups
+        self._calls = calls
+        self._turn = turn
+        self._clock = clock
+        self._threads = threads
+        self._alarms = Alarms(clock, _expire_locks)
+        self._loaders = RoundRobin(clock, partial(logger.exception, "reading share states broke"))
+        self._led: dict[str, dict[ShareKey, SharePartition]] = {}  # by group, none empty
+        self.shards: Shards[StateShard] = Shards(
+            SHARE_STATE_TOPIC, self._new_shard, state=cluster, partitions=partitions, leased=leased
+        )
+
+    @cached_property
+    def states(self) -> StateClient:
+        """The way to all share coordinators."""
+        from kbroker.share.state_client import StateClient
+
+        return StateClient(self._calls, self._cluster, self._turn, self._clock)
+
+    def start(self) -> None:
+        """Serve other brokers, and load the states that are stored here, in the background."""
+        self._calls.serve(methods.ASK_STATES, self._handle_states)
+        self._calls.serve(methods.ASK_ASSIGNED, self._tell_assigned)
+        self._calls.serve(methods.ASK_ENDS, self._tell_ends)
+        self.shards.start()
+
+    def stop(self) -> None:
+        """Stop serving, and answer requests that wait."""
+        for share in self._all_led():
+            share.end(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if "states" in vars(self):
+            self.states.stop()
+        self.shards.stop()
+        self._alarms.stop()
+
+    def apply(self, change: Change) -> None:
+        """Follow a change of the cluster state. `Replicas` and the groups must have applied it before."""
+        self.shards.load_led(change)
+        if change.topics_deleted:
+            for shard in self.shards:
+                shard.topics_deleted({topic.id.bytes for topic in change.topics_deleted})
+        if change.configs_changed:
+            for group_id, led in list(self._led.items()):
+                config = self._groups.config_of(group_id)
+                for share in list(led.values()):
+                    share.configure(config)
+
+    # -- share partitions
+
+    def if_open(self, key: ShareKey) -> SharePartition | None:
+        """Return a share partition that is in use here."""
+        led = self._led.get(key.group_id)
+        return None if led is None else led.get(key)
+
+    def follow(self, key: ShareKey) -> SharePartition:
+        """Return a share partition for a session, opened if necessary. KafkaError unless its partition is led here."""
+        share = self.if_open(key)
+        if share is not None:
+            share.follow()
+            return share
+        from kbroker.share.partition import SharePartition
+
+        config = self._groups.config_of(key.group_id)
+        share = SharePartition(key, self.led_partition(key.topic_id, key.partition), config, self._context)
+        self._led.setdefault(key.group_id, {})[key] = share
+        share.follow()
+        share.open()
+        return share
+
+    def led_partition(self, topic_id: bytes, index: int) -> Partition:
+        """Return a partition that is led here; else KafkaError."""
+        partition = self._partitions.hosted(topic_id, index)
+        partition.check_epoch(-1)
+        return partition
+
+    def release_all(self, group_id: str, holder: Hashable) -> None:
+        """Release all records that a member of a group holds here."""
+        for share in list(self._led.get(group_id, {}).values()):
+            share.release_all(holder)
+
+    @cached_property
+    def _context(self) -> PartitionContext:
+        from kbroker.share.partition import PartitionContext
+
+        return PartitionContext(
+            self._turn, self._clock, self._alarms, self.states, self._ask_assigned, self._forget
+        )
+
+    def _all_led(self) -> list[SharePartition]:
+        return [share for led in self._led.values() for share in led.values()]
+
+    def _forget(self, key: ShareKey) -> None:
+        led = self._led[key.group_id]
+        del led[key]
+        if not led:
+            del self._led[key.group_id]
+
+    # -- stored states
+
+    def stored(self) -> Iterator[tuple[ShareKey, StoredState]]:
+        """Yield the states that are coordinated here. The caller may pause between them."""
+        for shard in self.shards:
+            if shard.state_log.state is LogState.SERVING:
+                yield from list(shard.states.items())
+
+    def _new_shard(self, partition: Partition) -> StateShard:
+        from kbroker.share.state_shard import ShardContext, StateShard
+
+        return StateShard(
+            partition, ShardContext(self._cluster, self._turn, self._threads, self._clock, self._loaders)
+        )
+
+    def _handle_states(
+        self, requests: list[tuple[int, StateRequest]], answer: Callable[[list[StateAnswer]], None]
+    ) -> None:
+        answers: dict[int, StateAnswer] = {}
+
+        def answered(number: int, one: StateAnswer) -> None:
+            answers[number] = one
+            if len(answers) == len(requests):
+                answer([answers[each] for each in range(len(requests))])
+
+        for number, (index, request) in enumerate(requests):
+            try:
+                shard = self.shards.at(index)
+            except KafkaError as error:
+                answered(number, StateAnswer(error.code))
+            else:
+                shard.handle(request, partial(answered, number))
+
+    # -- other calls
+
+    def _ask_assigned(self, key: ShareKey, done: Callable[[ErrorCode], None]) -> None:
+        if GROUPS_TOPIC not in self._cluster.shard_counts:
+            return done(ErrorCode.GROUP_ID_NOT_FOUND)
+        coordinator = coordinator_of(self._cluster, GROUPS_TOPIC, key.group_id)
+        unknown = ErrorCode.COORDINATOR_NOT_AVAILABLE
+        if coordinator == NO_BROKER:
+            return done(unknown)
+        self._calls.call(
+            coordinator, methods.ASK_ASSIGNED, key, lambda told: done(unknown if told is None else told.error)
+        )
+
+    def _tell_assigned(self, key: ShareKey, answer: Callable[[StateAnswer], None]) -> None:
+        try:
+            assigned = self._groups.was_assigned(*key)
+        except KafkaError as error:
+            return answer(StateAnswer(error.code))
+        answer(StateAnswer(ErrorCode.NONE if assigned else ErrorCode.GROUP_ID_NOT_FOUND))
+
+    def ask_ends(self, keys: list[ShareKey], done: Callable[[dict[ShareKey, int]], None]) -> None:
+        """Call `done` with the high watermarks of these share partitions, as far as their leaders tell them."""
+        by_leader: dict[BrokerId, list[ShareKey]] = {}
+        for key in keys:
+            view = self._partitions.view_of(key.topic_id, key.partition)
+            if view is not None and view.leader != NO_BROKER:
+                by_leader.setdefault(view.leader, []).append(key)
+        ends: dict[ShareKey, int] = {}
+
+        def answered(leader: BrokerId, told: list[int] | None) -> None:
+            asked = by_leader.pop(leader)
+            ends.update({key: end for key, end in zip(asked, told or (), strict=False) if end >= 0})
+            if not by_leader:
+                done(ends)
+
+        if not by_leader:
+            return done(ends)
+        for leader, asked in list(by_leader.items()):
+            partitions = [(key.topic_id, key.partition) for key in asked]
+            self._calls.call(leader, methods.ASK_ENDS, partitions, partial(answered, leader))
+
+    def _tell_ends(self, partitions: list[tuple[bytes, int]], answer: Callable[[list[int]], None]) -> None:
+        answer([self._end_of(topic_id, index) for topic_id, index in partitions])
+
+    def _end_of(self, topic_id: bytes, index: int) -> int:
+        try:
+            partition = self.led_partition(topic_id, index)
+        except KafkaError:
+            return -1
+        return partition.high_watermark if partition.is_watermark_current else -1
+
+
+def _expire_locks(owner: AlarmOwner) -> None:
+    share = cast("SharePartition", owner)
+    try:
+        share.expire_locks()
+    except Exception as error:  # noqa: BLE001 - a door: others have alarms too
+        share.failed(error)

@@ -1,0 +1,128 @@
+"""`StateClient`: brings requests about stored states to their share coordinators, and repeats them while that may help.
+
+The requests of one turn to one broker are one call.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from uuid import UUID
+
+from kbroker.cluster.names import SHARE_STATE_TOPIC
+from kbroker.cluster.state import ClusterState
+from kbroker.coordination.calls import Calls
+from kbroker.coordination.shards import spread
+from kbroker.errors import ErrorCode
+from kbroker.model import NO_BROKER, BrokerId, uuid_text
+from kbroker.observe import logs
+from kbroker.seams import Clock
+from kbroker.share.methods import ASK_STATES, StateAnswer, StateRequest
+from kbroker.share.stored import ShareKey
+from kbroker.turn import Turn
+
+logger = logs.get_logger("groups")
+
+# A request is repeated for so long, with a pause that doubles between these bounds.
+RETRY_SECONDS = 5.0
+BACKOFF_SECONDS_MIN = 0.005
+BACKOFF_SECONDS_MAX = 0.2
+# Requests that one turn sends: some milliseconds of their coordinators.
+REQUESTS_PER_TURN = 200
+
+_PASSING = (
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_COORDINATOR,
+    ErrorCode.UNKNOWN_LEADER_EPOCH,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,  # the coordinator may not have heard of the topic yet
+)
+_UNAVAILABLE = StateAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+
+
+def spread_of(key: ShareKey) -> int:
+    """Return the hash that picks a share partition's partition of `__share_group_state`, as in Kafka."""
+    return spread(f"{key.group_id}:{uuid_text(UUID(bytes=key.topic_id))}:{key.partition}")
+
+
+class _Asked:
+    """A request that waits for its answer."""
+
+    __slots__ = ("backoff", "deadline", "done", "request")
+
+    def __init__(self, request: StateRequest, done: Callable[[StateAnswer], None], deadline: float) -> None:
+        self.request = request
+        self.done = done
+        self.deadline = deadline
+        self.backoff = BACKOFF_SECONDS_MIN
+
+
+class StateClient:
+    """The requests of one broker."""
+
+    def __init__(self, calls: Calls, cluster: ClusterState, turn: Turn, clock: Clock) -> None:
+        self._calls = calls
+        self._cluster = cluster
+        self._turn = turn
+        self._clock = clock
+        self._unsent: deque[_Asked] = deque()
+        self._send_requested = False
+        self._stopped = False
+
+    def ask(self, request: StateRequest, done: Callable[[StateAnswer], None]) -> None:
+        """Call `done` once, and never at once. COORDINATOR_NOT_AVAILABLE: the outcome is unknown."""
+        self._enqueue(_Asked(request, done, self._clock.monotonic() + RETRY_SECONDS))
+
+    def stop(self) -> None:
+        """Repeat no more requests."""
+        self._stopped = True
+
+    def _enqueue(self, asked: _Asked) -> None:
+        self._unsent.append(asked)
+        if not self._send_requested:
+            self._send_requested = True
+            self._turn.write(self)
+
+    def write_out(self) -> None:
+        """Send the requests of this turn. Those beyond REQUESTS_PER_TURN wait for the next."""
+        unsent = self._unsent
+        some = [unsent.popleft() for _ in range(min(len(unsent), REQUESTS_PER_TURN))]
+        self._send_requested = bool(unsent)
+        if unsent:
+            self._clock.call_at(self._clock.monotonic(), partial(self._turn.write, self))
+        by_broker: dict[BrokerId, list[tuple[int, _Asked]]] = {}
+        for asked in some:
+            broker, shard = self._coordinator_of(asked.request.key)
+            by_broker.setdefault(broker, []).append((shard, asked))
+        for broker, sent in by_broker.items():
+            if broker == NO_BROKER:
+                self._answered(sent, None)
+            else:
+                requests = [(shard, asked.request) for shard, asked in sent]
+                self._calls.call(broker, ASK_STATES, requests, partial(self._answered, sent))
+
+    def failed(self, error: BaseException) -> None:
+        """Log an error of `write_out`."""
+        logger.exception("requests to share coordinators not sent", error)
+
+    def _coordinator_of(self, key: ShareKey) -> tuple[BrokerId, int]:
+        count = self._cluster.shard_counts.get(SHARE_STATE_TOPIC)
+        if not count or self._stopped:
+            return NO_BROKER, -1
+        shard = spread_of(key) % count
+        return self._cluster.topics[SHARE_STATE_TOPIC].partitions[shard].leader, shard
+
+    def _answered(self, sent: list[tuple[int, _Asked]], answers: list[StateAnswer] | None) -> None:
+        for (_, asked), answer in zip(sent, answers or [_UNAVAILABLE] * len(sent), strict=True):
+            if answer.error in _PASSING:
+                when = self._clock.monotonic() + asked.backoff
+                if when < asked.deadline and not self._stopped:
+                    asked.backoff = min(2 * asked.backoff, BACKOFF_SECONDS_MAX)
+                    self._clock.call_at(when, partial(self._enqueue, asked))
+                    continue
+                answer = _UNAVAILABLE
+            try:
+                asked.done(answer)
+            except Exception as error:  # a door: the other callers are told
+                logger.exception("the caller of a share coordinator failed", error)

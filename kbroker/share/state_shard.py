@@ -1,0 +1,249 @@
+"""`StateShard`: the stored states of the share partitions of one partition of `__share_group_state`.
+
+A state changes when its record is committed, and has one change under way at most. The log is not compacted: once it
+is long, all states are written anew and the records before them are deleted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+from uuid import UUID
+
+from kbroker.cluster.entities import PartitionState
+from kbroker.cluster.state import ClusterState
+from kbroker.cooperative import RoundRobin
+from kbroker.coordination.failures import client_error_of
+from kbroker.coordination.record_building import Record
+from kbroker.coordination.state_machine_log import StateMachineLog
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.observe import logs
+from kbroker.replication.partition import Partition
+from kbroker.seams import Clock, Threads, Timer
+from kbroker.share import records
+from kbroker.share.methods import Action, StateAnswer, StateRequest
+from kbroker.share.stored import NO_START, ShareKey, StoredState
+from kbroker.turn import Turn
+
+logger = logs.get_logger("groups")
+
+# A request whose record is not committed by then is answered COORDINATOR_NOT_AVAILABLE.
+COMMIT_MS = 5000
+# Records in the log, beyond two for each state, from which on it is pruned. This bounds the time of loading.
+PRUNE_RECORDS = 10_000
+# States that one step of pruning writes, and the pause until the next.
+PRUNE_STATES_PER_STEP = 200
+PRUNE_PAUSE_SECONDS = 0.02
+
+Answer = Callable[[StateAnswer], None]
+
+
+class ShardContext(NamedTuple):
+    """The services that all shards of a broker share."""
+
+    cluster: ClusterState
+    turn: Turn
+    threads: Threads
+    clock: Clock
+    loaders: RoundRobin
+
+
+class StateShard:
+    """The state machine behind a `StateMachineLog`."""
+
+    def __init__(self, partition: Partition, context: ShardContext) -> None:
+        self.epoch = partition.leader_epoch
+        self.states: dict[ShareKey, StoredState] = {}
+        self.state_log = StateMachineLog(
+            partition,
+            self,
+            turn=context.turn,
+            threads=context.threads,
+            clock=context.clock,
+            timeout_ms=lambda: COMMIT_MS,
+            loaders=context.loaders,
+        )
+        self._cluster = context.cluster
+        self._clock = context.clock
+        self._changing: set[ShareKey] = set()
+        # While the log is pruned: the states that still depend on records which are about to be deleted.
+        self._unsaved: dict[ShareKey, None] = {}
+        self._prune_timer: Timer | None = None
+        self._unreadable = 0
+
+    def end(self) -> None:
+        """Stop serving, and tell requests that wait to look for the coordinator again."""
+        self.state_log.end()
+        self.reset()
+
+    # -- requests
+
+    def handle(self, request: StateRequest, answer: Answer) -> None:
+        """Carry out a request. All but READ are answered after a commit, which a replaced coordinator cannot make."""
+        key, action = request.key, request.action
+        stored = self.states.get(key)
+        if action is Action.READ:
+            return answer(StateAnswer(ErrorCode.NONE, stored))
+        if error := self._refusal(request, stored):
+            return answer(StateAnswer(error))
+        if action is Action.DELETE:
+            return self._append(key, records.tombstone(key), None, answer)
+        if action is Action.RESET:
+            return self._save(key, self._new_state(stored, request.start), answer)
+        if action is not Action.WRITE:
+            state = stored or self._new_state(None, NO_START)
+            return self._save(key, state._replace(leader_epoch=request.leader_epoch), answer)
+        assert stored is not None
+        state = stored.updated(request.start, request.spans)
+        if key in self._unsaved:
+            return self._save(key, state, answer)
+        self._append(key, records.update_record(key, state, request.spans), state, answer, whole=False)
+
+    def _refusal(self, request: StateRequest, stored: StoredState | None) -> ErrorCode:
+        action = request.action
+        if request.key in self._changing:
+            return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+        if action is Action.DELETE:
+            return ErrorCode.NONE
+        view = self._view_of(request.key)
+        if view is None:
+            return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        if action is Action.RESET:
+            return ErrorCode.NONE
+        # The cluster's state decides, not the stored epoch: that may be of the Kafka cluster that wrote the log.
+        if request.leader_epoch != view.leader_epoch:
+            is_older = request.leader_epoch < view.leader_epoch
+            return ErrorCode.FENCED_LEADER_EPOCH if is_older else ErrorCode.UNKNOWN_LEADER_EPOCH
+        if action is Action.WRITE and (
+            stored is None or stored[:2] != (request.state_epoch, view.leader_epoch)
+        ):
+            return ErrorCode.FENCED_STATE_EPOCH
+        return ErrorCode.GROUP_ID_NOT_FOUND if action is Action.OPEN and stored is None else ErrorCode.NONE
+
+    def _view_of(self, key: ShareKey) -> PartitionState | None:
+        topic = self._cluster.topics_by_id.get(UUID(bytes=key.topic_id))
+        if topic is None or not 0 <= key.partition < len(topic.partitions):
+            return None
+        return topic.partitions[key.partition]
+
+    def _new_state(self, former: StoredState | None, start: int) -> StoredState:
+        epoch = 0 if former is None else former.state_epoch + 1
+        return StoredState(epoch, -1, start, [], created_ms=self._clock.wall_ms())
+
+    def _save(self, key: ShareKey, state: StoredState, answer: Answer) -> None:
+        state = state._replace(snapshot_epoch=(state.snapshot_epoch + 1) & 0x7FFFFFFF)
+        self._append(key, records.snapshot_record(key, state, self._clock.wall_ms()), state, answer)
+
+    def _append(
+        self, key: ShareKey, record: Record, state: StoredState | None, answer: Answer, *, whole: bool = True
+    ) -> None:
+        """Write a state's next record. `whole`: the record is right without those before it."""
+        changing, unsaved = self._changing, self._unsaved  # those of this load, and of this pruning
+        changing.add(key)
+
+        def committed() -> None:
+            changing.discard(key)
+            if whole:
+                unsaved.pop(key, None)
+            if state is None or (key not in self.states and self._view_of(key) is None):
+                self.states.pop(key, None)
+            else:
+                self.states[key] = state
+            self._prune_if_long()
+
+        def done(error: ErrorCode) -> None:
+            if (
+                error and error is not ErrorCode.REQUEST_TIMED_OUT
+            ):  # after a time-out it may still be committed
+                changing.discard(key)
+            answer(StateAnswer(client_error_of(error), state if whole and not error else None))
+
+        self.state_log.append([record], done, committed)
+
+    def topics_deleted(self, topic_ids: set[bytes]) -> None:
+        """Drop the states of deleted topics. Loading leaves them out too, and pruning removes their records."""
+        for key in [key for key in self.states if key.topic_id in topic_ids]:
+            del self.states[key]
+
+    # -- pruning
+
+    def _prune_if_long(self) -> None:
+        partition = self.state_log.partition
+        length = partition.high_watermark - partition.log.start
+        if self._prune_timer is None and length > PRUNE_RECORDS + 2 * len(self.states):
+            self._unsaved = dict.fromkeys([*self.states, *sorted(self._changing)])
+            self._prune_later(partition.high_watermark)
+
+    def _prune_later(self, before: int) -> None:
+        when = self._clock.monotonic() + PRUNE_PAUSE_SECONDS
+        self._prune_timer = self._clock.call_at(when, partial(self._prune, before))
+
+    def _prune(self, before: int) -> None:
+        """Write some of the unsaved states anew. Once none is left, delete the records below `before`."""
+        if not self._unsaved:
+            self._prune_timer = None
+            try:
+                self.state_log.partition.delete_records(before, _ignore)
+            except KafkaError as error:  # the next commit begins again
+                logger.debug("share state not pruned", partition=str(self.state_log.tp), error=str(error))
+            return
+        self._prune_later(before)
+        idle = (key for key in self._unsaved if key not in self._changing)
+        for key in list(islice(idle, PRUNE_STATES_PER_STEP)):
+            if key in self.states:
+                self._save(key, self.states[key], _ignore)
+            else:
+                self._unsaved.pop(key, None)
+
+    # -- loading: the side of the `StateMachineLog`
+
+    def decode(self, key: bytes | None, value: bytes | None) -> records.Entry | None:
+        """Decode a record. One that cannot be read is counted and left out."""
+        try:
+            return records.read_record(key or b"", value)
+        except ProtocolError:
+            self._unreadable += 1
+            return None
+
+    def reset(self) -> None:
+        """Remove all states from memory."""
+        if self._prune_timer is not None:
+            self._prune_timer.cancel()
+        self.states, self._changing, self._unsaved = {}, set(), {}
+        self._prune_timer, self._unreadable = None, 0
+
+    def apply(self, entry: records.Entry, producer_id: int) -> None:
+        """Take the next record of the log. An update whose snapshot was pruned has a later snapshot behind it."""
+        key, value = entry
+        if value is None:
+            self.states.pop(key, None)
+        elif isinstance(value, StoredState):
+            self.states[key] = value
+        elif key in self.states:
+            self.states[key] = self.states[key].updated(value.start, value.spans)
+
+    def end_transaction(self, producer_id: int, commit: bool) -> None:
+        """Ignore a marker: no transaction writes to this log."""
+
+    def finish(self) -> Iterator[None]:
+        """Drop the states of topics that are gone."""
+        if self._unreadable:
+            logger.warning("records left out", partition=str(self.state_log.tp), count=self._unreadable)
+        for key in list(self.states):
+            if self._view_of(key) is None:
+                self.states.pop(key, None)
+            yield
+
+    def loaded(self) -> None:
+        """Prune a long log."""
+        self._prune_if_long()
+
+    def failed(self, error: KafkaError) -> None:
+        """Drop what was read. The `StateMachineLog` has logged the error."""
+        self.reset()
+
+
+def _ignore(*_: object) -> None:
+    """Ignore an outcome: pruning repeats what has failed."""

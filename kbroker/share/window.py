@@ -1,0 +1,272 @@
+"""`Window`: the records of a share partition that are in flight, with their locks and delivery counts.
+
+A pure state machine. Knows offsets and the time that it is told; knows no log, no clock and no storage.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Hashable
+from math import inf
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.share.stored import ACKNOWLEDGED, ACQUIRED, ARCHIVED, AVAILABLE, Span
+
+# The types of acknowledgement, with Kafka's numbers.
+GAP: Final = 0
+ACCEPT: Final = 1
+RELEASE: Final = 2
+REJECT: Final = 3
+RENEW: Final = 4
+
+UNBOUNDED: Final = (1 << 62) - 1
+
+_last_of = attrgetter("last")
+
+
+class Acknowledgement(NamedTuple):
+    """One type of acknowledgement for neighbouring records."""
+
+    first: int
+    last: int
+    type: int
+
+
+class Acquired(NamedTuple):
+    """Neighbouring records that a member has acquired, with the same delivery count."""
+
+    first: int
+    last: int
+    deliveries: int
+
+
+class Offer(NamedTuple):
+    """The offsets that a fetch should acquire next. It may go on to the end of a batch, but not beyond `bound`."""
+
+    first: int
+    last: int
+    bound: int
+
+
+class _Run:
+    """Neighbouring records that are alike."""
+
+    __slots__ = ("deadline", "deliveries", "first", "holder", "last", "state")
+
+    def __init__(self, first: int, last: int, state: int, deliveries: int) -> None:
+        self.first = first
+        self.last = last
+        self.state = state
+        self.deliveries = deliveries
+        self.holder: Hashable = None  # the member, while the records are acquired
+        self.deadline = 0.0  # the end of its lock
+
+
+class Window:
+    """The records from `start` to below `end`. Those before are done with, and those behind were never delivered."""
+
+    __slots__ = ("_available", "_changes", "_runs", "delivery_limit", "end", "locks_max", "start")
+
+    def __init__(self, start: int, spans: list[Span], *, delivery_limit: int, locks_max: int) -> None:
+        self.start = start
+        self.end = start
+        self.delivery_limit = delivery_limit
+        self.locks_max = locks_max
+        self._runs: list[_Run] = []  # in order, without holes
+        self._available = 0  # records in `_runs` that can be acquired
+        self._changes: list[Span] = []
+        for span in spans:
+            # KAFKA-18494: the records between stored spans were acquired and never acknowledged
+            self._extend(span.first - 1)
+            self._extend(span.last, span.state, span.deliveries)
+        self._advance()
+
+    def set_limits(self, *, delivery_limit: int, locks_max: int) -> None:
+        """Take new limits. Records that are in flight stay."""
+        self.delivery_limit = delivery_limit
+        self.locks_max = locks_max
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether `take_changes` has something to store."""
+        return bool(self._changes)
+
+    def take_changes(self) -> list[Span]:
+        """Return the states that have changed since the last call. They are stored together with `start`."""
+        changes, self._changes = self._changes, []
+        return changes
+
+    @property
+    def next_deadline(self) -> float:
+        """The time at which the first lock ends; inf without one."""
+        return min([run.deadline for run in self._runs if run.state == ACQUIRED], default=inf)
+
+    # -- acquiring
+
+    def offer(self, records_max: int) -> Offer | None:
+        """Return the offsets for the next fetch: released records first, then new ones. None: the window is full."""
+        first, last, left = -1, -1, records_max
+        if self._available:
+            for run in self._runs:
+                if run.state != AVAILABLE:
+                    continue
+                if self._is_suspect(run):
+                    return Offer(first, last, run.first - 1) if first >= 0 else self._offer_few(run, left)
+                if left:
+                    first = run.first if first < 0 else first
+                    last = min(run.last, run.first + left - 1)
+                    left -= last - run.first + 1
+        room = self.start + self.locks_max - self.end
+        if room <= 0:
+            return Offer(first, last, self.end - 1) if first >= 0 else None
+        if left:
+            first = self.end if first < 0 else first
+            last = self.end + min(left, room) - 1
+        return Offer(first, last, UNBOUNDED)
+
+    def _is_suspect(self, run: _Run) -> bool:
+        """Tell whether records have failed so often that one of them may be what ends its consumers."""
+        return run.deliveries >= max(2, (self.delivery_limit + 1) // 2)
+
+    def _offer_few(self, run: _Run, records_max: int) -> Offer:
+        """Offer suspect records in ever smaller sets, and alone at the last attempt: only the bad one is archived."""
+        halvings = run.deliveries - max(2, (self.delivery_limit + 1) // 2) + 1
+        size = 1 if run.deliveries + 1 >= self.delivery_limit else (run.last - run.first + 1) >> halvings
+        last = run.first + max(1, min(size, records_max)) - 1
+        return Offer(run.first, last, last)
+
+    def acquire(self, holder: Hashable, first: int, last: int, deadline: float) -> list[Acquired]:
+        """Lock the available records from `first` to `last` for a member, and count their delivery."""
+        self._extend(last)
+        acquired: list[Acquired] = []
+        for run in self._cut(first, last):
+            if run.state != AVAILABLE:
+                continue
+            self._available -= run.last - run.first + 1
+            run.state, run.holder, run.deadline = ACQUIRED, holder, deadline
+            run.deliveries += 1
+            begin = run.first
+            if acquired and acquired[-1].last + 1 == begin and acquired[-1].deliveries == run.deliveries:
+                begin = acquired.pop().first
+            acquired.append(Acquired(begin, run.last, run.deliveries))
+        return acquired
+
+    def take_back(self, holder: Hashable, acquired: list[Acquired]) -> None:
+        """Undo `acquire` for records that were never sent."""
+        for first, last, deliveries in acquired:
+            for run in self._cut(first, last):
+                if run.state == ACQUIRED and run.holder == holder and run.deliveries == deliveries:
+                    run.state, run.holder = AVAILABLE, None
+                    run.deliveries -= 1
+                    self._available += run.last - run.first + 1
+
+    def archive(self, first: int, last: int) -> None:
+        """Archive offsets that have nothing to deliver. Acquired ones stay with their member."""
+        self._extend(last)
+        for run in self._cut(first, last):
+            if run.state == AVAILABLE:
+                self._available -= run.last - run.first + 1
+                self._change(run, ARCHIVED)
+        self._advance()
+
+    # -- ending locks
+
+    def acknowledge(self, holder: Hashable, acknowledgements: list[Acknowledgement], deadline: float) -> None:
+        """Apply a member's acknowledgements, all or none. `deadline`: the end of a renewed lock.
+
+        KafkaError unless the member holds all records that they name from `start` on.
+        """
+        checked = -1
+        for each in acknowledgements:
+            if each.last >= self.start:
+                self._check_held(holder, each, checked)
+                checked = each.last
+        for each in acknowledgements:
+            for run in self._cut(each.first, each.last):
+                if each.type == RENEW:
+                    run.deadline = deadline
+                elif each.type == RELEASE:
+                    self._release(run)
+                else:
+                    self._change(run, ACKNOWLEDGED if each.type == ACCEPT else ARCHIVED)
+        self._advance()
+
+    def _check_held(self, holder: Hashable, each: Acknowledgement, checked: int) -> None:
+        if each.first <= checked or not self._runs:
+            raise _not_held(each.first)
+        if each.last >= self.end:
+            why = f"Offset {each.last} is beyond the records that were acquired."
+            raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+        runs = self._runs
+        at = bisect_left(runs, each.first, key=_last_of)
+        while at < len(runs) and runs[at].first <= each.last:
+            if runs[at].state != ACQUIRED or runs[at].holder != holder:
+                raise _not_held(max(each.first, runs[at].first))
+            at += 1
+
+    def release_all(self, holder: Hashable) -> None:
+        """Release all records of a member."""
+        for run in self._runs:
+            if run.state == ACQUIRED and run.holder == holder:
+                self._release(run)
+        self._advance()
+
+    def expire(self, now: float) -> None:
+        """Release the records whose lock is over."""
+        for run in self._runs:
+            if run.state == ACQUIRED and run.deadline <= now:
+                self._release(run)
+        self._advance()
+
+    def _release(self, run: _Run) -> None:
+        if run.deliveries >= self.delivery_limit:
+            self._change(run, ARCHIVED)
+        else:
+            self._available += run.last - run.first + 1
+            self._change(run, AVAILABLE)
+
+    # -- runs
+
+    def _change(self, run: _Run, state: int) -> None:
+        run.state, run.holder = state, None
+        self._changes.append(Span(run.first, run.last, state, run.deliveries))
+
+    def _extend(self, last: int, state: int = AVAILABLE, deliveries: int = 0) -> None:
+        if last >= self.end:
+            self._runs.append(_Run(self.end, last, state, deliveries))
+            if state == AVAILABLE:
+                self._available += last - self.end + 1
+            self.end = last + 1
+
+    def _cut(self, first: int, last: int) -> list[_Run]:
+        """Return the runs from `first` to `last`, after splitting those that reach beyond."""
+        begin = self._split(first)
+        return self._runs[begin : self._split(last + 1)] if first <= last else []
+
+    def _split(self, offset: int) -> int:
+        """Let a run begin at `offset`, and return its place."""
+        runs = self._runs
+        at = bisect_left(runs, offset, key=_last_of)
+        if at == len(runs) or runs[at].first >= offset:
+            return at
+        run = runs[at]
+        rest = _Run(offset, run.last, run.state, run.deliveries)
+        rest.holder, rest.deadline = run.holder, run.deadline
+        run.last = offset - 1
+        runs.insert(at + 1, rest)
+        return at + 1
+
+    def _advance(self) -> None:
+        runs, done = self._runs, 0
+        while done < len(runs) and runs[done].state >= ACKNOWLEDGED:
+            done += 1
+        if done:
+            self.start = runs[done - 1].last + 1
+            del runs[:done]
+
+
+def _not_held(offset: int) -> KafkaError:
+    why = f"The member does not hold offset {offset}: it was never acquired, is acknowledged, or its lock is over."
+    return KafkaError(ErrorCode.INVALID_RECORD_STATE, why)

@@ -1,0 +1,43 @@
+"""The smallest request of each API of share groups, for the test of every version. The group has the topic's name."""
+
+from kbroker.protocol.messages.groups import FindCoordinatorRequest
+from kbroker.protocol.messages.share_fetch import ShareAcknowledgeRequest
+from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
+from tests.support import raw_share
+from tests.support.raw import error_codes
+
+MEMBER = "AAAAAAAAAAAAAAAAAAAAAQ"
+
+
+def _asked(at, request, version):
+    raw_share.until(lambda: at.ask(request, version), lambda answer: not any(error_codes(answer)))
+
+
+def _named(at):
+    _asked(at, FindCoordinatorRequest(key=at.name), 3)
+    return at.name
+
+
+def _with_offset(at):
+    _asked(at, raw_share.alter_offsets_request(_named(at), at.name, 0), 0)
+    return at.name
+
+
+def _fetch(version, at):
+    return raw_share.fetch_request(_with_offset(at), MEMBER, 0, raw_share.acknowledging(at.id))
+
+
+def _acknowledge(version, at):
+    _asked(at, _fetch(version, at), version)
+    return ShareAcknowledgeRequest(group_id=at.name, member_id=MEMBER, share_session_epoch=-1)
+
+
+REQUESTS = {
+    76: lambda version, at: raw_share.heartbeat_request(_with_offset(at), MEMBER, 0, [at.name]),
+    77: lambda version, at: ShareGroupDescribeRequest(group_ids=[_with_offset(at)]),
+    78: _fetch,
+    79: _acknowledge,
+    90: lambda version, at: raw_share.describe_offsets_request(_with_offset(at)),
+    91: lambda version, at: raw_share.alter_offsets_request(_with_offset(at), at.name, 1),
+    92: lambda version, at: raw_share.delete_offsets_request(_with_offset(at), at.name),
+}

@@ -1,0 +1,152 @@
+"""Share groups in a cluster: stored state across brokers, failovers, replaced leaders, and upgrades."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+
+from kbroker.cluster import features
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC
+from kbroker.errors import ErrorCode as E
+from kbroker.errors import KafkaError, StartError
+from kbroker.node.changes import Changes
+from tests.sim.cluster import SimCluster
+from tests.sim.runs.sharers import GROUP, SimSharer
+from tests.sim.test_transactions import place
+from tests.support.raw_share import ACCEPT, RELEASE, configure_request
+
+OPTIONS = {"share.coordinator.state.topic.num.partitions": "1", "offsets.topic.num.partitions": "1"}
+TP = ("t", 0)
+
+
+class Scene:
+    """Five records in "t", which anne has acquired."""
+
+    def __init__(self, sim, *, leader, share_coordinator):
+        self.sim = sim
+        sim.start()
+        sim.wait(sim.client.create_topic("t", replicas=[leader]))
+        sim.wait(sim.client.produce(*TP, *[b"job"] * 5))
+        sim.wait(
+            sim.client.call(configure_request(GROUP, auto_offset_reset="earliest"), lambda a: a.responses[0])
+        )
+        self.anne = self.member("anne")
+        place(sim, SHARE_STATE_TOPIC, share_coordinator)
+        assert dict.fromkeys(range(5), 1) == self.take(self.anne)
+
+    def member(self, name):
+        member = SimSharer(self.sim.new_client(name), name)
+        while not self.sim.wait(member.client.retry(lambda: member.heartbeat("t"))):
+            self.sim.run(0.5)
+        return member
+
+    def take(self, member):
+        async def fetch():
+            if got := await member.fetch(TP, await member.client.leader(*TP)):
+                return got
+            raise KafkaError(E.REQUEST_TIMED_OUT)
+
+        return self.sim.wait(member.client.retry(fetch))
+
+    def acknowledge(self, member, verdicts, at=None):
+        try:
+            self.sim.wait(member.acknowledge(TP, at or self.sim.leader_of(*TP), verdicts))
+        except KafkaError as error:
+            return error.code
+        return E.NONE
+
+
+@pytest.fixture
+def scene():
+    """Broker 0 leads "t", and broker 1 coordinates its stored state."""
+    with SimCluster(3, options=OPTIONS) as sim:
+        yield Scene(sim, leader=[0, 2, 1], share_coordinator=[1, 2, 0])
+        print(sim.log)
+
+
+def test_share_state_is_written_between_two_brokers_without_a_vote():
+    with SimCluster(5, voters=3, options=OPTIONS) as sim:
+        scene = Scene(sim, leader=[3, 0, 1], share_coordinator=[4, 0, 1])
+
+        assert E.NONE == scene.acknowledge(scene.anne, {0: ACCEPT})
+        assert 1 == sim.wait(scene.anne.start_offset(TP))
+
+
+def test_unacknowledged_gaps_are_delivered_by_the_next_leader(scene):
+    """KAFKA-18494."""
+    assert E.NONE == scene.acknowledge(scene.anne, {1: ACCEPT, 3: RELEASE, 4: ACCEPT})
+
+    scene.sim[0].power_cut()
+
+    assert {0: 1, 2: 1, 3: 2} == scene.take(scene.member("bob"))
+
+
+def test_locks_outlive_the_share_coordinator(scene):
+    scene.sim[1].power_cut()
+    scene.sim.until(lambda: scene.sim.leader_of(SHARE_STATE_TOPIC) is scene.sim[2])
+
+    assert E.NONE == scene.acknowledge(scene.anne, dict.fromkeys(range(5), ACCEPT))
+    assert 5 == scene.sim.wait(scene.anne.start_offset(TP))
+
+
+def test_an_acknowledgement_is_answered_only_from_a_majority_of_disks(scene):
+    sim = scene.sim
+    for follower in (sim[0], sim[2]):
+        follower.threads.pools["sync"].work.hold()
+
+    acknowledging = sim.spawn(scene.anne.acknowledge(TP, sim[0], {0: ACCEPT}))
+    sim.run(1)
+
+    assert not acknowledging.done()
+
+
+def test_an_acknowledgement_that_was_not_stored_in_time_is_stored_later(scene):
+    sim = scene.sim
+    with patch.object(sim[1].node.services.shares.shards, "at", side_effect=KafkaError(E.NOT_COORDINATOR)):
+        assert E.COORDINATOR_NOT_AVAILABLE == scene.acknowledge(scene.anne, {0: ACCEPT}, at=sim[0])
+
+    sim.run(2)
+    assert 1 == sim.wait(scene.anne.start_offset(TP))
+
+
+@pytest.mark.parametrize("does", ["acknowledge", "deliver"])
+def test_an_old_leader_can_neither_acknowledge_nor_deliver(scene, does):
+    sim, bob = scene.sim, scene.member("bob")
+    assert E.NONE == scene.acknowledge(scene.anne, {0: RELEASE})
+    changes: Changes = sim[0].node._parts.changes
+    changes.hold()  # broker 0 goes on leading
+    sim.wait(sim.client.reassign(*TP, [2, 1, 0]))
+    sim.wait(sim.client.elect_preferred(*TP))
+    sim.run(0.2)
+    assert E.NONE == scene.acknowledge(bob, dict.fromkeys(scene.take(bob), ACCEPT), at=sim[2])
+
+    if does == "acknowledge":
+        assert E.NOT_LEADER_OR_FOLLOWER == scene.acknowledge(scene.anne, {1: ACCEPT}, at=sim[0])
+    else:
+        assert {} == sim.wait(scene.anne.fetch(TP, sim[0]))
+
+
+def test_no_record_of_a_share_group_is_written_while_an_older_broker_is_registered(sim):
+    sim.stop(sim[2])
+    with patch.object(features, "LEVEL", features.SHARE_GROUPS - 1):
+        sim.start(sim[2])
+    sim.run(0.5)
+    member = SimSharer(sim.client, "anne")
+
+    with pytest.raises(KafkaError, match=r"UNSUPPORTED_VERSION.*upgrade or unregister broker 2"):
+        sim.wait(sim.client.retry(lambda: member.heartbeat("t")))
+    assert SHARE_STATE_TOPIC not in sim[0].state.topics
+    assert not any(
+        each.log.end for b in sim.brokers for each in b.node.partitions if each.tp.topic == GROUPS_TOPIC
+    )
+
+
+def test_an_older_broker_cannot_return_after_the_first_share_group(scene):
+    scene.sim.stop(scene.sim[2])
+
+    with (
+        patch.object(features, "LEVEL", features.SHARE_GROUPS - 1),
+        pytest.raises(StartError, match="level 9"),
+    ):
+        scene.sim.start(scene.sim[2])
