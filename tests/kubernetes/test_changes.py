@@ -103,7 +103,7 @@ def test_an_abandoned_removal_is_taken_back_and_rollbacks_resize_a_cluster_with_
     release.upgrade("replicaCount=4,resizing.waitSeconds=1")
     assert ["serving"] * 4 == [state for state, _ in brokers()]
 
-    release.as_admin("config", "unset", "broker", "", "kbroker.move.bytes.per.second")
+    release.as_admin("config", "set", "broker", "", "kbroker.move.bytes.per.second=20000000")
     release.upgrade("replicaCount=3")
     eventually("three brokers", lambda: [("serving", 4)] * 3 == brokers())
     release.helm("rollback", "kbroker", "--wait")
