@@ -10,7 +10,9 @@ from markupsafe import escape
 
 from kbroker.testing import Broker
 from tests.support.console import KBROKER, LIMIT_S, Visitor, commit, console, run_command_of
+from tests.support.peers import Endpoint
 from tests.support.prometheus import eventually
+from tests.support.raw_share import Queue
 from tests.support.transactions import leave_hanging
 
 
@@ -129,3 +131,22 @@ def test_a_group_with_an_odd_name_has_its_pages_and_its_command(broker, visitor,
     run_command_of(visitor.get(page.link("Delete")))
 
     assert 404 == visitor.get(page.link("Reset offsets")).status
+
+
+def test_a_share_group_shows_its_members_and_is_reset_to_a_start_offset(broker, visitor):
+    with Queue(Endpoint(broker.bootstrap_servers), "queue") as queue:
+        queue.produce(5)
+        workers = [queue.worker(), queue.worker()]
+        assert "stop what reads with it" in visitor.get("/groups/queue/reset", to=2, topic="queue").text
+        shown = visitor.get("/groups/queue").text
+        for worker in workers:
+            assert worker.id in shown
+            worker.leave()
+        preview = visitor.get("/groups/queue/reset", to=2, topic="queue")
+
+        done = visitor.submit("/groups/queue/reset", to=2, previewed=previewed_in(preview), confirmed=1)
+
+        text = visitor.follow(done).text
+        for words in ("share group", "Start offset", "queue-0 2 5 3", "Value job"):
+            assert words in text
+        assert "queue Empty 3" in visitor.get("/groups", q="queue").text
