@@ -3,6 +3,7 @@
 import pytest
 
 from kbroker.storage.journal.format import BLOCK_BYTES, FILES
+from kbroker.storage.presence import LOOK_SECONDS
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.damaged import VALUES, assert_all_serve, fill, flip, segment
 
@@ -34,6 +35,18 @@ def test_a_replay_mends_a_damaged_batch_that_the_journal_has(sim):
     flip(sim[0], 29)
 
     assert_all_serve(sim)
+
+
+def test_a_broker_whose_journal_is_removed_ends_and_no_record_is_lost(sim):
+    fill(sim)
+    remove_both(sim[0])
+    sim.wait(sim.client.produce("t", 0, b"to the removed file"))
+
+    sim.run(LOOK_SECONDS + 1)
+
+    assert "flush-journal.0 (and 1 more) was removed" in str(sim[0].error)
+    sim[0].power_cut("none")
+    assert_all_serve(sim, [*VALUES, b"to the removed file"])
 
 
 @pytest.mark.parametrize("damage", [flip_in_each_file, remove_both])

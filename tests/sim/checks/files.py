@@ -27,6 +27,10 @@ def has_damaged_segment(broker: SimBroker, tp: tuple[str, int]) -> bool:
     return any(name.endswith(".log") and partition_of(name) == tp for name in broker.damaged)
 
 
+def has_damaged_journal(broker: SimBroker) -> bool:
+    return any(name in format.FILES for name in broker.damaged)
+
+
 def segment_files(broker: SimBroker, tp: tuple[str, int]) -> list[bytes]:
     folder = f"{DATA_DIR}/{tp[0]}-{tp[1]}"
     names = broker.disk.list(folder) if broker.disk.exists(folder) else ()

@@ -13,6 +13,7 @@ from tests.sim.broker import DATA_DIR, SimBroker
 from tests.sim.checks.files import (
     BATCH_HEAD,
     batches_in,
+    has_damaged_journal,
     has_damaged_segment,
     partition_of,
     segment_files,
@@ -154,6 +155,7 @@ class ReplicaCheck:
             each.id
             for each in self._sim.brokers
             if has_damaged_segment(each, _key(partition))
+            or has_damaged_journal(each)
             or any(
                 batch in data
                 for disk in (each.disk, *each.lost_disks)
