@@ -44,7 +44,7 @@ VERBS = {
     "console": Verb(
         "kbroker.cli.console", "console", "Serve web pages of a cluster's topics, records and groups."
     ),
-    "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics and brokers."),
+    "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics, brokers and groups."),
     "cluster": Verb(
         "kbroker.cli.cluster", "cluster", "Show a cluster's state, balance it, remove brokers, elect leaders."
     ),

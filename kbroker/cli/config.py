@@ -123,7 +123,7 @@ async def change(
 ) -> None:
     """Set and unset them; a refusal names what helps."""
     from kbroker.client import admin
-    from kbroker.client.config_hints import with_cure
+    from kbroker.config.hints import with_cure
     from kbroker.errors import KafkaError
 
     try:

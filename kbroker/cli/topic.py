@@ -53,8 +53,8 @@ async def create(
 ) -> None:
     """Create a topic."""
     from kbroker.client import admin
-    from kbroker.client.config_hints import with_cure
     from kbroker.client.topics import id_of
+    from kbroker.config.hints import with_cure
     from kbroker.errors import ErrorCode, KafkaError
 
     async with session.cluster() as cluster:

@@ -21,7 +21,7 @@ _UNITS_MS = {
 _NUMBER = re.compile(r"[0-9]{1,19}")
 _PART = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,6})?)\s*([a-z]+)\s*")
 _AGO = re.compile(rf"-?((?:{_PART.pattern})+?)(?:ago)?")
-# ISO 8601, as --by-duration of Kafka's tool takes it: P1D, PT1H30M. A month has no length.
+# ISO 8601, as Kafka's tool for groups takes a duration: P1D, PT1H30M. A month has no length.
 _ISO_AGO = re.compile(r"-?p((?:[0-9]+[wd])*)(?:t((?:[0-9.]+[hms])+))?")
 # What stands behind an @: a number counts the units that make it a time between 1973 and 5138. Below, it is milliseconds:
 # records of tests have such times.

@@ -1,4 +1,4 @@
-"""A record as the JSON object that `kbroker produce --input json` reads. Bytes that are not UTF-8 become base64."""
+"""A record as the JSON object that `kbroker produce` reads. Bytes that are not UTF-8 become base64."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ def completed(*words):
 
 
 def test_verbs_are_completed():
-    assert ["consume", "config", "completion"] == completed("co")
+    assert ["consume", "console", "config", "completion"] == completed("co")
     assert ["create"] == completed("topic", "c")
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kbroker.client.config_hints import AT_START_ALONE, LISTED, OF_A_LISTENER, with_cure
+from kbroker.config.hints import AT_START_ALONE, LISTED, OF_A_LISTENER, with_cure
 from kbroker.config.options import INT, Option
 from kbroker.errors import ErrorCode, KafkaError
 

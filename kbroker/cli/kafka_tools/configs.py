@@ -16,7 +16,7 @@ from kbroker.cli.kafka_tools.flags import Parser, given, one_of, pair
 from kbroker.cli.output import printable
 from kbroker.client import admin, groups, quotas, users
 from kbroker.client.cluster import Cluster
-from kbroker.client.config_hints import with_cure
+from kbroker.config.hints import with_cure
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 from kbroker.security.sasl import scram

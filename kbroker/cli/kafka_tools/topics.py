@@ -112,7 +112,7 @@ def _check(flags: Namespace, action: str) -> None:
 
 
 async def _create(cluster: Cluster, flags: Namespace) -> None:
-    from kbroker.client.config_hints import with_cure
+    from kbroker.config.hints import with_cure
 
     configs = {name: value.strip() for name, value in flags.config}
     try:

@@ -8,11 +8,11 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from kbroker.client import admin
-from kbroker.client.config_hints import with_cure
 from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
 from kbroker.client.errors import ClientError, raise_error
 from kbroker.client.log_dirs import disk_use
 from kbroker.client.topics import id_of, partitions_of
+from kbroker.config.hints import with_cure
 from kbroker.console.display import address, counted
 from kbroker.console.page import INT32_MAX, Missing, Page
 from kbroker.errors import KafkaError
