@@ -69,7 +69,7 @@ def add_topics(broker: Broker) -> None:
 def main() -> None:
     with Broker({"message.max.bytes": 11_000_000}) as broker:
         began = time.monotonic()
-        with console(broker.bootstrap_servers) as running:
+        with console(broker.bootstrap_servers, patient=False) as running:
             visitor = Visitor.with_link(running.link)
             visitor.get("/")
             print(f"start to the first page: {time.monotonic() - began:.2f} s; {memory(running)}")

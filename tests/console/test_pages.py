@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import closing, suppress
@@ -219,6 +220,16 @@ def test_pages_say_that_the_broker_is_dead_and_work_again_when_it_is_back():
 
         assert (503, True) == (dead.status, "Nobody listens at" in dead.text)
         assert 200 == visitor.get("/topics").status
+
+
+def test_a_page_says_that_the_broker_hangs():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as mute,
+        console(f"127.0.0.1:{mute.getsockname()[1]}", patient=False) as running,
+    ):
+        page = Visitor.with_link(running.link).get("/topics")
+
+    assert (503, True) == (page.status, "did not answer within" in page.text)
 
 
 def test_looking_creates_no_topic_and_no_group():

@@ -20,6 +20,21 @@ from tests.support.peers import line_within
 
 LIMIT_S = 60
 KBROKER = [sys.executable, "-P", "-m", "kbroker"]
+# After these times a page goes without a part, or fails. A loaded machine must not decide what a test sees.
+_PATIENT = """
+from kbroker.__main__ import main
+from kbroker.console import app, clusters
+from kbroker.console.pages import groups
+
+for module, names, factor in [
+    (app, "PAGE_SECONDS_MAX", 4),
+    (clusters, "CONNECT_SECONDS SHORT_WAIT_SECONDS", 6),
+    (groups, "LAGS_SECONDS RECORDS_SECONDS HOLDS_SECONDS", 10),
+]:
+    for name in names.split():
+        setattr(module, name, factor * getattr(module, name))
+main()
+"""
 
 
 class Running(NamedTuple):
@@ -32,10 +47,11 @@ class Running(NamedTuple):
 
 
 @contextmanager
-def console(servers: str, *options: str, **variables: str) -> Iterator[Running]:
+def console(servers: str, *options: str, patient: bool = True, **variables: str) -> Iterator[Running]:
     """Run a console. It must end well at SIGTERM, and must not have logged a traceback."""
     port = () if "--port" in options else ("--port", "0")
-    command = [*KBROKER, "console", "-b", servers, *port, *options]
+    program = [sys.executable, "-P", "-c", _PATIENT] if patient else KBROKER
+    command = [*program, "console", "-b", servers, *port, *options]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=os.environ | variables
     ) as process:
