@@ -9,6 +9,7 @@ import msgspec
 from kbroker.client.batches import ConsumedRecord
 from kbroker.client.record_json import document
 from kbroker.client.settings import ClientSettings
+from kbroker.console.display import visible
 
 # A longer record is named by a file in its command.
 RECORD_BYTES_MAX = 4096
@@ -25,9 +26,9 @@ class Commands:
     def of(self, verb: str, name: str | None = None, *options: str) -> str:
         """Return the command of a verb, such as "topic delete", for a topic or a group."""
         if name is not None and name.startswith("-"):
-            return shlex.join(["kbroker", *verb.split(), *options, *self._connection, "--", name])
+            return _joined(["kbroker", *verb.split(), *options, *self._connection, "--", name])
         named = [] if name is None else [name]
-        return shlex.join(["kbroker", *verb.split(), *named, *options, *self._connection])
+        return _joined(["kbroker", *verb.split(), *named, *options, *self._connection])
 
     def producing(self, topic: str, partition: int, record: ConsumedRecord) -> str:
         """Return the command that sends a record."""
@@ -38,4 +39,21 @@ class Commands:
         command = self.of("produce", topic, "--input", "json")
         if len(line) > RECORD_BYTES_MAX:
             return f"{command} < record.jsonl"
-        return f"printf '%s\\n' {shlex.quote(line.decode())} | {command}"
+        return f"printf '%s\\n' {shlex.quote(visible(line.decode()))} | {command}"
+
+
+def _joined(words: list[str]) -> str:
+    return " ".join(map(_quoted, words))
+
+
+def _quoted(word: str) -> str:
+    """Return a word for a shell. A terminal obeys pasted control characters even in quotes, so they are escaped."""
+    if word.isprintable():
+        return shlex.quote(word)
+    escaped = (
+        each
+        if each.isprintable() and each not in "'\\"
+        else "".join(f"\\{byte:03o}" for byte in each.encode())
+        for each in word
+    )
+    return "$'" + "".join(escaped) + "'"

@@ -1,0 +1,37 @@
+"""The commands that pages show, as a shell reads them."""
+
+import json
+import shlex
+import shutil
+import subprocess
+
+import pytest
+
+from kbroker.client.batches import ConsumedRecord
+from kbroker.client.connection import Address
+from kbroker.client.settings import ClientSettings
+from kbroker.console.commands import Commands
+from tests.support.console import LIMIT_S
+
+COMMANDS = Commands(ClientSettings(bootstrap=(Address("localhost", 9092),)), None, None)
+
+
+@pytest.mark.skipif(shutil.which("bash") is None, reason="needs bash")
+@pytest.mark.parametrize("name", ["a\x1b[201~\x03echo 1\n", "it's \\n\r1 $(x) ü", "a\u202eb\x85"])
+def test_a_name_with_control_characters_is_printable_in_a_command_and_whole_in_the_shell(name):
+    command = COMMANDS.of("group delete", name)
+
+    script = f'kbroker() {{ printf %s "$3"; }}; {command}'
+    done = subprocess.run(["bash", "-c", script], capture_output=True, check=True, timeout=LIMIT_S)
+
+    assert command.isprintable()
+    assert name.encode() == done.stdout
+
+
+def test_a_record_with_control_characters_is_printable_in_its_command():
+    value = "a\x1b\x7f\x9b\u202eb"
+
+    command = COMMANDS.producing("orders", 0, ConsumedRecord(0, 0, None, value.encode(), ()))
+
+    assert command.isprintable()
+    assert value == json.loads(shlex.split(command)[2])["value"]
