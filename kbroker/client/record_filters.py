@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import zlib
 from collections.abc import Iterator
 from typing import Any
@@ -18,6 +19,8 @@ EXAMPLE = "value.total > `100` && headers.source == 'web'"
 EXPRESSION_LENGTH_MAX = 500
 # Each list, object, to_string() and join() of an expression can multiply the size of its input. More are refused.
 GROWING_PARTS_MAX = 2
+# The product of their widths: the items of a list or object, and the characters that join() puts between texts.
+GROWTH_MAX = 20
 _CHAINS = ("subexpression", "index_expression", "projection", "filter_projection", "value_projection", "pipe")
 
 
@@ -111,6 +114,8 @@ def _parsed(data: bytes | None) -> Any:
 
 def _check(tree: Any) -> None:
     for name in _fields_at_the_top(tree):
+        if name in ("true", "false", "null"):
+            raise ClientError(f"JMESPath reads {name} as the name of a field: write `{name}` in backticks")
         if name not in FIELDS:
             raise ClientError(
                 f"a record has no field {name!r}, only {', '.join(FIELDS)}: write value.{name} for a field of the value, "
@@ -127,6 +132,19 @@ def _check(tree: Any) -> None:
             f"an expression has at most {GROWING_PARTS_MAX} of [a, b], {{a: b}}, to_string() and join(), and joins "
             "by a literal: simplify it"
         )
+    if math.prod(map(_width, _nodes(tree))) > GROWTH_MAX:
+        raise ClientError(
+            f"the lists, objects and join() of this expression can copy a record more than {GROWTH_MAX} times: "
+            'simplify it, or write a list of constants in backticks, as in `["a", "b"]`'
+        )
+
+
+def _width(node: Any) -> int:
+    if node["type"].startswith("multi_select"):
+        return len(node["children"])
+    if node["type"] == "function_expression" and node["value"] == "join" and node["children"]:
+        return 1 + len(str(node["children"][0]["value"]))
+    return 1
 
 
 def _joins_by_data(call: Any) -> bool:

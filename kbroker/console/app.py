@@ -123,7 +123,7 @@ async def _admit(page: Page, handler: Handler, use: Use) -> Response:
     if use is Use.CHANGE and page.console.site.read_only:
         return _error(page, 403, "This console runs with --read-only. Use the command line for changes.")
     if page.is_post:
-        await page.read_form()
+        await page.read_form(is_login=use is Use.ENTER)
     if use is Use.ENTER:
         return await handler(page)
     if page.is_post and not same(page.visitor.form_token, page.fields.get("form_token", "")):

@@ -49,7 +49,8 @@ class Guard:
         # Another name that leads here is DNS rebinding. Any port will do: tunnels and containers change it.
         if not is_loopback(name) and name != self._site.url_host:
             return (
-                "This console does not answer to this host name. Its operator names the address by --url.\n"
+                "This console does not answer to this host name. Its operator names the address by --url, "
+                "and a proxy must pass the Host header on.\n"
             )
         own = [self._site.origin, f"https://{host}", f"http://{host}" if is_loopback(name) else None]
         is_foreign = headers.get("sec-fetch-site") in ("cross-site", "same-site")

@@ -23,6 +23,8 @@ from kbroker.errors import ErrorCode, KafkaError
 
 # A form's bytes, escapes included. A larger record goes through the command line.
 FORM_BYTES_MAX = 4 << 20
+# The same for the forms that everybody can send, on each of many connections.
+LOGIN_BYTES_MAX = 64 << 10
 FORM_FIELDS_MAX = 100
 NAME_BYTES_MAX = 32_767  # of a string in a request
 ROWS = 100  # of a list's page
@@ -86,11 +88,13 @@ class Page:
 
     # -- input
 
-    async def read_form(self) -> None:
+    async def read_form(self, *, is_login: bool) -> None:
         """Take the fields from the request's body."""
         body = bytearray()
         async for chunk in self.request.stream():
             body += chunk
+            if is_login and len(body) > LOGIN_BYTES_MAX:
+                raise ClientError(f"a login has at most {LOGIN_BYTES_MAX >> 10} KiB: send it from /login")
             if len(body) > FORM_BYTES_MAX:
                 raise ClientError(f"a form has at most {FORM_BYTES_MAX >> 20} MiB: use kbroker produce")
         try:
@@ -158,7 +162,8 @@ class Page:
             problem=self._problem and self.console.explain(self._problem),
             **values,
         )
-        return HTMLResponse(html, status if self._problem is None else status_of(self._problem))
+        body = html.encode(errors="backslashreplace")  # an escape in a search can name half a character
+        return HTMLResponse(body, status if self._problem is None else status_of(self._problem))
 
     def confirm(self, *, question: str, consequence: str, button: str, command: str, back: str) -> Response:
         """Ask before a destructive change. The answer comes to the same address, with the field `confirmed`."""

@@ -14,7 +14,7 @@ from tests.support.acls import PASSWORD
 from tests.support.console import Visitor, console
 from tests.support.peers import Certificates, free_ports
 
-TOKEN = "0123456789abcdef"
+TOKEN = "+123456789+bcde/="
 PROXIED = ("--behind-proxy", "--url", "https://kafka.example.com")
 
 
@@ -43,6 +43,10 @@ def test_every_page_is_refused_without_the_token(running):
     assert 401 == stranger.get("/", token="ü" * 32).status
     assert "/" == stranger.post("/login", user="anne", password="x").headers["location"]
     assert {} == stranger.cookies
+
+
+def test_a_stranger_cannot_send_a_large_form(running):
+    assert "at most 64 KiB" in Visitor(running.origin).post("/login", user="x" * 66_000).text
 
 
 def test_the_token_becomes_a_cookie_and_leaves_the_address(running):
@@ -103,7 +107,7 @@ def test_a_read_only_console_behind_a_proxy_wants_the_token_of_a_broker_without_
         assert 401 == visitor.get("/", public).status
         assert 401 == visitor.follow(visitor.post("/login", user="anne", password="x")).status
 
-        assert "Secure" in visitor.get("/", public, token=TOKEN).headers["set-cookie"]
+        assert "Secure" in visitor.get(f"/?token={TOKEN}", public).headers["set-cookie"]
 
         assert "Produce Delete" not in (shown := visitor.get(f"/topics/{topic}", public)).text
         assert 200 == shown.status

@@ -61,6 +61,16 @@ def test_a_search_goes_on_by_its_link(visitor, topic, send):
     assert "Searched all 120 offsets" in pages[-1].text
 
 
+def test_each_expression_in_the_manual_finds_its_record(visitor, topic, send):
+    manual = (Path(__file__).parents[2] / "docs/console.md").read_text(encoding="utf-8")
+    expressions = manual.partition("```text\n")[2].partition("```\n")[0].splitlines()
+    send(b'{"total": 101}', b'{"items": [{"sku": "A-17"}]}', None, headers={"source": "web"})
+
+    found = [visitor.get(f"/topics/{topic}", by="jmespath", q=each).offsets for each in expressions]
+
+    assert [[0], [1], [2]] == found
+
+
 @pytest.mark.parametrize("key", [b"a b", b" a ", b"\x00\xff"])
 def test_the_history_of_a_key_has_its_records_and_its_tombstone(visitor, topic, send, key):
     send(b"one", key=key)
@@ -169,6 +179,7 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
         ("/topics/{}?after=9999999999999999999", 200, "No records"),
         ("/topics/{}?before=1.x", 400, "The address is damaged"),
         ("/topics/{}?q=a+%3E+1&by=jmespath", 400, "backticks"),
+        ("/topics/{}?q=%22%5Cud800%22&by=jmespath", 400, "has no field"),
         ("/topics/{}?q=xyz&by=key-hex", 400, "is not hex"),
         ("/topics/{}?q=a&by=regex", 400, "no search by 'regex'"),
         ("/topics/{}/records/0/9223372036854775807", 404, "no record at offset 9223372036854775807"),

@@ -16,7 +16,9 @@ WITH_PASSWORD = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")
 
 def take_token(page: Page) -> Response:
     """Turn the token of a link into a cookie, and lead to the same address without it."""
-    holder = page.console.visitors.by_token(page.request.query_params["token"])
+    visitors, token = page.console.visitors, page.request.query_params["token"]
+    # A token in base64 may have a plus, which an address turns into a space.
+    holder = visitors.by_token(token) or visitors.by_token(token.replace(" ", "+"))
     if holder is None:
         return page.render("token.html", status=401, wrong=True, target=page.here())
     return page.redirect(page.here(), token=holder.cookie)
