@@ -3,10 +3,12 @@
 import json
 import os
 
+import pytest
 from confluent_kafka import Producer
 from playwright.sync_api import expect
 
-from tests.support.console import LIMIT_S
+from kbroker.testing import Cluster
+from tests.support.console import LIMIT_S, console
 
 MARKUP = '<img src=x id="injected"></pre></textarea>"\'&amp;'
 
@@ -93,6 +95,35 @@ def test_markup_stays_text_and_large_numbers_stay_exact_also_in_the_live_tail(pa
         if path:
             page.goto(f"/topics/{topic}{path}")
         assert 0 == page.locator("#injected").count()
+
+
+def test_a_running_tail_names_a_partition_that_loses_its_leader_and_repeats_none_of_its_records(
+    open_page, peer_kind
+):
+    if peer_kind == "kafka":
+        pytest.skip("needs a cluster of kbroker")
+    with Cluster(3) as cluster, console(cluster.bootstrap_servers) as running:
+        producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
+
+        def send_to_all(value):
+            for partition in range(3):
+                producer.produce("single", value, partition=partition)
+            assert 0 == producer.flush(LIMIT_S)
+
+        cluster.create_topic("single", 3, replication_factor=1)
+        send_to_all(b"old")
+        page = open_page(running.link)
+        page.goto("/topics/single?live=1")
+        expect(page.locator(".value")).to_have_text(["old"] * 3)
+
+        cluster.stop(2)
+        expect(page.locator("#silent")).to_contain_text("is left out")
+        cluster.start(2)
+        send_to_all(b"new")
+
+        expect(page.locator(".value", has_text="new")).to_have_count(3)
+        assert 6 == page.locator(".value").count()
+        expect(page.locator("#silent")).to_be_empty()
 
 
 def test_a_search_goes_on_by_itself_stops_on_request_and_resumes(page, topic, send):

@@ -61,6 +61,25 @@ def test_a_search_goes_on_by_its_link(visitor, topic, send):
     assert "Searched all 120 offsets" in pages[-1].text
 
 
+def test_a_search_reads_a_partition_that_had_no_leader_at_its_first_step(broker, visitor):
+    topic = broker.create_topic("leaderless-at-first", 2)
+    visitor.submit(f"/topics/{topic}/produce", value="needle", partition=1)
+
+    assert [0] == visitor.get(f"/topics/{topic}", q="needle", at="0").offsets
+
+
+@pytest.mark.parametrize(
+    "query, expected",
+    [("live=1&since=55.7", "since=60.7"), ("q=x&at=60.7", "at=10.7"), ("before=60.7", "before=10.7")],
+)
+def test_a_partition_that_is_not_read_now_keeps_its_place_in_the_next_address(
+    visitor, topic, send, query, expected
+):
+    send(*[b"x"] * 60)
+
+    assert expected.encode() in visitor.get(f"/topics/{topic}?{query}").body
+
+
 def test_each_expression_in_the_manual_finds_its_record(visitor, topic, send):
     manual = (Path(__file__).parents[2] / "docs/console.md").read_text(encoding="utf-8")
     expressions = manual.partition("```text\n")[2].partition("```\n")[0].splitlines()

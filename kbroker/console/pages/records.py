@@ -58,7 +58,9 @@ async def browse(page: Page) -> Response:
 
 async def _one_page(page: Page, selection: Selection) -> Listing:
     reader, as_stored = selection.reader, bool(page.text("stored"))
-    before, after = cursor_of(page, "before", reader), cursor_of(page, "after", reader)
+    before = cursor_of(page, "before", selection.ends)
+    after = cursor_of(page, "after", selection.start or selection.beginnings)
+    previous = page.fields.get("before") or page.fields.get("after", "")
     forwards, backwards = (Browser(reader, backwards=way, as_stored=as_stored) for way in (False, True))
     low = None if before is not None else after or selection.start
     if low is None:
@@ -69,13 +71,18 @@ async def _one_page(page: Page, selection: Selection) -> Listing:
         entries, high = await forwards.page(low, RECORDS)
     return Listing(
         entries[::-1] if selection.start is None else entries,
-        older=page.here(before=cursor_text(low), after=None) if backwards.offsets_left(low) else None,
-        newer=page.here(after=cursor_text(high), before=None) if forwards.offsets_left(high) else None,
+        older=page.here(before=cursor_text(low, previous), after=None)
+        if backwards.offsets_left(low)
+        else None,
+        newer=page.here(after=cursor_text(high, previous), before=None)
+        if forwards.offsets_left(high)
+        else None,
     )
 
 
 async def _search(page: Page, selection: Selection) -> Listing:
-    origin, cursor = selection.start or selection.ends, cursor_of(page, "at", selection.reader)
+    origin = selection.start or selection.ends
+    cursor = cursor_of(page, "at", origin)
     browser = Browser(
         selection.reader,
         backwards=selection.start is None,
@@ -86,13 +93,13 @@ async def _search(page: Page, selection: Selection) -> Listing:
         cursor or origin, RECORDS, SEARCH_SECONDS if cursor else FIRST_SEARCH_SECONDS
     )
     left, total = browser.offsets_left(found.cursor), browser.offsets_left(origin)
-    more = page.here(at=cursor_text(found.cursor)) if left else None
+    more = page.here(at=cursor_text(found.cursor, page.fields.get("at", ""))) if left else None
     return Listing(found.entries, more=more, searched=max(total - left, 0), total=total)
 
 
 async def _tail(page: Page, selection: Selection) -> Listing:
     """Return the newest records after the cursor `since`. A tail that cannot keep up skips to the end."""
-    since = cursor_of(page, "since", selection.reader)
+    since = cursor_of(page, "since", selection.beginnings)
     bounds = {
         partition: each._replace(start=max(each.start, since[partition] if since else 0))
         for partition, each in selection.reader.bounds.items()
@@ -106,7 +113,8 @@ async def _tail(page: Page, selection: Selection) -> Listing:
             selection.ends, RECORDS, SEARCH_SECONDS if since else FIRST_SEARCH_SECONDS
         )
     skipped = browser.offsets_left(found.cursor) if since else 0
-    return Listing(found.entries, tail=page.here(since=cursor_text(selection.ends)), skipped=skipped)
+    tail = page.here(since=cursor_text(selection.ends, page.fields.get("since", "")))
+    return Listing(found.entries, tail=tail, skipped=skipped)
 
 
 async def show_one(page: Page) -> Response:

@@ -33,6 +33,11 @@ class Selection:
         return [each for each in self.partitions if each not in self.reader.bounds]
 
     @property
+    def beginnings(self) -> Cursor:
+        """The cursor before the oldest records."""
+        return {partition: bounds.start for partition, bounds in self.reader.bounds.items()}
+
+    @property
     def ends(self) -> Cursor:
         """The cursor after the newest records."""
         return {partition: bounds.end for partition, bounds in self.reader.bounds.items()}
@@ -82,18 +87,25 @@ def bytes_of_hex(text: str, what: str) -> bytes:
         raise ClientError(f"{what} is not hex: write two digits for each byte, as in 00 ff 1a") from None
 
 
-def cursor_text(cursor: Mapping[int, int]) -> str:
-    """Return the offsets in the order of their partitions, with dots between them: 12..7 lacks partition 1."""
+def cursor_text(cursor: Mapping[int, int], previous: str) -> str:
+    """Return the offsets in the order of their partitions, with dots between them: 12..7 lacks partition 1.
+
+    A partition that cannot be read now keeps its offset of the `previous` text, and goes on from there later.
+    """
+    cursor = {**_offsets_in(previous), **cursor}
     return ".".join(str(cursor.get(partition, "")) for partition in range(max(cursor, default=0) + 1))
 
 
-def cursor_of(page: Page, field: str, reader: LogReader) -> Cursor | None:
-    """Return the cursor in a field; None without the field. A partition that it lacks stands at its start."""
+def cursor_of(page: Page, field: str, origin: Cursor) -> Cursor | None:
+    """Return the cursor in a field; None without the field. A partition that it lacks stands at its `origin`."""
     if not page.fields.get(field):
         return None
-    offsets = dict(enumerate(page.fields[field].split(".")))
-    if not all(len(text) <= OFFSET_DIGITS_MAX and (text or "0").isdecimal() for text in offsets.values()):
-        raise ClientError(f"the address is damaged at {field}=: was it copied whole?")
-    return {
-        partition: int(offsets.get(partition) or bounds.start) for partition, bounds in reader.bounds.items()
-    }
+    offsets = _offsets_in(page.fields[field])
+    return {partition: offsets.get(partition, at) for partition, at in origin.items()}
+
+
+def _offsets_in(text: str) -> Cursor:
+    words = text.split(".")
+    if not all(len(word) <= OFFSET_DIGITS_MAX and (word or "0").isdecimal() for word in words):
+        raise ClientError("the address is damaged in its offsets: was it copied whole?")
+    return {partition: int(word) for partition, word in enumerate(words) if word}

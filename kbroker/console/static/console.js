@@ -56,9 +56,16 @@ async function refresh() {
   focusable(fresh)[focused]?.focus({ preventScroll: true });
 }
 
+// Say which partitions the latest step of a tail or a search has left out.
+function showSilent(page) {
+  const fresh = page.getElementById("silent");
+  if (fresh.textContent !== byId("silent").textContent) byId("silent").replaceWith(fresh);
+}
+
 async function follow() {
   const page = await load(byId("tail").dataset.next);
   if (!page) return;
+  showSilent(page);
   const list = byId("records");
   list.prepend(...page.getElementById("records").children);
   for (const row of [...list.children].slice(TAIL_ROWS_MAX)) {
@@ -83,6 +90,7 @@ async function search(enough) {
   while (more.isConnected && list.children.length < enough) {
     const page = await load(more.href, stopping.signal);
     if (!page) break;
+    showSilent(page);
     list.append(...page.getElementById("records").children);
     byId("progress").replaceChildren(...page.getElementById("progress").childNodes);
     if (!list.children.length) byId("none").replaceWith(page.getElementById("none"));
