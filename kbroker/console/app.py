@@ -91,7 +91,17 @@ def build_templates() -> Environment:
         trim_blocks=True,
         lstrip_blocks=True,
     )
-    for name in ("counted", "duration", "moment", "number", "sentence", "shown", "size", "visible"):
+    for name in (
+        "counted",
+        "duration",
+        "headers",
+        "moment",
+        "number",
+        "sentence",
+        "shown",
+        "size",
+        "visible",
+    ):
         templates.filters[name] = getattr(display, name)
     templates.globals.update(address=display.address, version=__version__)
     return templates

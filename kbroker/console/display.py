@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import re
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from html import escape
 from typing import NamedTuple
@@ -17,6 +18,9 @@ from kbroker.client.sizes import size_text
 FORMS = ("auto", "text", "hex")
 # A record's own page shows so much of a key or value. A download has all.
 SHOWN_BYTES_MAX = 64 << 10
+# The headers on a record's own page share so many bytes.
+HEADERS_BYTES_MAX = 256 << 10
+HEADERS_MAX = 200
 # JSON that grows by more than this factor when it is indented is shown as it is.
 INDENTED_GROWTH_MAX = 8
 LINE_LENGTH_MAX = 200
@@ -54,6 +58,20 @@ def shown(data: bytes | None, size: int = 0, form: str = "auto") -> Shown:
     line = " ".join(text[:LINE_LENGTH_MAX].split())
     indented = _indented(data) if form == "auto" and not is_cut else None
     return Shown("text", line, text, is_cut) if indented is None else Shown("json", line, _coloured(indented))
+
+
+def headers(
+    pairs: Sequence[tuple[str, bytes | None]], form: str, *, in_list: bool
+) -> list[tuple[str, Shown]]:
+    """Return a record's first headers. A value has a block only where its line does not show all of it."""
+    pairs = pairs[:HEADERS_MAX]
+    found = []
+    for name, data in pairs:
+        most = LINE_LENGTH_MAX if in_list else HEADERS_BYTES_MAX // len(pairs)
+        value = shown(data and data[:most], len(data or b""), form)
+        fits = not value.is_cut and value.line in (value.block, data and data[:most].hex(" "))
+        found.append((visible(name[:LINE_LENGTH_MAX]), value._replace(block="") if fits else value))
+    return found
 
 
 def visible(text: str) -> str:

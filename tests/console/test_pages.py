@@ -13,10 +13,11 @@ from urllib.parse import urlsplit
 
 import pytest
 from confluent_kafka import Producer
+from markupsafe import escape
 
 from kbroker.console.app import PAGES
 from kbroker.testing import Broker
-from tests.support.console import KBROKER, LIMIT_S, Visitor, console, run_command_of
+from tests.support.console import KBROKER, LIMIT_S, Visitor, commit, console, run_command_of
 
 
 def children_of(pid):
@@ -149,6 +150,36 @@ def test_a_record_is_sent_again_byte_for_byte_but_not_to_a_mistyped_topic(broker
     first, second = broker.records(topic)
     assert first[2:] == second[2:]
     assert "mistyped" not in broker.topics()
+
+
+def test_a_record_of_librdkafka_is_sent_again_to_its_partition_and_a_tombstone_names_it(broker, visitor):
+    topic = broker.create_topic("hashed-by-crc32", 11)
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    producer.produce(topic, b"x", b"anne")
+    assert 0 == producer.flush(LIMIT_S)
+    [partition] = [each for each in range(11) if broker.records(topic, each)]
+
+    visitor.submit(f"/topics/{topic}/records/{partition}/0/resend", topic=topic)
+    question = visitor.submit(f"/topics/{topic}/produce", key="anne", value_as="null")
+
+    assert 2 == len(broker.records(topic, partition))
+    assert f"Some producers put this key into partition {partition}" in question.text
+
+
+def test_a_long_header_is_whole_on_the_page_of_its_record_and_marked_as_cut_in_a_list(visitor, topic, send):
+    trace = "xü" * 200 + "\n\tat Order.<init>" * 300
+    send(b"x", headers={"stacktrace": trace, "id": b"\x00\xff"})
+
+    listed, alone = visitor.get(f"/topics/{topic}"), visitor.get(f"/topics/{topic}/records/0/0")
+
+    assert "xüx only the beginning is shown id hex 00 ff" in listed.text
+    assert str(escape(trace)) in alone.body.decode()
+
+
+def test_deleting_an_internal_topic_says_what_it_holds(broker, visitor, topic):
+    commit(broker.bootstrap_servers, topic, topic, 0)
+
+    assert "offsets of groups" in visitor.get("/topics/__consumer_offsets/delete").text
 
 
 def test_destructive_changes_ask_first(broker, visitor, topic):

@@ -10,6 +10,7 @@ from kbroker.client.batches import ConsumedRecord
 from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Kind
 from kbroker.client.producer import Producer, body_of
+from kbroker.client.record_filters import ByKey
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Page
 from kbroker.console.pages.records import entry_of
@@ -32,7 +33,9 @@ async def resend(page: Page) -> Response:
         raise ClientError("only a record can be sent again, not a marker or a damaged batch")
     if page.is_post:
         with page.attempt():
-            return await _send(page, page.text("topic"), entry.record._replace(timestamp=page.now_ms))
+            topic, record = page.text("topic"), entry.record._replace(timestamp=page.now_ms)
+            # Producers hash keys differently: only its own partition keeps a record with the others of its key.
+            return await _send(page, topic, record, entry.partition if topic == page.name else None)
     return page.render("resend.html", entry=entry)
 
 
@@ -56,9 +59,9 @@ def _record_in(page: Page) -> ConsumedRecord:
     return ConsumedRecord(0, page.now_ms, data("key") or None, value, tuple(headers))
 
 
-async def _send(page: Page, topic: str, record: ConsumedRecord) -> Response:
+async def _send(page: Page, topic: str, record: ConsumedRecord, usual: int | None = None) -> Response:
     count = len((await page.cluster.topic(topic)).partitions)  # the producer would create a mistyped topic
-    partition = page.integer("partition", 0, count - 1)
+    partition = page.integer("partition", 0, count - 1) if page.text("partition") else usual
     async with Producer(page.cluster, topic, turn=secrets.randbelow(INT32_MAX)) as producer:
         if partition is None:
             partition = producer.any_partition() if record.key is None else producer.partition_of(record.key)
@@ -66,10 +69,18 @@ async def _send(page: Page, topic: str, record: ConsumedRecord) -> Response:
         if record.value is None and not page.is_confirmed:
             return page.confirm(
                 question=f"Send a tombstone to {topic}?",
-                consequence="In a compacted topic it deletes all earlier records of its key.",
+                consequence=_tombstone_effect(record.key, partition, count),
                 button="Send the tombstone",
                 command=command,
                 back=address("topics", page.name),
             )
         await producer.send(partition, body_of([record], [1]))
     return page.done(address("topics", topic), f"Sent a record to partition {partition} of {topic}.", command)
+
+
+def _tombstone_effect(key: bytes | None, partition: int, count: int) -> str:
+    effect = f"In a compacted topic it deletes all earlier records of its key in partition {partition}."
+    others = sorted(ByKey(key).usual_partitions(count) - {partition}) if key else []
+    if not others:
+        return effect
+    return f"{effect} Some producers put this key into partition {' or '.join(map(str, others))}: see its history."

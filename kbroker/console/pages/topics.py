@@ -189,7 +189,8 @@ async def delete(page: Page) -> Response:
         return page.done(address("topics"), f"Deleted {name}.", command)
     return page.confirm(
         question=f"Delete {name}?",
-        consequence=f"All records in its {counted(len(topic.partitions), 'partition')} are deleted for good.",
+        consequence=f"All records in its {counted(len(topic.partitions), 'partition')} are deleted for good."
+        + " The brokers keep the offsets of groups or the state of transactions in it." * topic.is_internal,
         button="Delete the topic",
         command=command,
         back=address("topics", name),
