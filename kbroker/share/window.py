@@ -21,7 +21,9 @@ RELEASE: Final = 2
 REJECT: Final = 3
 RENEW: Final = 4
 
-UNBOUNDED: Final = (1 << 62) - 1
+# Records beyond `locks_max` that a fetch may acquire to complete a batch. Each record in flight may take 20 bytes of the
+# stored state, which must fit one batch of `__share_group_state`. The rest of a larger batch waits for a later fetch.
+OVERSHOOT_RECORDS_MAX: Final = 10_000
 
 _last_of = attrgetter("last")
 
@@ -124,7 +126,7 @@ class Window:
         if left:
             first = self.end if first < 0 else first
             last = self.end + min(left, room) - 1
-        return Offer(first, last, UNBOUNDED)
+        return Offer(first, last, self.end + room + OVERSHOOT_RECORDS_MAX - 1)
 
     def _is_suspect(self, run: _Run) -> bool:
         """Tell whether records have failed so often that one of them may be what ends its consumers."""

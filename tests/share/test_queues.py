@@ -117,6 +117,17 @@ def test_a_pruned_log_still_has_the_states_of_busy_and_of_idle_partitions(serve,
     assert (0, 2) == before[1]
 
 
+def test_a_huge_batch_is_acquired_in_parts_so_that_its_state_can_be_stored(serve):
+    broker, queue = serve()
+    queue.produce(60_000)
+    anne = queue.worker()
+
+    assert [(0, 11_999, 1)] == anne.take()
+    assert E.NONE == anne.acknowledge((0, 11_999, *[RELEASE, ACCEPT] * 6000))
+
+    assert [(0, 0, 2), (2, 2, 2)] == restarted(broker, queue).worker().take()[:2]
+
+
 def test_a_reset_counts_although_a_session_of_a_former_member_is_left(serve):
     _, queue = serve()
     queue.produce(3)
