@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from kbroker.cli import main
 from kbroker.config.groups import duration_ms_of
 from kbroker.errors import ErrorCode as E
+from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
 from kbroker.protocol.messages.topics import (
     CreatePartitionsRequest,
     CreatePartitionsTopic,
@@ -31,7 +32,9 @@ from tests.support.raw_share import (
     RELEASE,
     Queue,
     acknowledging,
+    delete_offsets_request,
     fetch_request,
+    heartbeat_request,
     until,
 )
 
@@ -241,6 +244,20 @@ def test_members_and_sessions_beyond_their_limits_are_refused_with_the_option_to
     )
     assert "group.share.max.size" in member.error_message
     assert "group.share.max.share.sessions" in session.error_message
+
+
+def test_a_missing_group_with_the_longest_id_is_not_found(serve):
+    _, queue = serve({"offsets.topic.num.partitions": 1})
+    queue.worker()
+    ask, longest = queue.coordinator.ask, "x" * 32_767
+
+    answers = [
+        ask(heartbeat_request(longest, "anne", 1), 1),
+        ask(ShareGroupDescribeRequest(group_ids=[longest]), 1).groups[0],
+        ask(delete_offsets_request(longest, "jobs"), 0),
+    ]
+
+    assert [E.GROUP_ID_NOT_FOUND] * 3 == [each.error_code for each in answers]
 
 
 def test_a_silent_member_is_removed(serve):

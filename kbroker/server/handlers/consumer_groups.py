@@ -39,7 +39,7 @@ from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.pending import PendingResponse
-from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often
+from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often, shortened
 from kbroker.server.large_requests import Answer, Awaited, in_slices
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
@@ -50,8 +50,6 @@ CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1  # types of members
 MEMBER_ITEMS = 5
 # Topics that one member may name. They are checked and counted without a pause; more get INVALID_REQUEST.
 SUBSCRIBED_NAMES_MAX = 20_000
-# An error's message quotes the client's words, which may fill a string of the protocol by themselves. It is cut to this.
-MESSAGE_LENGTH_MAX = 1000
 
 
 def handle_consumer_group_heartbeat(
@@ -198,19 +196,12 @@ def _heartbeat_response(result: ConsumerHeartbeatResult, version: int) -> Consum
         )
     return ConsumerGroupHeartbeatResponse(
         error_code=result.error,
-        error_message=_shortened(result.message),
+        error_message=shortened(result.message),
         member_id=result.member_id,
         member_epoch=result.epoch,
         heartbeat_interval_ms=result.interval_ms,
         assignment=assignment,
     )
-
-
-def _shortened(message: str | None) -> str | None:
-    if message is None or len(message) <= MESSAGE_LENGTH_MAX:
-        return message
-    half = MESSAGE_LENGTH_MAX // 2
-    return f"{message[:half]}...{message[-half:]}"
 
 
 def handle_consumer_group_describe(
@@ -240,7 +231,7 @@ def _describe(
         except KafkaError as error:
             group = DescribedConsumerGroup(
                 error_code=error.code,
-                error_message=_shortened(error.message),
+                error_message=shortened(error.message),
                 group_id=group_id,
                 authorized_operations=OPERATIONS_NOT_ASKED,
             )

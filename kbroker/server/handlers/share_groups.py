@@ -33,7 +33,7 @@ from kbroker.server.handlers.coordinators import create_internal_topic
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.proposals import proposed_briefly
 from kbroker.server.handlers.share_acknowledge import MEMBER_ID_CHARACTERS_MAX
-from kbroker.server.handlers.shared import named_too_often
+from kbroker.server.handlers.shared import named_too_often, shortened
 from kbroker.server.large_requests import Answer, Awaited, in_slices, result_of
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
@@ -130,7 +130,7 @@ def _heartbeat_response(result: ShareHeartbeatResult, version: int) -> ShareGrou
         )
     return ShareGroupHeartbeatResponse(
         error_code=result.error,
-        error_message=result.message,
+        error_message=shortened(result.message),
         member_id=result.member_id,
         member_epoch=result.epoch,
         heartbeat_interval_ms=result.interval_ms,
@@ -161,7 +161,7 @@ def _describe_all(
                 described.authorized_operations = call.operations(Resource.GROUP, group_id)
         except KafkaError as error:
             described = DescribedShareGroup(
-                group_id=group_id, error_code=error.code, error_message=error.message
+                group_id=group_id, error_code=error.code, error_message=shortened(error.message)
             )
         response.groups.append(described)
         if pace.over():

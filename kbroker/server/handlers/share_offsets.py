@@ -18,7 +18,7 @@ from kbroker.protocol.messages import share_offsets as m
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.share_groups import begin_use, share_group
-from kbroker.server.handlers.shared import named_too_often
+from kbroker.server.handlers.shared import named_too_often, shortened
 from kbroker.server.large_requests import Answer, Awaited, in_slices
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
@@ -165,7 +165,7 @@ def _alter(
     try:
         yield from _change(services, call, request.group_id, ChangePartitions(None, add, creates=True))
     except KafkaError as error:
-        return m.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=error.message)
+        return m.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=shortened(error.message))
     outcomes = yield from _ask_all(services, list(resets.values()))
     for key, answer in answers:
         answer.error_code = outcomes[key].error
@@ -202,7 +202,9 @@ def _delete(
             services, call, request.group_id, [each.topic_id for each in wanted]
         )
     except KafkaError as error:
-        return m.DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=error.message)
+        return m.DeleteShareGroupOffsetsResponse(
+            error_code=error.code, error_message=shortened(error.message)
+        )
     for answer in wanted:
         answer.error_code = errors.get(answer.topic_id, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         if answer.topic_id not in errors:

@@ -24,6 +24,8 @@ OPERATIONS_NOT_ASKED = -(2**31)
 TIMES_MAX = 10
 # Results with a message: a response must not be many times larger than its request.
 MESSAGES_MAX = 1000
+# An error's message quotes the client's words, which may fill a string of the protocol by themselves. It is cut to this.
+MESSAGE_LENGTH_MAX = 1000
 NAME_SHOWN_MAX = 249  # the longest valid name of a topic
 _MIN_INSYNC = "min.insync.replicas"
 
@@ -70,6 +72,14 @@ def topic_rows(settings: Settings, overrides: Mapping[str, str], min_insync: int
     if _MIN_INSYNC in overrides:
         return rows
     return [row._replace(value=str(min_insync)) if row.name == _MIN_INSYNC else row for row in rows]
+
+
+def shortened(message: str | None) -> str | None:
+    """Return an error's message without its middle, if it is longer than MESSAGE_LENGTH_MAX."""
+    if message is None or len(message) <= MESSAGE_LENGTH_MAX:
+        return message
+    half = MESSAGE_LENGTH_MAX // 2
+    return f"{message[:half]}...{message[-half:]}"
 
 
 def reason(error: KafkaError) -> str:
