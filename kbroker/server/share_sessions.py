@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 # Partitions of one session, and of one request. A request beyond it is refused with INVALID_REQUEST.
 PARTITIONS_MAX = 10_000
+# Partitions of all sessions: some 250 MB. A session that grows beyond it ends with SHARE_SESSION_LIMIT_REACHED.
+ALL_PARTITIONS_MAX = 1_000_000
 
 
 class Member(NamedTuple):
@@ -160,6 +162,12 @@ class ShareSessions:
             self._bind(session, connection)
         session.end_wait()
         return session
+
+    def check_partitions(self) -> None:
+        """Raise SHARE_SESSION_LIMIT_REACHED if the sessions have more than ALL_PARTITIONS_MAX partitions."""
+        if sum([len(session.entries) for session in self._sessions.values()]) > ALL_PARTITIONS_MAX:
+            why = f"The share sessions of this broker have {ALL_PARTITIONS_MAX} partitions: add brokers."
+            raise KafkaError(ErrorCode.SHARE_SESSION_LIMIT_REACHED, why)
 
     def close(self, session: ShareSession) -> None:
         """End a session, and release the member's records."""

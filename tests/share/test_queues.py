@@ -21,6 +21,7 @@ from kbroker.protocol.messages.topics import (
     DeleteRecordsTopic,
     DeleteTopicsRequest,
 )
+from kbroker.server import share_sessions
 from kbroker.share import state_shard
 from kbroker.testing import Broker, FaultyBroker
 from tests.support import acls
@@ -244,6 +245,18 @@ def test_members_and_sessions_beyond_their_limits_are_refused_with_the_option_to
     )
     assert "group.share.max.size" in member.error_message
     assert "group.share.max.share.sessions" in session.error_message
+
+
+def test_a_session_beyond_the_partitions_of_all_sessions_is_refused_until_another_ends(serve, monkeypatch):
+    monkeypatch.setattr(share_sessions, "ALL_PARTITIONS_MAX", 1)
+    _, queue = serve(kind=InsideBroker)
+    anne = queue.worker()
+    anne.fetch()
+    first = fetch_request("jobs", "bob", 0, acknowledging(queue.topic_id))
+
+    assert E.SHARE_SESSION_LIMIT_REACHED == queue.producer.ask(first, 2).error_code
+    assert E.NONE == anne.acknowledge(epoch=-1)
+    assert E.NONE == queue.producer.ask(first, 2).error_code
 
 
 def test_a_missing_group_with_the_longest_id_is_not_found(serve):

@@ -64,10 +64,13 @@ def _session_of(services: Services, call: Call, request: ShareFetchRequest) -> S
         session = sessions.open(member, call.connection)
     else:
         session = sessions.use(member, epoch, call.connection)
+    before = len(session.entries)
     try:
         for topic in request.topics:
             for each in topic.partitions:
                 session.follow(ShareKey(member.group_id, topic.topic_id, each.partition_index))
+        if len(session.entries) > before:
+            sessions.check_partitions()
     except KafkaError:
         sessions.close(session)
         raise
