@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from math import inf
 from uuid import UUID
 
 from kbroker.cluster.names import SHARE_STATE_TOPIC
@@ -30,6 +31,8 @@ BACKOFF_SECONDS_MIN = 0.005
 BACKOFF_SECONDS_MAX = 0.2
 # Requests that one turn sends: some milliseconds of their coordinators.
 REQUESTS_PER_TURN = 200
+# Failed requests are logged once in this time: thousands of share partitions may have the same cause.
+WARNING_SECONDS = 60.0
 
 _PASSING = (
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -37,6 +40,14 @@ _PASSING = (
     ErrorCode.NOT_COORDINATOR,
     ErrorCode.UNKNOWN_LEADER_EPOCH,
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,  # the coordinator may not have heard of the topic yet
+)
+# Outcomes that tell of no fault: a first fetch, a new leader, a reset, a deleted topic.
+_EXPECTED = (
+    ErrorCode.NONE,
+    ErrorCode.GROUP_ID_NOT_FOUND,
+    ErrorCode.FENCED_LEADER_EPOCH,
+    ErrorCode.FENCED_STATE_EPOCH,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
 )
 _UNAVAILABLE = StateAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
@@ -69,6 +80,7 @@ class StateClient:
         self._unsent: deque[_Asked] = deque()
         self._send_requested = False
         self._stopped = False
+        self._warned_at = -inf
 
     def ask(self, request: StateRequest, done: Callable[[StateAnswer], None]) -> None:
         """Call `done` once, and never at once. COORDINATOR_NOT_AVAILABLE: the outcome is unknown."""
@@ -114,15 +126,32 @@ class StateClient:
         return self._cluster.topics[SHARE_STATE_TOPIC].partitions[shard].leader, shard
 
     def _answered(self, sent: list[tuple[int, _Asked]], answers: list[StateAnswer] | None) -> None:
-        for (_, asked), answer in zip(sent, answers or [_UNAVAILABLE] * len(sent), strict=True):
+        for (shard, asked), answer in zip(sent, answers or [_UNAVAILABLE] * len(sent), strict=True):
             if answer.error in _PASSING:
                 when = self._clock.monotonic() + asked.backoff
                 if when < asked.deadline and not self._stopped:
                     asked.backoff = min(2 * asked.backoff, BACKOFF_SECONDS_MAX)
                     self._clock.call_at(when, partial(self._enqueue, asked))
                     continue
+            if answer.error not in _EXPECTED:
+                self._warn(shard, asked.request.key, answer.error)
+            if answer.error in _PASSING:
                 answer = _UNAVAILABLE
             try:
                 asked.done(answer)
             except Exception as error:  # a door: the other callers are told
                 logger.exception("the caller of a share coordinator failed", error)
+
+    def _warn(self, shard: int, key: ShareKey, error: ErrorCode) -> None:
+        """Log a request that has failed. Share consumers only see fetches without records."""
+        now = self._clock.monotonic()
+        if self._stopped or shard < 0 or now < self._warned_at + WARNING_SECONDS:
+            return
+        self._warned_at = now
+        logger.warning(
+            "share coordinator failed",
+            group=key.group_id,
+            partition=f"{SHARE_STATE_TOPIC}-{shard}",
+            error=error.name,
+            cure="this partition needs a leader, its in-sync replicas, and a max.message.bytes of 1 MB",
+        )

@@ -108,6 +108,7 @@ def test_an_acknowledgement_that_was_not_stored_in_time_is_stored_later(scene):
 
     sim.run(2)
     assert 1 == sim.wait(scene.anne.start_offset(TP))
+    assert 1 == str(sim.log).count("share coordinator failed")
 
 
 @pytest.mark.parametrize("does", ["acknowledge", "deliver"])

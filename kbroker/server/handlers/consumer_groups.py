@@ -51,6 +51,8 @@ MEMBER_ITEMS = 5
 # Topics that one member may name. They are checked and counted without a pause; more get INVALID_REQUEST.
 SUBSCRIBED_NAMES_MAX = 20_000
 
+_LOGGED = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REGULAR_EXPRESSION, ErrorCode.GROUP_ID_NOT_FOUND)
+
 
 def handle_consumer_group_heartbeat(
     services: Services, call: Call, request: ConsumerGroupHeartbeatRequest
@@ -66,6 +68,7 @@ def handle_consumer_group_heartbeat(
     try:
         _check(services, call, request)
     except KafkaError as error:
+        _log_refusal(services, call, request, error)
         return _refusal(error)
     to = PendingResponse(_heartbeat_response, call.version)
     services.groups.handle(request.group_id, _event(call, request, to), CONSUMER)
@@ -81,18 +84,28 @@ def _join(
         _check(services, call, request)
         yield from use_level(services, features.CONSUMER_GROUPS)
     except KafkaError as error:
-        if error.code is ErrorCode.UNSUPPORTED_VERSION:
-            services.unsupported_clients.tell(
-                call,
-                "consumer of the new group protocol refused",
-                group=request.group_id,
-                cure=f"{error.message} Or set group.protocol=classic in the consumer's configuration.",
-            )
+        _log_refusal(services, call, request, error)
         return _refusal(error)
     ended: Awaited[ConsumerHeartbeatResult] = Awaited()
     services.groups.handle(request.group_id, _event(call, request, ended), CONSUMER)
     yield ended
+    if ended.value.error is ErrorCode.GROUP_ID_NOT_FOUND and request.member_epoch == JOIN_EPOCH:
+        _log_refusal(services, call, request, KafkaError(ended.value.error, ended.value.message))
     return _heartbeat_response(ended.value, call.version)
+
+
+def _log_refusal(
+    services: Services, call: Call, request: ConsumerGroupHeartbeatRequest, error: KafkaError
+) -> None:
+    """Log a refusal whose reason is only in its message, which librdkafka does not show."""
+    if error.code not in _LOGGED:
+        return
+    cure = f"{shortened(error.message)}"
+    if error.code is ErrorCode.UNSUPPORTED_VERSION:
+        cure += " Or set group.protocol=classic in the consumer's configuration."
+    services.unsupported_clients.tell(
+        call, "consumer of the new group protocol refused", group=request.group_id, cure=cure
+    )
 
 
 def _check_enabled(services: Services) -> None:

@@ -41,6 +41,8 @@ from kbroker.server.services import Services
 # Topics of one subscription: the group counts them in one step of some milliseconds.
 TOPICS_MAX = 10_000
 
+_LOGGED = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.GROUP_MAX_SIZE_REACHED)
+
 
 def handle_share_group_heartbeat(
     services: Services, call: Call, request: ShareGroupHeartbeatRequest
@@ -54,7 +56,7 @@ def handle_share_group_heartbeat(
         beat = _heartbeat_of(call, request)
     except KafkaError as error:
         return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
-    if SHARE_STATE_TOPIC not in services.cluster.state.shard_counts:
+    if beat.epoch == JOIN_EPOCH or SHARE_STATE_TOPIC not in services.cluster.state.shard_counts:
         return in_slices(call, _first_heartbeat(services, call, request.group_id, beat))
     to = PendingResponse(_heartbeat_response, call.version)
     services.groups.handle(request.group_id, beat._replace(to=to), SHARE)
@@ -94,14 +96,22 @@ def _heartbeat_of(call: Call, request: ShareGroupHeartbeatRequest) -> ShareHeart
 def _first_heartbeat(
     services: Services, call: Call, group_id: str, beat: ShareHeartbeat
 ) -> Work[ShareGroupHeartbeatResponse]:
+    """Handle a heartbeat that may create a group. Log the reason of a refusal: librdkafka does not show it."""
     try:
         yield from begin_use(services, call)
     except KafkaError as error:
-        return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
-    answered: Awaited[ShareHeartbeatResult] = Awaited()
-    services.groups.handle(group_id, beat._replace(to=answered), SHARE)
-    yield answered
-    return _heartbeat_response(answered.value, call.version)
+        result = ShareHeartbeatResult(error.code, error.message)
+    else:
+        answered: Awaited[ShareHeartbeatResult] = Awaited()
+        services.groups.handle(group_id, beat._replace(to=answered), SHARE)
+        yield answered
+        result = answered.value
+    if result.error in _LOGGED and beat.epoch == JOIN_EPOCH:
+        cure = f"{shortened(result.message)}"
+        if result.error is ErrorCode.GROUP_ID_NOT_FOUND:
+            cure += " Give the share consumer another group.id."
+        services.unsupported_clients.tell(call, "share consumer refused", group=group_id, cure=cure)
+    return _heartbeat_response(result, call.version)
 
 
 def begin_use(services: Services, call: Call) -> Work[None]:

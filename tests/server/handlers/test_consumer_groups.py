@@ -1,13 +1,17 @@
 """ConsumerGroupHeartbeat and ConsumerGroupDescribe where they differ from Kafka's: limits and options."""
 
+import sys
+
 import pytest
 
 from kbroker.errors import ErrorCode as E
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from kbroker.server.handlers.consumer_groups import SUBSCRIBED_NAMES_MAX
 from kbroker.testing import Broker
+from tests.support.inside import Broker as InsideBroker
 from tests.support.peers import Endpoint
 from tests.support.raw_consumers import RawConsumer, Scene
+from tests.support.raw_share import heartbeat_request, until
 
 LONGEST = "x" * 32_767
 
@@ -57,3 +61,24 @@ def test_a_broker_without_the_consumer_protocol_answers_35_and_names_the_option(
 
     assert E.UNSUPPORTED_VERSION == answer.error_code
     assert "group.coordinator.rebalance.protocols" in answer.error_message
+
+
+def test_the_log_names_the_extra_that_a_pattern_needs(caplog, monkeypatch):
+    monkeypatch.setitem(sys.modules, "re2", None)
+    with InsideBroker() as broker, Scene(Endpoint(broker.bootstrap_servers), "g") as scene:
+        assert E.INVALID_REGULAR_EXPRESSION == join(scene, subscribed_topic_regex="g.*").error_code
+
+    assert "install kbroker with the extra patterns" in caplog.text
+
+
+def test_the_log_names_a_group_id_that_is_taken_by_the_other_kind_of_group(caplog):
+    options = {"offsets.topic.num.partitions": 1}
+    with InsideBroker(options) as broker, Scene(Endpoint(broker.bootstrap_servers), "g") as scene:
+        RawConsumer(scene, "a").join()
+        until(lambda: scene.ask(heartbeat_request("queue", "a", 0, ["g"]), 1).error_code, E.NONE.__eq__)
+
+        assert E.GROUP_ID_NOT_FOUND == scene.ask(heartbeat_request("g", "b", 0, ["g"]), 1).error_code
+        assert E.GROUP_ID_NOT_FOUND == join(scene, group_id="queue").error_code
+
+    assert "Group g is not a share group. Give the share consumer another group.id." in caplog.text
+    assert "Group queue is not a consumer group." in caplog.text
