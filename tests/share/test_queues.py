@@ -89,13 +89,14 @@ def test_a_group_that_began_at_the_end_keeps_that_start_although_it_acknowledged
 
 
 def test_the_brokers_assignment_interval_changes_while_a_group_runs(serve):
-    broker, queue = serve()
-    anne = queue.worker()
+    broker, queue = serve({"group.share.heartbeat.interval.ms": 5000})
+    queue.worker()
     command = ["config", "set", "broker", "", "group.share.assignment.interval.ms=15000"]
 
     assert 0 == CliRunner().invoke(main, [*command, "-b", broker.bootstrap_servers]).exit_code
 
-    assert anne.epoch == queue.heartbeat("newcomer", topics=[queue.name]).member_epoch
+    # A member whose assignment is being made is told to come back at once.
+    assert 5000 == queue.heartbeat("newcomer", topics=[queue.name]).heartbeat_interval_ms
 
 
 def test_a_pruned_log_still_has_the_states_of_busy_and_of_idle_partitions(serve, monkeypatch):
