@@ -92,7 +92,13 @@ class Permits:
         for partition, guard in guards.items():
             if partition.tp in missing:
                 granted[partition] = ErrorCode.TRANSACTION_ABORTABLE
-            elif not partition.is_leader or not guard.holds(partition.log, partition.leader_epoch):
+                continue
+            try:
+                holds = partition.is_leader and guard.holds(partition.log, partition.leader_epoch)
+            except KafkaError as unreadable:
+                granted[partition] = unreadable.code
+                continue
+            if not holds:
                 void.append(partition)
             elif guard.known is not None and guard.known.coordinator_epoch > consent.coordinator_epoch:
                 granted[partition] = ErrorCode.NOT_COORDINATOR  # a later one has ended a transaction here

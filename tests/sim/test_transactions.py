@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import chain, repeat
 from unittest.mock import patch
 
 import pytest
@@ -11,9 +12,10 @@ from kbroker.cluster.commands import HandOver, Successor
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.coordination.state_machine_loading import Loading
 from kbroker.errors import ErrorCode as E
-from kbroker.errors import StartError
+from kbroker.errors import KafkaError, StartError
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.transactions import EndTxnRequest
+from kbroker.replication.transaction_rules import Guard
 from kbroker.transactions.marker_sender import MarkerSender
 from tests.sim.cluster import SimCluster
 from tests.sim.transactional import Scene, SimProducer
@@ -196,6 +198,16 @@ def test_partitions_of_several_leaders_join_a_transaction_in_one_step(scene):
     sim.run(0.5)
 
     assert (end, end + 3) == (log.high_watermark, log.log.end)
+
+
+def test_a_log_that_cannot_be_read_when_the_coordinator_consents_refuses_the_batch(scene):
+    producer = scene.producer()
+    unreadable = KafkaError(E.KAFKA_STORAGE_ERROR, "t-0 cannot be read")
+
+    with patch.object(Guard, "holds", side_effect=chain([unreadable], repeat(True))):
+        scene.error_of(producer.send("t", 0, b"x", key=b"x"))
+
+    assert [] == scene.sim[1].lines("call between brokers failed")
 
 
 def test_a_marker_reaches_a_shard_that_is_loading(scene):
