@@ -17,8 +17,15 @@ from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.log_reader import LogReader
 from kbroker.client.record_json import document
 from kbroker.console.display import FORMS
-from kbroker.console.page import INT64_MAX, Missing, Page
-from kbroker.console.pages.selection import SEARCHES, Selection, cursor_of, cursor_text, selection_of
+from kbroker.console.page import Missing, Page
+from kbroker.console.pages.selection import (
+    OFFSET_DIGITS_MAX,
+    SEARCHES,
+    Selection,
+    cursor_of,
+    cursor_text,
+    selection_of,
+)
 
 RECORDS = 50  # of a page
 # A search answers with what it has found after this time: soon at first, then in larger steps.
@@ -134,7 +141,7 @@ async def entry_of(page: Page) -> Entry:
     words = [page.request.path_params[each] for each in ("partition", "offset")]
     count = len((await page.cluster.topic(page.name)).partitions)
     if (
-        not all(word.isdecimal() and len(word) <= len(str(INT64_MAX)) for word in words)
+        not all(word.isdecimal() and len(word) <= OFFSET_DIGITS_MAX for word in words)
         or int(words[0]) >= count
     ):
         raise Missing(f"{page.name} has no offset {words[1]} in a partition {words[0]}")
