@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from typing import NamedTuple
 
 from kbroker.client.cluster import NEXT_ADDRESS_SECONDS, Cluster
@@ -60,23 +60,15 @@ class Clusters:
     async def mechanisms(self) -> list[str]:
         """Return the SASL mechanisms that the brokers offer: none if they ask for no login."""
         if time.monotonic() > self._mechanisms[1]:
-            cluster = self._new(None)
-            try:
-                async with self._connecting(cluster):
-                    offered = await (await cluster.any()).sasl_handshake(DEFAULT_MECHANISM)
-            finally:
-                await cluster.aclose()
+            async with aclosing(self._new(None)) as cluster, self._connecting(cluster):
+                offered = await (await cluster.any()).sasl_handshake(DEFAULT_MECHANISM)
             self._mechanisms = (offered, time.monotonic() + REUSE_SECONDS)
         return self._mechanisms[0]
 
     async def check(self, login: Credentials) -> None:
         """Log in once. LoginRefused says why that failed."""
-        cluster = self._new(login)
-        try:
-            async with self._connecting(cluster):
-                await cluster.any()
-        finally:
-            await cluster.aclose()
+        async with aclosing(self._new(login)) as cluster, self._connecting(cluster):
+            await cluster.any()
 
     async def close_idle(self, *, everything: bool = False) -> None:
         """Close the idle connections whose time is over."""
