@@ -25,9 +25,8 @@ class Metric:
     limit: float | None = None
     digits: int = 0
     against: str | None = None  # another metric's key: its Kafka figure (else kbroker's) is compared with
-    margin: float | None = (
-        None  # by how much kbroker's figure may exceed the one that it is compared with, times `ratio`
-    )
+    # kbroker's figure may be at most the compared figure times `ratio`, plus this margin.
+    margin: float | None = None
     peer: str | None = None  # the only broker whose figure is compared with
     repeats: str | None = None  # another metric's key: this line holds its figure against a further target
 
@@ -117,7 +116,7 @@ def _replicated(*, fsync: bool) -> Iterator[Metric]:
 
 
 def _keyed(setup: Setup, row: Row) -> Iterator[Metric]:
-    """Yield the lines of one keyed load. Those against an older build are meant for c7b9579, which syncs each log."""
+    """Yield the lines of one keyed load. Targets against an older build assume one without the journal."""
     key, unsynced = setup.key(row), replace(setup, fsync=False).key(row)
     title = f"keyed, {'one broker' if setup.brokers == 1 else 'three brokers'}{' with fsync' * setup.fsync}"
     title += f", {row.partitions:,} partitions, " + (f"{row.rate:,} records/s" if row.rate else "full speed")

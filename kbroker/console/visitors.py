@@ -34,9 +34,8 @@ class Visitor:
     """One identity at the broker, and all that the console remembers for it. Visitors share nothing."""
 
     cookie: str = field(repr=False)
-    login: Credentials | None = (
-        None  # None: the token's holders, who have the rights of the console's options
-    )
+    # None for those who have only the token. They act with the credentials of the console's command line.
+    login: Credentials | None = None
     since: float = field(default_factory=time.monotonic)
     rate: Rate = field(default_factory=Rate)
     _watches: dict[str, GroupWatch] = field(default_factory=dict)
