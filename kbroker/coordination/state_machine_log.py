@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from enum import Enum
 from functools import partial
 
+from kbroker.config import TopicConfig
 from kbroker.cooperative import RoundRobin
 from kbroker.coordination.pending_changes import PendingChange, SentChanges
 from kbroker.coordination.record_building import RECORD_OVERHEAD_MAX, Record, build
@@ -32,6 +33,12 @@ from kbroker.seams import Clock, Threads, Timer
 from kbroker.turn import Turn
 
 logger = logs.get_logger("replication")
+
+
+def batch_room(config: TopicConfig) -> int:
+    """Return the bytes of records that fit one batch of a topic."""
+    return min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
+
 
 # Records that are written in one turn, or a batch, if it has more: some ten milliseconds.
 RECORDS_PER_TURN = 5000
@@ -94,8 +101,7 @@ class StateMachineLog:
     @property
     def room(self) -> int:
         """The bytes of records that fit one batch."""
-        config = self.partition.config
-        return min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
+        return batch_room(self.partition.config)
 
     # -- loading
 

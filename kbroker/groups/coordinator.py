@@ -20,6 +20,7 @@ from kbroker.config.options import ResourceType
 from kbroker.cooperative import RoundRobin, Work, run_now
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.shards import Shards, spread
+from kbroker.coordination.state_machine_log import batch_room
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.answers import refusal, reply
 from kbroker.groups.events import (
@@ -41,7 +42,6 @@ from kbroker.groups.kinds import CLASSIC, SHARE
 from kbroker.groups.limits import GroupLimits
 from kbroker.groups.topic_catalog import TopicCatalog
 from kbroker.observe import logs
-from kbroker.protocol.records import HEADER_BYTES
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.transaction_rules import EndMarker
@@ -128,8 +128,7 @@ class GroupCoordinator:
         return f"{prefix}-{UUID(int=self._random.getrandbits(128), version=4)}"
 
     def _batch_bytes(self) -> int:
-        config = self._settings.topic_config(self._state.topic_config(GROUPS_TOPIC))
-        return min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
+        return batch_room(self._settings.topic_config(self._state.topic_config(GROUPS_TOPIC)))
 
     def config_of(self, group_id: str) -> GroupConfig:
         """Return the configuration of any group, also of one that another broker coordinates."""
