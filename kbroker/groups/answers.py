@@ -21,6 +21,9 @@ from kbroker.observe import logs
 
 logger = logs.get_logger("groups")
 
+# Answers that a group gives in one slice: some milliseconds, with the cost of sending them.
+REPLIES_PER_SLICE = 200
+
 
 def reply(to: Callable[[Answer], None], answer: Answer) -> None:
     """Call `to` with an answer. If that fails, log it, so that others are still answered."""

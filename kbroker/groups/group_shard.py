@@ -19,7 +19,7 @@ from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups import classic_kind, group_logging
-from kbroker.groups.answers import refusal, reply
+from kbroker.groups.answers import REPLIES_PER_SLICE, refusal, reply
 from kbroker.groups.events import (
     Become,
     Commit,
@@ -59,8 +59,6 @@ from kbroker.turn import Turn
 
 logger = logs.get_logger("groups")
 
-# Answers that a group gives in one slice: some milliseconds, with the cost of sending them.
-REPLIES_PER_SLICE = 200
 # Writing tombstones for a group costs as much as for so many offsets more.
 GROUP_COST_IN_TOMBSTONES = 6
 # The metadata of a member, over all protocols it supports, in batches of the groups' topic. It stays in memory until the

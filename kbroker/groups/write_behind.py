@@ -15,13 +15,11 @@ from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.record_building import Record, size_of
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode
-from kbroker.groups.answers import reply
+from kbroker.groups.answers import REPLIES_PER_SLICE, reply
 from kbroker.groups.events import Reply
 
 # Changes that may wait, in batches, while writes fail. Beyond it they are dropped, and the log is read again.
 UNWRITTEN_BATCHES_MAX = 8
-# Held answers that are given in one slice: some milliseconds.
-REPLIES_PER_SLICE = 200
 
 Waiter = Reply | Callable[[ErrorCode], None]
 
