@@ -54,7 +54,7 @@ class Description(NamedTuple):
 class ConsumerGroup:
     """One consumer group. Changes only in `handle`."""
 
-    __slots__ = ("_state", "alarm_at", "group_id", "state")
+    __slots__ = ("_state", "group_id", "state")
 
     kind = CONSUMER
     protocol_type = CONSUMER_PROTOCOL_TYPE
@@ -64,8 +64,12 @@ class ConsumerGroup:
     def __init__(self, state: GroupState) -> None:
         self.group_id = state.group_id
         self.state = state.name
-        self.alarm_at = min(state.sessions.alarm_at, state.rebalances.alarm_at)
         self._state = state
+
+    @property
+    def alarm_at(self) -> float:
+        """The time at which a session or a rebalance timeout may be over."""
+        return min(self._state.sessions.alarm_at, self._state.rebalances.alarm_at)
 
     # -- events
 
@@ -84,7 +88,6 @@ class ConsumerGroup:
         if downgrade is None and (answer is None or not answer.error):
             state.advance_epoch()
             self._follow_state()
-        self.alarm_at = min(state.sessions.alarm_at, state.rebalances.alarm_at)
         effects = state.take_effects()
         if downgrade is not None:
             effects += downgrade
