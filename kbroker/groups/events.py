@@ -157,7 +157,7 @@ class Save(NamedTuple):
     """Effect: write a change that the group's memory has already. Later answers wait until it is committed.
 
     If the write fails, they are given with the error in their place, and the write is repeated with the next event.
-    Records that fit one batch are committed together. Of more, each beginning must be a safe state.
+    Records that fit one batch are committed together. If there are more, every prefix must be a safe state.
     """
 
     records: Sequence[Record]

@@ -52,7 +52,7 @@ class Group(GroupInUse, Protocol):
         """Whether the group is removed once it has neither members nor committed offsets."""
 
     def serves(self, kind: str, request: Any) -> bool:
-        """Tell whether the group handles a request of this kind's protocol. If not, `Kind.open` decides."""
+        """Tell whether the group handles a request of this kind's protocol. If not, `Kind.open_group` decides."""
 
     def handle(self, event: Any, now: Now) -> list[Effect]:
         """Handle a request, a `Tick`, or the outcome of an effect. Return the effects in their order."""

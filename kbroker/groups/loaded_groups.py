@@ -30,7 +30,7 @@ class LoadedGroups:
 
     def __init__(self) -> None:
         self.groups: dict[str, LoadedGroup] = {}
-        # Keys that have no tombstone though a group of another kind has taken their place: an older version wrote on.
+        # Keys without a tombstone whose group was replaced by one of another kind. Older versions write no such tombstones.
         self.superseded: dict[bytes, None] = {}
         self.unreadable: dict[str, int] = {}  # reason -> number of records
         self._in_transaction: dict[int, set[str]] = {}  # by producer: the groups that wait for its marker
