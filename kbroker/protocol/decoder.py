@@ -152,9 +152,7 @@ class _Decoder:
         source.add("try:")
         source.depth += 1
         self.read_struct(self.cls, "m")
-        if what.endswith("Request") or what.startswith(
-            "ConsumerProtocol"
-        ):  # later versions of those add fields
+        if what.endswith("Request") or self.cls.EXTENSIBLE:
             # Kafka ignores what follows a request, and librdkafka 2.16 sends three bytes too many (Metadata v13, all
             # topics)
             source.add("if p > e:", f" raise ProtocolError('{what}: ends too early')")

@@ -191,6 +191,7 @@ class StructMeta(type):
         key: int | None = None,
         valid: str | None = None,
         flexible: int | None = None,
+        extensible: bool = False,
     ) -> StructMeta:
         fields = []
         for attribute, field in namespace.items():
@@ -202,7 +203,13 @@ class StructMeta(type):
         namespace.setdefault("__slots__", tuple(field.name for field in fields))
         namespace["FIELDS"] = tuple(fields)
         if valid is not None:
-            namespace.update(VALID=parse_versions(valid), FLEXIBLE=flexible, DECODERS={}, ENCODERS={})
+            namespace.update(
+                VALID=parse_versions(valid),
+                FLEXIBLE=flexible,
+                EXTENSIBLE=extensible,
+                DECODERS={},
+                ENCODERS={},
+            )
         if key is not None:
             namespace.update(API_KEY=key)
         return super().__new__(mcs, name, bases, namespace)
@@ -260,6 +267,7 @@ class Message(Struct):
     API_KEY: ClassVar[int]
     VALID: ClassVar[tuple[int, int]]  # first and last version
     FLEXIBLE: ClassVar[int | None]  # first version with compact lengths and tagged fields
+    EXTENSIBLE: ClassVar[bool]  # later versions append fields, which the decoder ignores
     DECODERS: ClassVar[dict[int, Any]]  # by version, filled by `codec` on first use
     ENCODERS: ClassVar[dict[int, Any]]
 

@@ -21,7 +21,7 @@ class TopicPartition(Struct):
     partitions: list[int] = array(INT32)
 
 
-class ConsumerProtocolSubscription(Message, valid="0-3"):
+class ConsumerProtocolSubscription(Message, valid="0-3", extensible=True):
     """The topics that a member wants, and the partitions that it keeps through a cooperative rebalance."""
 
     topics: list[str] = array(STRING)
@@ -31,7 +31,7 @@ class ConsumerProtocolSubscription(Message, valid="0-3"):
     rack_id: str | None = string("3+", nullable="3+", default=None, ignorable=True)
 
 
-class ConsumerProtocolAssignment(Message, valid="0-3"):
+class ConsumerProtocolAssignment(Message, valid="0-3", extensible=True):
     """The partitions of one member."""
 
     assigned_partitions: list[TopicPartition] = array(TopicPartition)
