@@ -29,14 +29,13 @@ from kbroker.protocol.messages.consumer_groups import (
     ConsumerGroupDescribeResponse,
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
-    ConsumerGroupTopicPartitions,
     DescribedConsumerGroup,
     DescribedConsumerGroupMember,
-    HeartbeatAssignment,
     HeartbeatTopicPartitions,
 )
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
+from kbroker.server.handlers.assignments import described_assignment, heartbeat_assignment
 from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often, shortened
@@ -199,21 +198,13 @@ def _refusal(error: KafkaError) -> ConsumerGroupHeartbeatResponse:
 
 
 def _heartbeat_response(result: ConsumerHeartbeatResult, version: int) -> ConsumerGroupHeartbeatResponse:
-    assignment = None
-    if result.assignment is not None:
-        assignment = HeartbeatAssignment(
-            topic_partitions=[
-                HeartbeatTopicPartitions(topic_id=topic_id, partitions=sorted(partitions))
-                for topic_id, partitions in result.assignment.items()
-            ]
-        )
     return ConsumerGroupHeartbeatResponse(
         error_code=result.error,
         error_message=shortened(result.message),
         member_id=result.member_id,
         member_epoch=result.epoch,
         heartbeat_interval_ms=result.interval_ms,
-        assignment=assignment,
+        assignment=heartbeat_assignment(result.assignment),
     )
 
 
@@ -308,16 +299,10 @@ def _member(
 
 def _assignment(call: Call, catalog: TopicCatalog, partitions: Partitions) -> ConsumerGroupAssignment:
     """Return the partitions of topics that exist. KafkaError if the client may not describe one of them."""
-    topics = []
-    for topic_id, some in partitions.items():
-        if (name := catalog.name_of(topic_id)) is None:
-            continue
-        if not call.allows(Resource.TOPIC, name):
-            raise KafkaError(
-                ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-                "The group has described topic(s) that the client is not authorized to describe.",
-            )
-        topics.append(
-            ConsumerGroupTopicPartitions(topic_id=topic_id, topic_name=name, partitions=sorted(some))
+    assignment = described_assignment(catalog, partitions)
+    if not all(call.allows(Resource.TOPIC, each.topic_name) for each in assignment.topic_partitions):
+        raise KafkaError(
+            ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+            "The group has described topic(s) that the client is not authorized to describe.",
         )
-    return ConsumerGroupAssignment(topic_partitions=topics)
+    return assignment

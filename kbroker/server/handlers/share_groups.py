@@ -13,12 +13,6 @@ from kbroker.groups.share.events import JOIN_EPOCH, LEAVE_EPOCH, Member, ShareHe
 from kbroker.groups.share.group import ShareGroup
 from kbroker.groups.share.kind import not_found
 from kbroker.net.responses import Slot
-from kbroker.protocol.messages.consumer_groups import (
-    ConsumerGroupAssignment,
-    ConsumerGroupTopicPartitions,
-    HeartbeatAssignment,
-    HeartbeatTopicPartitions,
-)
 from kbroker.protocol.messages.share_groups import (
     DescribedShareGroup,
     DescribedShareGroupMember,
@@ -29,6 +23,7 @@ from kbroker.protocol.messages.share_groups import (
 )
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
+from kbroker.server.handlers.assignments import described_assignment, heartbeat_assignment
 from kbroker.server.handlers.coordinators import create_internal_topic
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.proposals import proposed_briefly
@@ -130,21 +125,13 @@ def begin_use(services: Services, call: Call) -> Work[None]:
 
 
 def _heartbeat_response(result: ShareHeartbeatResult, version: int) -> ShareGroupHeartbeatResponse:
-    assignment = None
-    if result.assignment is not None:
-        topics = result.assignment.items()
-        assignment = HeartbeatAssignment(
-            topic_partitions=[
-                HeartbeatTopicPartitions(topic_id=id, partitions=sorted(of)) for id, of in topics
-            ]
-        )
     return ShareGroupHeartbeatResponse(
         error_code=result.error,
         error_message=shortened(result.message),
         member_id=result.member_id,
         member_epoch=result.epoch,
         heartbeat_interval_ms=result.interval_ms,
-        assignment=assignment,
+        assignment=heartbeat_assignment(result.assignment),
     )
 
 
@@ -198,16 +185,9 @@ def _describe(services: Services, call: Call, group_id: str) -> Work[DescribedSh
 
 
 def _described_member(services: Services, call: Call, member: Member) -> DescribedShareGroupMember:
-    topics = []
-    for topic_id, partitions in member.assigned.items():
-        if (name := services.groups.env.topics.name_of(topic_id)) is not None:
-            if not call.allows(Resource.TOPIC, name):
-                raise denial(Resource.TOPIC)
-            topics.append(
-                ConsumerGroupTopicPartitions(
-                    topic_id=topic_id, topic_name=name, partitions=sorted(partitions)
-                )
-            )
+    assignment = described_assignment(services.groups.env.topics, member.assigned)
+    if not all(call.allows(Resource.TOPIC, each.topic_name) for each in assignment.topic_partitions):
+        raise denial(Resource.TOPIC)
     return DescribedShareGroupMember(
         member_id=member.id,
         rack_id=member.profile.rack_id,
@@ -215,7 +195,7 @@ def _described_member(services: Services, call: Call, member: Member) -> Describ
         client_id=member.profile.client_id,
         client_host=member.profile.client_host,
         subscribed_topic_names=sorted(member.profile.topics),
-        assignment=ConsumerGroupAssignment(topic_partitions=topics),
+        assignment=assignment,
     )
 
 
