@@ -125,8 +125,11 @@ class Call:
         """Let the handler add spans to `trace`."""
         self.trace = trace
 
-    def allows(self, resource: Resource, name: str) -> bool:
-        """Tell whether the client has the operation that the table of APIs declares. A denial is counted and audited."""
+    def allows(self, resource: Resource, name: str | bytes) -> bool:
+        """Tell whether the client has the operation that the table of APIs declares. A denial is counted and audited.
+
+        A topic may be named by its id.
+        """
         return self.access is None or self.access.allows(resource, name, True)
 
     def shows(self, resource: Resource, name: str) -> bool:

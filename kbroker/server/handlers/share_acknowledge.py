@@ -92,12 +92,6 @@ def member_of(services: Services, call: Call, request: Request) -> Member:
     return Member(call.principal, request.group_id, request.member_id)
 
 
-def may_read(call: Call, topic_id: bytes) -> bool:
-    """Tell whether the client may read a topic."""
-    access = call.access
-    return access is None or topic_id in access.topics or access.allows(Resource.TOPIC, topic_id, True)
-
-
 class Acknowledging:
     """The acknowledgements of one request. Calls `done` once, when each partition's are stored or have failed."""
 
@@ -124,7 +118,7 @@ class Acknowledging:
                     named.setdefault(key, []).extend(each.acknowledgement_batches)
         for key, batches in named.items():
             try:
-                if not may_read(self._call, key.topic_id):
+                if not self._call.allows(Resource.TOPIC, key.topic_id):
                     raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
                 acknowledgements = _acknowledgements_of(batches, may_renew=request.is_renew_ack)
                 share = self._share_partition(key)

@@ -15,10 +15,11 @@ from kbroker.protocol.messages.share_fetch import (
     ShareFetchResponse,
     SharePartitionData,
 )
+from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH
 from kbroker.server.handlers.leader_hints import LeaderHints
-from kbroker.server.handlers.share_acknowledge import NO_LEADER, Acknowledging, Outcomes, may_read, member_of
+from kbroker.server.handlers.share_acknowledge import NO_LEADER, Acknowledging, Outcomes, member_of
 from kbroker.server.read_step import WAIT_MS_MAX, ReadStep
 from kbroker.server.services import Services
 from kbroker.server.share_sessions import PARTITIONS_MAX, FollowedPartition, ShareSession, too_many_partitions
@@ -236,7 +237,7 @@ class _ShareFetch:
             ready[entry] = None
 
     def _serving(self, entry: FollowedPartition) -> SharePartition | None:
-        if not may_read(self._call, entry.key.topic_id):
+        if not self._call.allows(Resource.TOPIC, entry.key.topic_id):
             raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         return entry.serving(self._services.shares)
 
