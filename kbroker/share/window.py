@@ -114,7 +114,7 @@ class Window:
             for run in self._runs:
                 if run.state != AVAILABLE:
                     continue
-                if self._is_suspect(run):
+                if run.deliveries >= self._suspect_deliveries:
                     return Offer(first, last, run.first - 1) if first >= 0 else self._offer_few(run, left)
                 if left:
                     first = run.first if first < 0 else first
@@ -128,13 +128,14 @@ class Window:
             last = self.end + min(left, room) - 1
         return Offer(first, last, self.end + room + OVERSHOOT_RECORDS_MAX - 1)
 
-    def _is_suspect(self, run: _Run) -> bool:
-        """Tell whether records have failed so often that one of them may be what ends its consumers."""
-        return run.deliveries >= max(2, (self.delivery_limit + 1) // 2)
+    @property
+    def _suspect_deliveries(self) -> int:
+        """The number of failed deliveries from which on a record may be the one that crashes its consumers."""
+        return max(2, (self.delivery_limit + 1) // 2)
 
     def _offer_few(self, run: _Run, records_max: int) -> Offer:
         """Offer suspect records in ever smaller sets, and alone at the last attempt: only the bad one is archived."""
-        halvings = run.deliveries - max(2, (self.delivery_limit + 1) // 2) + 1
+        halvings = run.deliveries - self._suspect_deliveries + 1
         size = 1 if run.deliveries + 1 >= self.delivery_limit else (run.last - run.first + 1) >> halvings
         last = run.first + max(1, min(size, records_max)) - 1
         return Offer(run.first, last, last)
