@@ -232,9 +232,8 @@ class ReadResult:
         self.answers: list[tuple[SessionPartition, PartitionData]] = []
         self.size = 0  # bytes of records
         self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
-        self.not_cached: dict[
-            SessionPartition, NotCached
-        ] = {}  # if there are any, the result is not complete
+        # If there are any, the result is not complete.
+        self.not_cached: dict[SessionPartition, NotCached] = {}
 
     def take_not_cached(self) -> dict[SessionPartition, NotCached]:
         """Return the partitions that must be read again, and forget them."""

@@ -77,7 +77,7 @@ class Shares:
 
     @cached_property
     def states(self) -> StateClient:
-        """The way to all share coordinators."""
+        """The client that sends requests to share coordinators."""
         from kbroker.share.state_client import StateClient
 
         return StateClient(self._calls, self._cluster, self._turn, self._clock)

@@ -154,9 +154,8 @@ class StateShard:
             self._prune_if_long()
 
         def done(error: ErrorCode) -> None:
-            if (
-                error and error is not ErrorCode.REQUEST_TIMED_OUT
-            ):  # after a time-out it may still be committed
+            # After a time-out the record may still be committed.
+            if error and error is not ErrorCode.REQUEST_TIMED_OUT:
                 changing.discard(key)
             answer(StateAnswer(client_error_of(error), state if whole and not error else None))
 

@@ -269,7 +269,7 @@ class _ShareFetch:
             share.take_back(self._session.member, delivery.acquired)
 
     def failed(self, error: BaseException) -> None:
-        """End the connection, which would wait for ever: looking broke. The turn goes on."""
+        """Close the connection after `look` has raised: its client would wait for ever."""
         self._abandon()
         logger.exception("share fetch failed", error)
         self.slot.fail(error)

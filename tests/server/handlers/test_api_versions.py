@@ -43,7 +43,7 @@ def test_an_unknown_version_is_told_the_range_of_this_api() -> None:
     assert [(18, 0, 4)] == ranges_of(answer)
 
 
-def test_the_features_are_the_versions_of_metadata_and_transactions() -> None:
+def test_the_features_are_the_versions_of_metadata_transactions_groups_and_share_groups() -> None:
     answer = ask()
 
     assert [
