@@ -34,17 +34,16 @@ from kbroker.turn import Turn
 
 logger = logs.get_logger("replication")
 
-
-def batch_room(config: TopicConfig) -> int:
-    """Return the bytes of records that fit one batch of a topic."""
-    return min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
-
-
 # Records that are written in one turn, or a batch, if it has more: some ten milliseconds.
 RECORDS_PER_TURN = 5000
 
 # Partitions give up on nobody who waits here: whether a change counts must be known in the end.
 FOREVER_MS = 1 << 40
+
+
+def batch_room(config: TopicConfig) -> int:
+    """Return the bytes of records that fit one batch of a topic."""
+    return min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
 
 
 class LogState(Enum):
