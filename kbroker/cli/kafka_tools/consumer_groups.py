@@ -78,7 +78,7 @@ def main(args: Sequence[str]) -> None:
     }
     flags = _parser().read(args)
     action = one_of(flags, *actions)
-    _check(flags, action)
+    check_flags(flags, action, ("--state", "--type"))
 
     async def act(cluster: Cluster, flags: Namespace) -> None:
         try:
@@ -110,10 +110,11 @@ def _parser() -> Parser:
     return parser
 
 
-def _check(flags: Namespace, action: str) -> None:
+def check_flags(flags: Namespace, action: str, list_filters: Sequence[str]) -> None:
+    """Refuse flags that do not go with the action. `list_filters` are the tool's flags that narrow --list."""
     if action != "--list":
         one_of(flags, "--group", "--all-groups")
-    if action not in ("--list", "--describe") and (filters := given(flags, "--state", "--type")):
+    if action not in ("--list", "--describe") and (filters := given(flags, *list_filters)):
         raise Failure(
             f"{filters[0]} chooses no groups for {action}: find them with --list, and name each by --group"
         )

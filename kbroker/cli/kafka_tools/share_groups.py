@@ -12,8 +12,14 @@ from kbroker.cli.common import Failure
 from kbroker.cli.fixes import say
 from kbroker.cli.kafka_tools import group_offsets
 from kbroker.cli.kafka_tools.connecting import client_parser, run
-from kbroker.cli.kafka_tools.consumer_groups import Row, assignment_text, coordinator_text, delete_groups
-from kbroker.cli.kafka_tools.flags import Parser, choose, given, number, one_of, warn
+from kbroker.cli.kafka_tools.consumer_groups import (
+    Row,
+    assignment_text,
+    check_flags,
+    coordinator_text,
+    delete_groups,
+)
+from kbroker.cli.kafka_tools.flags import Parser, choose, number, one_of, warn
 from kbroker.cli.kafka_tools.tables import print_table
 from kbroker.cli.output import printable
 from kbroker.client import groups, share_offsets
@@ -56,7 +62,7 @@ def main(args: Sequence[str]) -> None:
     }
     flags = _parser().read(args)
     action = one_of(flags, *actions)
-    _check(flags, action)
+    check_flags(flags, action, ("--state",))
 
     async def act(cluster: Cluster, flags: Namespace) -> None:
         try:
@@ -86,23 +92,6 @@ def _parser() -> Parser:
     parser.flag("--timeout", type=number(0), metavar="MS", help="the longest wait for a broker")
     group_offsets.declare(parser)
     return parser
-
-
-def _check(flags: Namespace, action: str) -> None:
-    if action != "--list":
-        one_of(flags, "--group", "--all-groups")
-    if action not in ("--list", "--describe") and given(flags, "--state"):
-        raise Failure(
-            f"--state chooses no groups for {action}: find them with --list, and name each by --group"
-        )
-    if action == "--delete" and flags.topic:
-        raise Failure("--delete deletes whole groups: use --delete-offsets for one --topic")
-    if action == "--delete-offsets":
-        one_of(flags, "--topic")
-    if action == "--reset-offsets":
-        group_offsets.check_reset(flags)
-    elif misplaced := given(flags, "--dry-run", *group_offsets.TARGETS):
-        raise Failure(f"{misplaced[0]} belongs to --reset-offsets: leave it out with {action}")
 
 
 async def _share_groups(cluster: Cluster) -> list[ListedGroup]:
