@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
 from kbroker.cli import topic_data
@@ -12,9 +10,6 @@ from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers
 from kbroker.cli.config import change, must_be_known, pairs, refuse_set_and_unset
 from kbroker.cli.output import heading, on_terminal, table
 from kbroker.client.config_sources import OF_THE_TOPIC
-
-if TYPE_CHECKING:
-    pass
 
 # What requests have room for.
 PARTITIONS, REPLICAS = click.IntRange(1, (1 << 31) - 1), click.IntRange(1, (1 << 15) - 1)

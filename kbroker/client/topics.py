@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from base64 import urlsafe_b64encode
 from typing import Any
+from uuid import UUID
 
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
+from kbroker.model import uuid_text
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 
 
@@ -31,4 +32,4 @@ async def partitions_of(cluster: Cluster, topic: MetadataResponseTopic) -> list[
 
 def id_of(topic: MetadataResponseTopic) -> str:
     """The topic's id as Kafka prints it: base64 for URLs, without padding."""
-    return urlsafe_b64encode(topic.topic_id).decode().rstrip("=")
+    return uuid_text(UUID(bytes=bytes(topic.topic_id)))
