@@ -259,9 +259,8 @@ class LogDirectory:
                 if not passes(error) and not isinstance(error, NotOpened | PermissionError):
                     self.health.fsync_failed(error)
                 raise
-        for match in filter(None, map(_REPLACED.fullmatch, names)):
-            if topic_id := read_partition_metadata(disk, f"{path}/{match[0]}"):
-                self.replaced.setdefault((topic_id, int(match[1])), []).append(match[0])
+        for key, name in self._renamed_folders(_REPLACED, names):
+            self.replaced.setdefault(key, []).append(name)
         if self._clean:
             self._broker_epoch = marked_epoch(disk, path)
         if self._alone:
@@ -290,6 +289,16 @@ class LogDirectory:
             frozenset(missing),
         )
 
+    def _renamed_folders(
+        self, pattern: re.Pattern[str], names: list[str]
+    ) -> list[tuple[tuple[UUID, int], str]]:
+        """Return the topic id and partition, and the name, of each folder that matches and has a topic id."""
+        return [
+            ((topic_id, int(match[1])), match[0])
+            for match in filter(None, map(pattern.fullmatch, names))
+            if (topic_id := read_partition_metadata(self.disk, f"{self.path}/{match[0]}"))
+        ]
+
     def _replay(self, partitions: Mapping[TopicPartition, UUID], names: list[str]) -> Work[None]:
         """Put into the segments what only the journal had synced, with or without fsync in this run."""
         from kbroker.storage.journal.replay import replay
@@ -301,11 +310,7 @@ class LogDirectory:
                 self.path,
                 marked_id,
                 partitions=partitions,
-                deleted={
-                    (topic_id, int(match[1]))
-                    for match in filter(None, map(_DELETED_PARTITION.fullmatch, names))
-                    if (topic_id := read_partition_metadata(self.disk, f"{self.path}/{match[0]}"))
-                },
+                deleted={key for key, _ in self._renamed_folders(_DELETED_PARTITION, names)},
                 reserve=self.health.reserve,
                 alone=self._alone,
             )
@@ -683,13 +688,13 @@ class LogDirectory:
         name = name_beside(tp, "-delete", self.random)
         self.health.reserve.spend(partial(self.disk.rename, f"{self.path}/{tp}", f"{self.path}/{name}"))
         self._doomed.discard(tp)
-        if gone is not None:
-            gone.moved(f"{self.path}/{name}")
-        if gone is not None and self.journal.first_offset(gone.topic_id, tp.partition) is not None:
-            # Until its entries are void, the folder tells a replay that they are of a deleted log and not of a lost one.
-            self.journal.retire(lambda error: self._remove_folder(name, delay_ms, gone))
-        else:
-            self._remove_folder(name, delay_ms, gone)
+        if gone is None:
+            return self._remove_folder(name, delay_ms)
+        gone.moved(f"{self.path}/{name}")
+        # Until its entries are void, the folder tells a replay that they are of a deleted log and not of a lost one.
+        self.journal.retire_entries_of(
+            gone.topic_id, tp.partition, lambda error: self._remove_folder(name, delay_ms, gone)
+        )
 
     def _remove_folder(self, name: str, delay_ms: int | None, gone: PartitionLog | None = None) -> None:
         self.removals.add_folder(f"{self.path}/{name}", delay_ms, partial(self._prepare_removal, gone))

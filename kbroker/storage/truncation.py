@@ -1,8 +1,8 @@
 """`Truncation`: cuts a follower's log while the loop serves others. After a failover thousands may run at once.
 
 What must be on the disk before the cut is synced by threads, with one retirement of the journal and one checkpoint
-for all logs. None of it changes a
-record, so a truncation can be cancelled until the cut itself, which is one step. The next flush syncs the cut.
+for all logs. None of it changes a record, so a truncation can be cancelled until the cut itself, which is one step.
+The next flush syncs the cut.
 """
 
 from __future__ import annotations
@@ -44,12 +44,9 @@ class Truncation:
         """Have the log's entries in the journal retired, then lower the recovery point."""
         log = self._log
         log.skip_journal()
-        if log.context.journal.first_offset(log.topic_id, log.tp.partition) is None:
-            self._left_journal(None)
-        else:
-            log.context.journal.retire(self._left_journal)
+        log.context.journal.retire_entries_of(log.topic_id, log.tp.partition, self._entries_retired)
 
-    def _left_journal(self, error: BaseException | None) -> None:
+    def _entries_retired(self, error: BaseException | None) -> None:
         if self._cancelled:
             return
         if error is not None:

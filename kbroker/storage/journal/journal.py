@@ -330,10 +330,17 @@ class Journal:
             self._health.try_again("journal not retired", partial(self._sync_segments, old), error)
         self._serve_waiters(error)
 
+    def retire_entries_of(self, topic_id: UUID, partition: int, done: Done) -> None:
+        """Call `done` once a log has no live entry, at once if it has none; or with an error."""
+        if self.first_offset(topic_id, partition) is None:
+            done(None)
+        else:
+            self.retire(done)
+
     def void_entries_of(self, topic_id: UUID, partition: int, *, below: int | None = None) -> None:
         """Make sure that a log has no live entry, or none below an offset, before its files change (rule 4). OSError.
 
-        The loop waits for the disk if it has one. Callers that can wait themselves call `retire` first.
+        The loop waits for the disk if it has one. Callers that can wait themselves call `retire_entries_of` first.
         """
         first = self.first_offset(topic_id, partition)
         if first is not None and (below is None or first < below):
