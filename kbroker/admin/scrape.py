@@ -116,9 +116,8 @@ def _authorization(sources: Sources) -> Iterator[bytes]:
 def _storage(sources: Sources) -> Iterator[bytes]:
     directory = sources.services.directory
     yield render(m.FSYNC_DURATION, sources.flushes.durations)
-    yield render(m.JOURNAL_SYNCS, directory.journal.groups) + render(
-        m.JOURNAL_LIVE, directory.journal.live_bytes
-    )
+    yield render(m.JOURNAL_SYNCS, directory.journal.syncs)
+    yield render(m.JOURNAL_LIVE, directory.journal.live_bytes)
     yield render(m.PARTITION_SYNCS, directory.flusher.own_syncs)
     yield render(m.WRITABLE, _is_writable(directory.health))
     yield render(m.DAMAGED, len(directory.health.damaged))

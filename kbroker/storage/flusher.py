@@ -58,7 +58,7 @@ class FlushableLog(Protocol):
     def skip_journal(self) -> None:
         """Keep no batches for the journal until the next flush has begun."""
 
-    def flush_joins(self, group: NewGroup) -> None: ...
+    def flush_begins_in_journal(self, group: NewGroup) -> None: ...
 
     def flush_begins(self) -> list[Callable[[], object]]: ...
 
@@ -212,12 +212,12 @@ class Flusher:
         others = []
         for log, size in zip(waiting, sizes, strict=True):
             if size and size <= group.room:
-                log.flush_joins(group)
+                log.flush_begins_in_journal(group)
                 members.append(log)
             else:
                 others.append(log)
         if members:
-            steps: list[Callable[[], object]] = [self._journal.commit(group)]
+            steps: list[Callable[[], object]] = [self._journal.begin_write(group)]
             self._journal_threads.run(partial(_sync, steps, self._meter), self._group_done)
             self._small_in_flight[self._journal] = now
             self._considerate_until = now + CONSIDERATE_SECONDS
@@ -229,7 +229,7 @@ class Flusher:
         members, self._in_group = self._in_group, []
         del self._small_in_flight[self._journal]
         self._small_ended += 1
-        failure = self._journal.committed(error)
+        failure = self._journal.write_ended(error)
         if failure is not None:
             self._note_failure(failure)
         for log in members:

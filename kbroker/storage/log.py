@@ -544,7 +544,7 @@ class PartitionLog:
         """Have the next flush sync the log's own files."""
         self.unsynced.skip_journal()
 
-    def flush_joins(self, group: NewGroup) -> None:
+    def flush_begins_in_journal(self, group: NewGroup) -> None:
         """Begin a flush by the journal: add all that is written now to a group."""
         self._flushing = self._unwritten.written
         self.unsynced.begin_in(group, self, self._flushing)
@@ -657,14 +657,14 @@ class PartitionLog:
         self, last: Segment, end: int, position: int, producers: ProducerStates | None, *, sync: bool
     ) -> None:
         """Truncate the log to offset `end`, which is at file position `position` of segment `last`."""
-        self._lower_checkpoints(end)
+        self._prepare_cut(end)
         self.derived.prepare_truncation(end)
         self._segments.truncate(self.folder, last, end, position, sync=sync)
         self._active = last
         self._end_at(end)
         self.derived.truncate_to(end, producers)
 
-    def _lower_checkpoints(self, offset: int) -> None:
+    def _prepare_cut(self, offset: int) -> None:
         """Make recovery look at the log from `offset` on, and replay nothing, before records are taken out. KafkaError."""
         try:
             self.context.journal.void_entries_of(self.topic_id, self.tp.partition)
@@ -683,7 +683,7 @@ class PartitionLog:
 
     def restart_at(self, offset: int) -> None:
         """Remove all records and begin anew at `offset`, as a follower does when the leader's log starts beyond its own."""
-        self._lower_checkpoints(min(offset, self.saved_start))
+        self._prepare_cut(min(offset, self.saved_start))
         try:
             self.end_installation()
             self._drop_unwritten()

@@ -4,5 +4,6 @@
 - `journal`: what is live, and where the next group goes; `segment_syncs` sync the segments whose entries become void
 - `replay` writes live entries into their segments at a start
 
+A *group* is the entries of one sync, as in group commit; it has nothing to do with consumer groups.
 Comments name the rules of docs/decisions/0030-one-journal-for-small-writes.md by number.
 """

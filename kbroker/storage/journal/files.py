@@ -99,7 +99,7 @@ class JournalFiles:
         """
         block = encode_header(Header(self.journal_id, first))
         for number in self._order[:]:
-            self._order.sort(key=number.__ne__)
+            self._order = [number, 1 - number]  # if this write fails, the next try begins with it
             with self._locks[number]:
                 self._check_held()
                 self._reserve.spend(partial(_write, self._files[number], [block], 0), after=NotWritten)

@@ -120,7 +120,7 @@ class Journal:
         self._retiring_to = 0  # the sequence number behind its groups
         # each waits for the groups before a sequence number to be void, or erased too
         self._waiters: list[tuple[int, bool, Done]] = []
-        self.groups = 0  # synced since the start
+        self.syncs = 0  # of groups, since the start
 
     @property
     def idle(self) -> bool:
@@ -221,8 +221,8 @@ class Journal:
             self._active, self._file_bytes - self._active.end - GROUP_HEAD_BYTES - ENTRY_HEAD_BYTES
         )
 
-    def commit(self, group: NewGroup) -> Callable[[], None]:
-        """Give a group its place. Return the call that writes and syncs it; `committed` follows, before the next group."""
+    def begin_write(self, group: NewGroup) -> Callable[[], None]:
+        """Give a group its place. Return the call that writes and syncs it; `write_ended` follows before the next."""
         files, active = self._files, self._active
         assert files is not None
         work = partial(
@@ -232,13 +232,13 @@ class Journal:
         active.end += whole_blocks(GROUP_HEAD_BYTES + group.size)
         return work
 
-    def committed(self, error: BaseException | None) -> BaseException | None:
+    def write_ended(self, error: BaseException | None) -> BaseException | None:
         """Take note of how a group's call ended. Return the error that fails the directory, if there is one.
 
         Without one, the group is durable unless `error` is set: then its logs have to sync their own files.
         """
         if error is None:
-            self.groups += 1
+            self.syncs += 1
             return None
         if not _passes(error):
             return error

@@ -746,13 +746,13 @@ def test_logs_sync_their_own_files_until_a_checkpoint_if_the_journal_cannot_grow
     logs.step()
     logs.disk.fail = None
     logs.write()
-    assert ([3, 2, 2], 0) == (logs.acknowledged, logs.journal.groups)
+    assert ([3, 2, 2], 0) == (logs.acknowledged, logs.journal.syncs)
 
     logs.directory.checkpoint()
     logs.settle()
     logs.write()
 
-    assert 1 == logs.journal.groups
+    assert 1 == logs.journal.syncs
     logs.power_cut()
     logs.check()
     assert "journal damaged" not in caplog.text
