@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -48,6 +49,24 @@ class Successor(KbrokerPeer):
     def argv(self, properties: Path) -> list[str]:
         """Nothing but the file."""
         return [sys.executable, "-P", "-m", "kbroker", "start", "--config", str(properties)]
+
+
+@contextmanager
+def kafka_and_successor(
+    folder: Path, certificates: Certificates, config: dict[str, str] | None = None
+) -> Iterator[tuple[Kafka, At, Successor]]:
+    """A running Kafka, its address, and a kbroker for its directory and port that is not started yet."""
+    why = kafka.missing()
+    require("Apache Kafka", (why or "").partition(": ")[2], found=why is None)
+    broker = Kafka(port=free_ports(1)[0], folder=folder / "kafka", config=config)
+    broker.start()
+    successor = Successor(folder / "kbroker", certificates, broker.data_dir, broker.port)
+    successor.settings |= config or {}
+    try:
+        yield broker, At(broker.bootstrap_servers), successor
+    finally:
+        successor.close()
+        broker.close()
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,13 +140,7 @@ def fill(client: Client, at: At) -> None:
 def test_a_directory_of_kafkas_is_served_and_written_on(
     end: Callable[[Kafka], None], helper: Client, certificates: Certificates, tmp_path: Path
 ) -> None:
-    why = kafka.missing()
-    require("Apache Kafka", (why or "").partition(": ")[2], found=why is None)
-    broker = Kafka(port=free_ports(1)[0], folder=tmp_path / "kafka")
-    at = At(broker.bootstrap_servers)
-    broker.start()
-    successor = Successor(tmp_path / "kbroker", certificates, broker.data_dir, broker.port)
-    try:
+    with kafka_and_successor(tmp_path, certificates) as (broker, at, successor):
         fill(helper, at)
         broker.stop()
         broker.start()  # its leader epochs rise, and no record shows it
@@ -157,9 +170,6 @@ def test_a_directory_of_kafkas_is_served_and_written_on(
             assert old_records == after.records[where][: len(old_records)]
         assert [record.value for record in more] == [got.value for _, got in after.records[MANY, 2][100:]]
         assert 70 == len(after.records[ONE, 0])
-    finally:
-        successor.close()
-        broker.close()
 
 
 @pytest.mark.parametrize("client", ["java"], indirect=True)
@@ -167,13 +177,7 @@ def test_an_idempotent_producer_goes_on_from_kafka_to_kbroker(
     client: Client, helper: Client, certificates: Certificates, tmp_path: Path
 ) -> None:
     """The same address and directory: to a client it was a restart."""
-    why = kafka.missing()
-    require("Apache Kafka", (why or "").partition(": ")[2], found=why is None)
-    broker = Kafka(port=free_ports(1)[0], folder=tmp_path / "kafka")
-    at = At(broker.bootstrap_servers)
-    broker.start()
-    successor = Successor(tmp_path / "kbroker", certificates, broker.data_dir, broker.port)
-    try:
+    with kafka_and_successor(tmp_path, certificates) as (broker, at, successor):
         helper.create(at, ONE)
         led(at, {ONE: 1})
         records = [Record(value=b"%d" % number) for number in range(200)]
@@ -191,19 +195,10 @@ def test_an_idempotent_producer_goes_on_from_kafka_to_kbroker(
         read = helper.consume(at, ONE, "earliest", 200)
         assert [record.value for record in records] == [record.value for record in read]
         assert 200 == helper.offset(at, ONE, "latest")
-    finally:
-        successor.close()
-        broker.close()
 
 
 def test_a_share_group_goes_on_from_kafka_to_kbroker(certificates: Certificates, tmp_path: Path) -> None:
-    why = kafka.missing()
-    require("Apache Kafka", (why or "").partition(": ")[2], found=why is None)
-    broker = Kafka(port=free_ports(1)[0], folder=tmp_path / "kafka")
-    at = At(broker.bootstrap_servers)
-    broker.start()
-    successor = Successor(tmp_path / "kbroker", certificates, broker.data_dir, broker.port)
-    try:
+    with kafka_and_successor(tmp_path, certificates) as (broker, at, successor):
         with Queue(at, "jobs") as queue:
             queue.produce(10, 5)
             worker = queue.worker()
@@ -223,9 +218,6 @@ def test_a_share_group_goes_on_from_kafka_to_kbroker(certificates: Certificates,
             )
             assert 0 == queue.heartbeat(worker.id, worker.epoch).error_code
             assert [(2, 2, 1), (3, 3, 2), (4, 4, 1), (7, 8, 1), (10, 14, 1)] == queue.worker().take()
-    finally:
-        successor.close()
-        broker.close()
 
 
 def found(raw: RawClient, *groups: str) -> None:
@@ -239,13 +231,7 @@ def test_groups_of_a_kafka_directory_resume_at_their_offsets(
     end: Callable[[Kafka], None], helper: Client, certificates: Certificates, tmp_path: Path
 ) -> None:
     """Offsets, and a member in its generation; then a restart of our own."""
-    why = kafka.missing()
-    require("Apache Kafka", (why or "").partition(": ")[2], found=why is None)
-    broker = Kafka(port=free_ports(1)[0], folder=tmp_path / "kafka")
-    at = At(broker.bootstrap_servers)
-    broker.start()
-    successor = Successor(tmp_path / "kbroker", certificates, broker.data_dir, broker.port)
-    try:
+    with kafka_and_successor(tmp_path, certificates) as (broker, at, successor):
         helper.create(at, MANY, partitions=3)
         led(at, {MANY: 3})
         for partition in range(3):
@@ -270,24 +256,14 @@ def test_groups_of_a_kafka_directory_resume_at_their_offsets(
                 assert [b"all of it"] == [each.member_assignment for each in described.members]
                 assert 0 == raw_groups.commit(raw, "of one", {(MANY, 1): 3}, joined)
             successor.stop()
-    finally:
-        successor.close()
-        broker.close()
 
 
 def test_a_kafka_directory_with_consumer_groups_is_taken_over(
     certificates: Certificates, tmp_path: Path
 ) -> None:
     """In the middle of a rebalance, with a pattern, a static member and offsets. Then Kafka reads what kbroker wrote."""
-    why = kafka.missing()
-    require("Apache Kafka", (why or "").partition(": ")[2], found=why is None)
     at_once = {"group.consumer.assignment.interval.ms": "0"}
-    broker = Kafka(port=free_ports(1)[0], folder=tmp_path / "kafka", config=at_once)
-    at = At(broker.bootstrap_servers)
-    broker.start()
-    successor = Successor(tmp_path / "kbroker", certificates, broker.data_dir, broker.port)
-    successor.settings |= at_once
-    try:
+    with kafka_and_successor(tmp_path, certificates, at_once) as (broker, at, successor):
         with Scene(at, "orders") as scene:
             a = RawConsumer(
                 scene, "a", instance_id="i", subscribed_topic_names=[], subscribed_topic_regex="ord.*"
@@ -311,9 +287,6 @@ def test_a_kafka_directory_with_consumer_groups_is_taken_over(
         dumped = kafka.run(DUMP, "--offsets-decoder", "--files", ",".join(map(str, logs))).stdout
         assert '"classicMemberMetadata":null' in dumped
         assert f'"assignmentEpochs":[{b.epoch},{b.epoch},{b.epoch}]' in dumped
-    finally:
-        successor.close()
-        broker.close()
 
 
 def _members_of(group: Any) -> dict[str, Any]:
