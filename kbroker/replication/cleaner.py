@@ -20,7 +20,7 @@ from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.storage import retention, scan
 from kbroker.storage.directory import LogDirectory
-from kbroker.storage.missing_segments import list_gap
+from kbroker.storage.missing_segments import begin_list, list_gap
 
 if TYPE_CHECKING:
     from kbroker.storage.compaction.cleaner import Cleaned, Job, Outcome
@@ -312,7 +312,17 @@ class _Cleaning:
             bytes_read=outcome.bytes_read,
             seconds=round(seconds, 3),
         )
-        self._end(outcome.end, None)
+        self._finish(outcome.end)
+
+    def _finish(self, end: int) -> None:
+        """End the round. In a cluster the log then has a list of gaps, also if the round has changed no segment."""
+        log = self.partition.log
+        context = log.context
+        if context.roster is None or not self.wanted:
+            return self._end(end, None)
+        unlisted = context.compacted.offsets.get(log.tp, 0)
+        work = partial(begin_list, context.disk, log.folder, [each.base for each in log.segments], unlisted)
+        self._threads.run(work, lambda _, error: self._end(end if error is None else None, error))
 
     def _list_gap(self, cleaned: Cleaned) -> None:
         """In a cluster, list the gap that a compacted segment leaves: a start takes any other for a lost file."""

@@ -501,7 +501,8 @@ class LogDirectory:
             if opened.may_have_gaps:
                 compacted = self.checkpoints.compacted.offsets.get(opened.tp, 0)
                 unlisted = compacted if self.checkpoints.had_checksums else max(compacted, trusted)
-                gaps = not_of_compaction(self.disk, opened.folder, gaps, unlisted_below=unlisted)
+                bases = [each.base for each in found.segments]
+                gaps = not_of_compaction(self.disk, opened.folder, gaps, bases=bases, unlisted_below=unlisted)
             if gaps and replaceable:
                 found.lost = True
                 logger.error(

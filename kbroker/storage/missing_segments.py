@@ -6,6 +6,7 @@ leaves gaps between segments too, so it lists their offsets in the file `compact
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import deque
 from contextlib import closing, suppress
 from itertools import pairwise
@@ -29,31 +30,44 @@ def gaps_between(disk: Disk, segments: list[Segment], *, start: int) -> Work[lis
         gaps.append((start, segments[0].base))
     for segment, following in pairwise(segments):
         yield 0
-        end = segment.base
-        with suppress(scan.Damaged):
-            end = _end_of(last_batches(disk, *segment.paths[:2]), segment.base)
-        if end < following.base:
+        if (end := _end_of_file(disk, *segment.paths[:2], segment.base)) < following.base:
             gaps.append((end, following.base))
     return gaps
 
 
-def not_of_compaction(disk: Disk, folder: str, gaps: list[Gap], *, unlisted_below: int) -> list[Gap]:
+def not_of_compaction(
+    disk: Disk, folder: str, gaps: list[Gap], *, bases: list[int], unlisted_below: int
+) -> list[Gap]:
     """Return the gaps of a compacted log that compaction has not made.
 
-    A log without the list gets one: its gaps below `unlisted_below` count as made by compaction.
+    A log without the list gets one: its gaps below `unlisted_below` count as made by compaction. A list that names the
+    offsets of a segment as a gap would hide its loss, and is made anew too.
+    """
+    listed = _listed(disk, folder)
+    covering = [(0, unlisted_below)] if listed is None else listed
+    made = [gap for gap in gaps if any(low <= gap[0] and gap[1] <= high for low, high in covering)]
+    too_wide = any(bisect_left(bases, low) < bisect_left(bases, high) for low, high in covering)
+    if too_wide or (listed is None and unlisted_below):
+        with suppress(OSError):  # a full disk: the next start writes it
+            replace_file(disk, f"{folder}/{GAPS_FILE}", encode_epochs(_merged(made)), fsync=True)
+    # a follower begins a segment behind a gap that the index cannot span
+    return [gap for gap in gaps if gap[1] - gap[0] <= GAP_IN_SEGMENT_MAX and gap not in made]
+
+
+def begin_list(disk: Disk, folder: str, bases: list[int], unlisted_below: int) -> list[Gap]:
+    """Return the listed gaps. A log without the list gets one, durably, with the gaps that it has below `unlisted_below`.
+
+    Without a list, a start takes every gap below the compacted offset for one of compaction.
     """
     listed = _listed(disk, folder)
     if listed is None:
-        listed = _merged([gap for gap in gaps if gap[1] <= unlisted_below])
-        if unlisted_below:
-            with suppress(OSError):  # a full disk: the next start writes it
-                replace_file(disk, f"{folder}/{GAPS_FILE}", encode_epochs(listed), fsync=False)
-    return [
-        (first, end)
-        for first, end in gaps
-        # a follower begins a segment behind a gap that the index cannot span
-        if end - first <= GAP_IN_SEGMENT_MAX and not any(low <= first and end <= high for low, high in listed)
-    ]
+        listed = []
+        for base, following in pairwise(each for each in bases if each <= unlisted_below):
+            stem = f"{folder}/{segment_name(base)}"
+            if (end := _end_of_file(disk, f"{stem}.log", f"{stem}.index", base)) < following:
+                listed.append((end, following))
+        replace_file(disk, f"{folder}/{GAPS_FILE}", encode_epochs(listed), fsync=True)
+    return listed
 
 
 def list_gap(
@@ -62,8 +76,8 @@ def list_gap(
     """List, durably, the gap behind the `.cleaned` segment at `base`. Gaps that touch none of `bases` are dropped."""
     stem = f"{folder}/{segment_name(base)}"
     end = _end_of(last_batches(disk, f"{stem}.log{CLEANED}", f"{stem}.index{CLEANED}"), base)
-    before = _listed(disk, folder)
-    gaps = _merged([*([(0, unlisted_below)] if before is None else before), (end, next_base)])
+    before = begin_list(disk, folder, bases, unlisted_below)
+    gaps = _merged([*before, (end, next_base)])
     gaps = [(low, high) for low, high in gaps if any(low <= each <= high for each in bases)]
     if gaps != before:
         replace_file(disk, f"{folder}/{GAPS_FILE}", encode_epochs(gaps), fsync=True)
@@ -88,6 +102,13 @@ def check_last_crc(disk: Disk, segment: Segment) -> None:
     with suppress(OSError):  # retention may delete what cannot be read
         for batch in last_batches(disk, *segment.paths[:2])[-1:]:
             next(scan.check(segment.file, batch.position, batch.position + batch.size))
+
+
+def _end_of_file(disk: Disk, log_path: str, index_path: str, base: int) -> int:
+    try:
+        return _end_of(last_batches(disk, log_path, index_path), base)
+    except scan.Damaged:
+        return base
 
 
 def _end_of(batches: list[scan.BatchHeader], base: int) -> int:

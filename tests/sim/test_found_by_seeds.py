@@ -1,6 +1,7 @@
 """Failures that random runs have found, each as a schedule that needs no luck: a seed's run changes with the code."""
 
 import errno
+from collections import Counter
 
 import pytest
 
@@ -8,6 +9,7 @@ from kbroker.protocol.records import build_batch, record
 from tests.sim import damaged
 from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.cluster import SimCluster
+from tests.sim.runs.repairs import Repairs
 
 
 def test_a_power_cut_at_a_roll_leaves_no_hole_in_a_compacted_log():
@@ -146,3 +148,95 @@ def test_an_offset_beyond_the_range_of_the_index_is_taken_for_damage(sim, end):
     damaged.flip(sim[1], 29, field=1)
 
     damaged.assert_all_serve(sim)
+
+
+COMPACTING = {"log.initial.task.delay.ms": "0", "log.cleaner.backoff.ms": "500"}
+
+
+def _compacted_without_a_change(sim):
+    damaged.fill(sim, config={"segment.index.bytes": "72"})  # no two segments become one
+    sim.wait(sim.client.set_config("t", "cleanup.policy", "compact"))
+    sim.until(lambda: all(each.lines("log compacted") for each in sim.brokers))
+    sim.run(70)  # the checkpoints pass it
+
+
+@pytest.mark.parametrize("base", [0, 10])
+def test_a_segment_that_is_lost_after_a_compaction_without_a_change_is_repaired(base):
+    with SimCluster(3, options=COMPACTING) as sim:
+        sim.start()
+        _compacted_without_a_change(sim)
+        sim[0].power_cut("none")
+
+        sim[0].remove(damaged.segment(base))
+
+        damaged.assert_all_serve(sim)
+
+
+@pytest.mark.parametrize("made_by", ["a start", "a compaction"])
+def test_a_list_of_gaps_that_is_made_anew_hides_no_segment_that_is_lost_later(made_by):
+    with SimCluster(3, options=COMPACTING) as sim:
+        sim.start()
+        _compacted_without_a_change(sim)
+        values = list(damaged.VALUES)
+        if sim[0].files("t-0/compacted-gaps"):
+            sim[0].remove("t-0/compacted-gaps")
+        if made_by == "a start":
+            sim.stop(sim[0])
+            damaged.until_whole(sim)
+        else:
+            sim.wait(sim.client.set_config("t", "min.cleanable.dirty.ratio", "0"))
+            for value in (b"superseded", b"new", b"in the last segment"):
+                sim.wait(sim.client.produce("t", 0, value, key=b"last" if b" " in value else b"key"))
+                sim.run(0 if value == b"superseded" else 1.1)
+            values += [b"new", b"in the last segment"]
+            sim.until(lambda: all(b"superseded" not in damaged.stored(each) for each in sim.brokers))
+        sim[0].power_cut("none")
+
+        sim[0].remove(damaged.segment(10))
+
+        damaged.assert_all_serve(sim, values)
+
+
+def test_a_start_narrows_a_list_of_gaps_in_which_an_earlier_release_has_named_whole_segments():
+    with SimCluster(3, options=COMPACTING) as sim:
+        sim.start()
+        _compacted_without_a_change(sim)
+        sim.stop(sim[0])
+        sim[0].rewrite("t-0/compacted-gaps", b"0\n1\n0 20\n")
+        damaged.until_whole(sim)
+        sim.stop(sim[0])
+
+        sim[0].remove(damaged.segment(10))
+
+        damaged.assert_all_serve(sim)
+
+
+def test_a_record_survives_a_power_cut_although_a_follower_synced_it_into_a_removed_journal(sim):
+    damaged.fill(sim)
+    sim.wait(sim.client.produce("t", 0, b"in a new segment"))
+    sim.stop(sim[1])
+    sim[2].remove("flush-journal.0")
+    sim.wait(sim.client.produce("t", 0, b"acknowledged"))
+
+    sim[0].power_cut("none")
+    sim[2].power_cut("none")
+    sim[1].start()
+    sim[2].start()
+    sim.run(20)
+
+    assert sim[2].lines("journal damaged")
+    assert -1 == damaged.view(sim).leader  # only broker 0 has the record
+    damaged.assert_all_serve(sim, [*damaged.VALUES, b"in a new segment", b"acknowledged"])
+
+
+def test_the_operator_of_a_run_adds_a_third_replica_for_damage_that_is_found_late():
+    with SimCluster(3, options={"kbroker.scrub.interval.ms": "1000"}) as sim:
+        operator = Repairs(sim, StateCheck(sim), None, Counter())
+        sim.start()
+        damaged.fill(sim, replicas=(0, 1))
+        damaged.flip(sim[0], 5)
+        sim.until(lambda: sim[0].lines("repair waits"))
+
+        sim.wait(operator.add_missing_replicas())
+
+        damaged.assert_all_serve(sim)

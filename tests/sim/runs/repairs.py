@@ -78,7 +78,9 @@ class Repairs:
         sim = self._sim
         for topic, index, view in self._states.state.partitions():
             holders = [sim[id] for id in view.replicas]
-            if len(holders) == 2 and any(has_damaged_segment(each, (topic.name, index)) for each in holders):
+            reported = view.condition is not None and bool(view.condition.repairs)
+            damaged = reported or any(has_damaged_segment(each, (topic.name, index)) for each in holders)
+            if len(holders) == 2 and damaged:
                 with suppress(KafkaError):
                     replicas = [*view.replicas, sim.others(*holders)[0].id]
                     await sim.client.reassign(topic.name, index, replicas, at=sim.client.any_broker())
