@@ -27,8 +27,16 @@ def has_damaged_segment(broker: SimBroker, tp: tuple[str, int]) -> bool:
     return any(name.endswith(".log") and partition_of(name) == tp for name in broker.damaged)
 
 
-def has_damaged_journal(broker: SimBroker) -> bool:
-    return any(name in format.FILES for name in broker.damaged)
+def is_in_damaged_journal(broker: SimBroker, tp: tuple[str, int], batch: bytes) -> bool:
+    """Tell whether a broker has synced a batch into a damaged journal, or written it while a file of that is removed."""
+    names = [name for name in broker.damaged if name in format.FILES]
+    if any(not broker.disk.exists(f"{DATA_DIR}/{name}") for name in names):
+        return any(batch in data for data in segment_files(broker, tp))
+    return bool(names) and any(
+        batch in disk.synced_files(DATA_DIR).get(name, b"")
+        for disk in (broker.disk, *broker.lost_disks)
+        for name in format.FILES
+    )
 
 
 def segment_files(broker: SimBroker, tp: tuple[str, int]) -> list[bytes]:

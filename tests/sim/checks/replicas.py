@@ -13,8 +13,8 @@ from tests.sim.broker import DATA_DIR, SimBroker
 from tests.sim.checks.files import (
     BATCH_HEAD,
     batches_in,
-    has_damaged_journal,
     has_damaged_segment,
+    is_in_damaged_journal,
     partition_of,
     segment_files,
     synced_entries,
@@ -155,7 +155,7 @@ class ReplicaCheck:
             each.id
             for each in self._sim.brokers
             if has_damaged_segment(each, _key(partition))
-            or has_damaged_journal(each)
+            or is_in_damaged_journal(each, _key(partition), batch)
             or any(
                 batch in data
                 for disk in (each.disk, *each.lost_disks)
