@@ -23,7 +23,7 @@ from bench.common import MB, Bench, franz_program, put_delays, running
 from bench.keyed_rows import ROWS, Row, Setup
 
 # A row lasts until it has written both. A broker that syncs through a journal reuses its space twice in these bytes.
-ROW_BYTES_MIN = 72 << 20
+ROW_BYTES_MIN = 128 << 20
 ROW_S_MIN = 6.0
 # Kafka's warming, in lengths of the shortest row.
 KAFKA_WARM_ROWS = 12

@@ -892,7 +892,7 @@ class BrokerOptions:
         "acknowledged records.",
     )  # fmt: skip
     kbroker_journal_bytes: int = option(
-        "kbroker.journal.bytes", INT, 32 << 20, at_least=0,
+        "kbroker.journal.bytes", INT, 64 << 20, at_least=0,
         doc="Largest size of the journal, through which one fsync serves the small writes of all partitions. Each busy "
         "partition is synced once for every half of it that is written. With 0, every write syncs its own segment.",
     )  # fmt: skip

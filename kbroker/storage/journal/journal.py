@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 logger = logs.get_logger("storage")
 
 # Both files together (kbroker.journal.bytes). Each time that one is full, every busy log costs one sync.
-JOURNAL_BYTES: Final = 32 << 20
+JOURNAL_BYTES: Final = 64 << 20
 
 Done = Callable[[BaseException | None], None]
 
@@ -297,7 +297,7 @@ class Journal:
     def _sync_segments(self, old: _Generation) -> None:
         if old is self._retiring:
             self._stalled = False
-            SegmentSyncs(old.segments, self._threads, partial(self._segments_synced, old)).start()
+            SegmentSyncs(old.segments, self._disk, self._threads, partial(self._segments_synced, old)).start()
 
     def _segments_synced(self, old: _Generation, error: BaseException | None) -> None:
         if error is not None or self._health.failed is not None:  # rule 8: the entries stay
@@ -352,7 +352,8 @@ class Journal:
         if files is None or not self._made:
             return
         try:
-            sync_now(self._active.segments if retiring is None else retiring.segments | self._active.segments)
+            active = self._active.segments
+            sync_now(active if retiring is None else retiring.segments | active, self._disk)
             if self._health.failed is not None:
                 raise OSError(str(self._health.failed))
             files.void(self._sequence, erase=erase)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
@@ -10,7 +11,7 @@ from uuid import UUID
 if TYPE_CHECKING:
     from kbroker.errors import KafkaError
     from kbroker.model import TopicPartition
-    from kbroker.seams import File, Threads
+    from kbroker.seams import Disk, File, Threads
     from kbroker.storage.segment import Segment
 
 # Threads that sync segments. More would be done sooner, and leave the journal's own syncs less room in the disk.
@@ -48,10 +49,12 @@ class SegmentSyncs:
     def __init__(
         self,
         segments: Mapping[Segment, JournalledLog],
+        disk: Disk,
         threads: Threads,
         done: Callable[[BaseException | None], None],
     ) -> None:
         self._left = list(segments.items())
+        self._disk = disk
         self._threads = threads.pool("segment-sync", THREADS_MAX)
         self._done = done
         self._running = 0
@@ -69,7 +72,7 @@ class SegmentSyncs:
         if step and self._error is None:
             del self._left[-SEGMENTS_PER_STEP:]
             self._running += 1
-            self._threads.run(partial(_sync, _files(step)), partial(self._synced, step))
+            self._threads.run(partial(_sync, self._disk, _files(step)), partial(self._synced, step))
 
     def _synced(self, step: list[Covered], missing: _Missing | None, error: BaseException | None) -> None:
         self._running -= 1
@@ -80,17 +83,21 @@ class SegmentSyncs:
             self._done(self._error)
 
 
-def sync_now(segments: Mapping[Segment, JournalledLog]) -> None:
+def sync_now(segments: Mapping[Segment, JournalledLog], disk: Disk) -> None:
     """Sync segments on the loop. OSError."""
     covered = list(segments.items())
-    _follow_up(covered, _sync(_files(covered)))
+    _follow_up(covered, _sync(disk, _files(covered)))
 
 
 def _files(covered: Sequence[Covered]) -> list[File]:
     return [segment.file for segment, _ in covered]
 
 
-def _sync(files: Sequence[File]) -> _Missing:
+def _sync(disk: Disk, files: Sequence[File]) -> _Missing:
+    """Sync files. All are handed to the disk first: it works on them at once, and their metadata shares its writes."""
+    for file in files[1:]:
+        with suppress(OSError):  # the sync reports the same
+            disk.write_back(file.path)
     missing = {}
     for number, file in enumerate(files):
         try:

@@ -47,6 +47,18 @@ def test_the_small_writes_of_a_hundred_logs_cost_one_sync_and_survive_a_power_cu
     logs.check()
 
 
+def test_a_retirement_hands_its_segments_to_the_disk_before_it_syncs_the_first():
+    logs = Logs(partitions=5).start()
+    logs.write()
+    before = logs.disk.operations
+
+    logs.broker.directory.journal.retire(lambda error: None)
+    logs.settle()
+
+    of_segments = [what for what, path in logs.disk.log[before:] if path.endswith(".log")]
+    assert ["write_back"] * 4 + ["sync"] * 5 == of_segments
+
+
 def test_a_large_batch_is_written_once(logs):
     before = logs.disk.operations
 
