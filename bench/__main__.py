@@ -17,6 +17,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -24,7 +25,7 @@ from typing import TypeVar
 from bench import common, comparison, keyed, keyed_rows, machine, report
 from bench.brokers import COMPILED, ROOT, alive, make_certificate
 from bench.builds import build_of
-from bench.cases import BY_ROUNDS, FRESH, KBROKER_ONLY, LOADED
+from bench.cases import BY_ROUNDS, FRESH, FRESH_BY_ROUNDS, KBROKER_ONLY, LOADED
 from bench.common import Bench
 from bench.metrics import BEFORE
 from tools import kafka
@@ -86,7 +87,7 @@ def options(argv: list[str]) -> argparse.Namespace:
         asked.only = list(COMPARED_CASES if asked.before else names)
     else:
         asked.only = asked.only.split(",")
-    if asked.before and (single := set(asked.only) - BY_ROUNDS - {"keyed"}):
+    if asked.before and (single := set(asked.only) - BY_ROUNDS - FRESH_BY_ROUNDS - {"keyed"}):
         parser.error(f"--before takes turns by rounds, which {', '.join(sorted(single))} cannot")
     if unknown := set(asked.only) - set(names):
         parser.error(f"unknown cases {', '.join(sorted(unknown))}; there are {', '.join(names)}")
@@ -180,9 +181,15 @@ def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
             bench.say(f"  FAILED: {error}")
 
     for case, fresh in FRESH.items():
-        for name in names:
-            if case in asked.only and (name == "kbroker" or case not in KBROKER_ONLY):
-                attempt(name, case, partial(fresh, bench, name))
+        if case not in asked.only:
+            continue
+        by_rounds = BEFORE in names and case in FRESH_BY_ROUNDS
+        for turn in range(bench.rounds if by_rounds else 1):
+            for name in reversed(names) if turn % 2 else names:
+                if name != "kafka" or case not in KBROKER_ONLY:
+                    attempt(
+                        name, case, partial(fresh, replace(bench, rounds=1) if by_rounds else bench, name)
+                    )
     wanted = [case for case in LOADED if case in asked.only]
     if wanted:
         attempt(" and ".join(names), "loads", partial(run_loaded, bench, names, wanted, asked, attempt))
@@ -228,7 +235,7 @@ def write(bench: Bench, facts: dict[str, str], folder: Path) -> None:
         judged = {key: of for key, of in bench.values.items() if key.startswith("keyed")}
         tables = [(comparison.HEADINGS, list(comparison.rows(bench.values)))]
         tables += [(report.HEADINGS, list(report.rows(judged, {})))] if judged else []
-    as_markdown.write_text("\n".join(report.markdown(*table, facts, bench.notes) for table in tables))
+    as_markdown.write_text(report.markdown(tables, facts, bench.notes))
     for table in tables:
         print()
         print(report.plain(*table))

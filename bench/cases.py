@@ -46,6 +46,9 @@ KBROKER_ONLY = frozenset(
 # do all of theirs at once.
 BY_ROUNDS = frozenset({"produce", "sync", "small", "fetch", "rdkafka", "latency", "tls-produce", "tls-fetch"})
 
+# These start their own brokers, and can do so for each round: two builds take turns.
+FRESH_BY_ROUNDS = frozenset({"start", "memory", "fsync", "neighbours", "replicated"})
+
 FRESH: dict[str, Callable[[Bench, str], None]] = {
     "start": fresh.start_up,
     "memory": fresh.memory,

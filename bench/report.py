@@ -63,16 +63,16 @@ def rows(values: Values, client_busy: Mapping[str, Mapping[str, float]]) -> Iter
 
 
 def markdown(
-    headings: Sequence[str],
-    found: Sequence[Sequence[str]],
+    tables: Sequence[tuple[Sequence[str], Sequence[Sequence[str]]]],
     facts: Mapping[str, Any],
     notes: Sequence[str],
 ) -> str:
-    """Return a page: where the figures come from, then the table. Text first and last, figures between."""
+    """Return a page: where the figures come from, then each table of headings and rows."""
     lines = [f"- {name}: {value}" for name, value in facts.items()]
     lines += [f"- {note}" for note in notes]
-    lines += ["", f"| {' | '.join(headings)} |", "|---|---|--:|--:|--:|--:|---|"]
-    lines += [f"| {' | '.join(row)} |" for row in found]
+    for headings, found in tables:
+        lines += ["", f"| {' | '.join(headings)} |", "|---|---|--:|--:|--:|--:|---|"]
+        lines += [f"| {' | '.join(row)} |" for row in found]
     return "\n".join(lines) + "\n"
 
 

@@ -79,7 +79,7 @@ def test_a_client_that_uses_all_its_cpu_is_marked_as_busy():
 def test_every_page_holds_every_metric_that_was_measured():
     values = {metric.key: {"kafka": [1.0], "kbroker": [1.0], BEFORE: [1.0]} for metric in METRICS}
 
-    page = report.markdown(report.HEADINGS, list(report.rows(values, {})), {"date": "today"}, ["a note"])
+    page = report.markdown([(report.HEADINGS, list(report.rows(values, {})))], {"date": "today"}, ["a note"])
 
     assert all(metric.title in page for metric in METRICS)
     assert set(BY_KEY) == set(json.loads(report.as_json(values, {}, {}))["metrics"])
