@@ -9,15 +9,14 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from struct import Struct
-from struct import error as struct_error
 
 from kbroker.client import groups
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import ANSWER_SECONDS_MAX
 from kbroker.client.errors import Cause, ClientError, raise_error
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.protocol.messages import consumer_protocol as formats
 from kbroker.protocol.messages.groups import (
     HeartbeatRequest,
     JoinGroupRequest,
@@ -34,8 +33,6 @@ SESSION_TIMEOUT_MS = 45_000
 REBALANCE_TIMEOUT_MS = 60_000
 BEAT_EVERY_SECONDS = 3.0
 LEAVE_SECONDS_MAX = 3.0  # Ctrl-C must not hang on a broker that is gone
-
-_INT16, _INT32 = Struct(">h"), Struct(">i")
 
 _REBALANCE = frozenset(
     {ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID}
@@ -177,7 +174,7 @@ def by_range(wanted: Mapping[str, Iterable[str]], counts: Mapping[str, int]) -> 
 
 def subscription(topics: list[str]) -> bytes:
     """Encode the topics that a member subscribes to, in version 0 of the consumer protocol."""
-    return _INT16.pack(0) + _INT32.pack(len(topics)) + b"".join(map(_text, topics)) + _INT32.pack(-1)
+    return formats.write(formats.ConsumerProtocolSubscription(topics=topics, user_data=None), 0)
 
 
 def assignment(places: list[Place]) -> bytes:
@@ -185,22 +182,15 @@ def assignment(places: list[Place]) -> bytes:
     topics: dict[str, list[int]] = defaultdict(list)
     for topic, partition in places:
         topics[topic].append(partition)
-    out = _INT16.pack(0) + _INT32.pack(len(topics))
-    for topic, partitions in topics.items():
-        out += _text(topic) + _INT32.pack(len(partitions)) + b"".join(map(_INT32.pack, partitions))
-    return out + _INT32.pack(-1)
+    listed = [formats.TopicPartition(topic=topic, partitions=some) for topic, some in topics.items()]
+    return formats.write(formats.ConsumerProtocolAssignment(assigned_partitions=listed, user_data=None), 0)
 
 
 def parse_subscription(data: bytes) -> list[str]:
-    """The topics of a subscription of any version: what is newer stands behind. Nothing, if it is not one."""
+    """The topics of a subscription of any version. Nothing, if it is not one."""
     try:
-        [count] = _INT32.unpack_from(data, 2)
-        at, topics = 6, []
-        for _ in range(min(count, len(data))):
-            topic, at = _read_text(data, at)
-            topics.append(topic)
-        return topics
-    except (struct_error, UnicodeDecodeError):
+        return formats.read(formats.ConsumerProtocolSubscription, data, up_to=0).topics
+    except ProtocolError:
         return []
 
 
@@ -209,28 +199,7 @@ def parse_assignment(data: bytes) -> list[Place]:
     if not data:
         return []
     try:
-        [count] = _INT32.unpack_from(data, 2)
-        at, places = 6, []
-        for _ in range(min(count, len(data))):
-            topic, at = _read_text(data, at)
-            [partitions] = _INT32.unpack_from(data, at)
-            at += 4
-            for _ in range(min(partitions, len(data))):
-                places.append((topic, _INT32.unpack_from(data, at)[0]))
-                at += 4
-        return places
-    except (struct_error, UnicodeDecodeError):
+        listed = formats.read(formats.ConsumerProtocolAssignment, data).assigned_partitions
+    except ProtocolError:
         raise ClientError("the group's leader sent an assignment that cannot be read") from None
-
-
-def _text(text: str) -> bytes:
-    raw = text.encode()
-    return _INT16.pack(len(raw)) + raw
-
-
-def _read_text(data: bytes, at: int) -> tuple[str, int]:
-    [size] = _INT16.unpack_from(data, at)
-    end = at + 2 + size
-    if size < 0 or end > len(data):
-        raise struct_error("text cut off")
-    return data[at + 2 : end].decode(), end
+    return [(each.topic, partition) for each in listed for partition in each.partitions]

@@ -43,9 +43,9 @@ def version_of(data: bytes) -> int:
     return min(int.from_bytes(data[:_VERSION_BYTES], "big"), VERSION_MAX)
 
 
-def read(cls: type[M], data: bytes) -> M:
-    """Return a subscription or an assignment. ProtocolError if the bytes are none."""
-    return decode(cls, version_of(data), data, _VERSION_BYTES)
+def read(cls: type[M], data: bytes, *, up_to: int = VERSION_MAX) -> M:
+    """Return a subscription or an assignment, with the fields `up_to` a version. ProtocolError if the bytes are none."""
+    return decode(cls, min(version_of(data), up_to), data, _VERSION_BYTES)
 
 
 def write(message: Message, version: int) -> bytes:
