@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from kbroker.cooperative import RoundRobin
 from kbroker.coordination.failures import client_error_of
+from kbroker.coordination.levels import Done
 from kbroker.coordination.record_building import Record, size_of
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode
@@ -33,9 +35,10 @@ class _Change(NamedTuple):
 class WriteBehind:
     """The changes of one group that are not committed yet, in their order."""
 
-    __slots__ = ("_changes", "_log", "_work", "_writing")
+    __slots__ = ("_changes", "_log", "_when_writable", "_work", "_writing")
 
-    def __init__(self, log: StateMachineLog, work: RoundRobin) -> None:
+    def __init__(self, log: StateMachineLog, work: RoundRobin, when_writable: Callable[[Done], None]) -> None:
+        self._when_writable = when_writable  # asked before each write
         self._log = log
         self._work = work
         self._changes: deque[_Change] = deque()
@@ -66,6 +69,16 @@ class WriteBehind:
                 break
             records += change.records
             self._writing += 1
+        self._when_writable(partial(self._append, records))
+
+    def _append(self, records: list[Record], error: ErrorCode) -> None:
+        if (
+            error is ErrorCode.UNSUPPORTED_VERSION
+        ):  # beside an older broker only the group's offsets are loaded
+            self._log.read_anew()
+            error = ErrorCode.NOT_COORDINATOR
+        if error:
+            return self._written(error)
         self._log.append(records, self._written, _nothing, divisible=True)
 
     def _written(self, error: ErrorCode) -> None:

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kbroker.cluster import features
@@ -17,6 +18,7 @@ from kbroker.cluster.commands import Command
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.coordination.calls import Calls
+from kbroker.coordination.levels import when_in_use
 from kbroker.errors import DiskFailed, ErrorCode, Expelled, KafkaError, StartError
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
@@ -300,6 +302,7 @@ class Node:
             threads=self._threads,
             random=self._random,
             leased=self.membership.leased,
+            when_in_use=partial(when_in_use, storage.cluster),
         )
         calls = Calls(settings.node_id, self.membership.calls)
         shares = Shares(

@@ -8,11 +8,14 @@ from kbroker.cluster import features
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.errors import ErrorCode as E
 from kbroker.errors import StartError
+from kbroker.groups.consumer import records
+from kbroker.groups.consumer.member import Profile
 from kbroker.protocol.messages import consumer_groups as cg
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from tests.sim.checks.holders import HolderCheck, places_of
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.cluster import SimCluster
+from tests.sim.test_transactions import place
 
 JOIN = {"rebalance_timeout_ms": 60_000, "subscribed_topic_names": ["t"], "topic_partitions": []}
 
@@ -64,6 +67,37 @@ def test_an_older_broker_cannot_return_after_the_first_consumer_group(sim):
 
     with pytest.raises(StartError, match="the cluster uses feature level 8"):
         start_older(sim, sim[2])
+
+
+def taken_over(sim):
+    """Load a group as from Kafka's log, whose member never comes. Return its partition's log."""
+    coordinator = sim.wait(sim.client.retry(lambda: sim.client.coordinator("g")))
+    sim.run(0.5)
+    state_log = coordinator.node.services.groups.shards.serving("g").state_log
+    state_log.append([records.profile("g", "a", Profile())], lambda _: None, lambda: None)
+    sim.run(0.5)
+    state_log.read_anew()
+    sim.run(0.5)
+    assert 1 == coordinator.node.services.groups.group("g").members
+    return state_log.partition.log
+
+
+@pytest.mark.parametrize("older_returns", [False, True])
+def test_a_group_from_kafkas_log_writes_no_record_before_its_level_is_in_use(older_returns):
+    options = {"group.consumer.session.timeout.ms": "8000", "offsets.topic.num.partitions": "1"}
+    with SimCluster(4, voters=3, options=options) as sim:
+        sim.start()
+        sim.wait(sim.client.retry(lambda: sim.client.coordinator("g")))
+        place(sim, GROUPS_TOPIC, [0, 1, 2])
+        log = taken_over(sim)
+        if older_returns:
+            sim.stop(sim[3])
+            start_older(sim, sim[3])
+
+        sim.until(lambda: sim[0].node.services.groups.describe("g").state == "Empty" or log.end > 1)
+
+        is_in_use = sim[0].state.level_in_use >= features.CONSUMER_GROUPS
+        assert (not older_returns, not older_returns) == (log.end > 1, is_in_use)
 
 
 @pytest.mark.parametrize("seconds", [0.0005, 0.002, 0.005, 0.05])
