@@ -32,6 +32,9 @@ from kbroker.replication.leader.role import Leading
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.transaction_rules import EndMarker
+from kbroker.share.partition import SharePartition
+from kbroker.share.stored import ACKNOWLEDGED
+from kbroker.share.window import Window
 from kbroker.storage import spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
@@ -83,6 +86,21 @@ def _send_markers_at_once(write, hosted, state, *arguments):
             state.producer_id, state.epoch, True, hosted._host.coordinator_epoch, state.raises_epoch
         )
         hosted._host.markers.start(Delivery(marker, state.partitions, lambda: None))
+
+
+@_wraps("acceptance-not-stored", SharePartition, "write_out")
+def _store_only_the_first_start_offset(write_out, share):
+    window = share._window
+    if window is None:
+        return write_out(share)
+    window.take_changes()
+    with patch.object(window, "start", vars(share).setdefault("first_start", window.start)):
+        return write_out(share)
+
+
+@_wraps("released-records-dropped", Window, "_release")
+def _take_released_records_for_accepted(_, window, run):
+    window._change(run, ACKNOWLEDGED)
 
 
 @_wraps("vote-before-fsync", Outbox, "send")

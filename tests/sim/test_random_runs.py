@@ -23,6 +23,8 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
         ("answer-before-fsync", "not on a majority of disks"),
         ("election-outside-the-set", "record lost"),
         ("marker-before-decision", "marker before its decision"),
+        ("acceptance-not-stored", "delivered after its acceptance"),
+        ("released-records-dropped", "shared record forgotten"),
     ],
 )
 def test_a_planted_defect_is_found_within_50_seeds(defect, harm):

@@ -1,0 +1,46 @@
+"""Share groups from a compacted log, whose records come in any order."""
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kbroker.groups.kinds import SHARE
+from kbroker.groups.share.events import LEAVE_EPOCH, ShareHeartbeat
+from tests.groups.test_consumer_loading import newest, write
+from tests.support.groups import GroupHouse
+
+
+def share_house():
+    house = GroupHouse(settings={"group.share.assignment.interval.ms": "0"})
+    house.create("t", 6)
+    return house
+
+
+def beat(house, member_id, epoch=0):
+    answers = []
+    house.groups.handle("g", ShareHeartbeat(answers.append, member_id, epoch, frozenset("t")), SHARE)
+    house.settle()
+    assert not answers[0].error
+    return answers[0]
+
+
+def described(house):
+    group = house.groups.group("g")
+    found = group.description()
+    return found._replace(members=sorted(found.members)), group.partitions
+
+
+@settings(max_examples=25)
+@given(st.data())
+def test_a_share_group_loads_from_its_newest_records_in_any_order(data):
+    """KAFKA-17306. Tombstones of a member that the log no longer has are among them."""
+    house = share_house()
+    for name in "abcabc":
+        beat(house, name)
+    beat(house, "b", LEAVE_EPOCH)
+    beat(house, "a")
+    shuffled = data.draw(st.permutations(list(newest(house).items())))
+
+    loaded = write(share_house(), shuffled)
+
+    assert described(house) == described(loaded)
+    assert beat(house, "c") == beat(loaded, "c")
