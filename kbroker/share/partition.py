@@ -20,6 +20,7 @@ from kbroker.share import reading
 from kbroker.share.methods import Action, StateAnswer, StateRequest
 from kbroker.share.state_client import StateClient
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
+from kbroker.share.time_search import TimeSearches
 from kbroker.share.window import RENEW, Acknowledgement, Acquired, Window
 from kbroker.storage.region import Region
 from kbroker.turn import Turn
@@ -39,6 +40,7 @@ class PartitionContext(NamedTuple):
     clock: Clock
     alarms: Alarms
     states: StateClient
+    searches: TimeSearches
     ask_assigned: Callable[[ShareKey, Done], None]
     forget: Callable[[ShareKey], None]
 
@@ -88,7 +90,7 @@ class SharePartition:
         if self.ended:
             return
         if answer.state is not None:
-            self._begin(answer.state)
+            self._choose_start(answer.state)
         elif answer.error is ErrorCode.GROUP_ID_NOT_FOUND:
             self._context.ask_assigned(self.key, self._create_if_assigned)
         elif answer.error is ErrorCode.FENCED_LEADER_EPOCH:
@@ -105,17 +107,25 @@ class SharePartition:
         else:
             self._later(lambda: self._ask(Action.OPEN))
 
-    def _begin(self, stored: StoredState) -> None:
+    def _choose_start(self, stored: StoredState) -> None:
         if self.ended:
             return
-        start = stored.start
-        if start == NO_START:
-            if not self.partition.is_watermark_current:  # rule 20
-                return self._later(lambda: self._begin(stored))
-            try:
-                start = self._first_start()
-            except KafkaError as error:
-                return self.end(error.code)
+        reset, partition = self.config.share_auto_offset_reset, self.partition
+        if stored.start != NO_START:
+            self._begin(stored, stored.start)
+        elif not partition.is_watermark_current:  # rule 20
+            self._later(lambda: self._choose_start(stored))
+        elif reset in ("earliest", "latest"):
+            self._begin(stored, partition.log.start if reset == "earliest" else partition.high_watermark)
+        else:
+            since_ms = max(0, self._context.clock.wall_ms() - duration_ms_of(reset))
+            self._context.searches.find(partition, since_ms, lambda start: self._begin(stored, start))
+
+    def _begin(self, stored: StoredState, start: int | KafkaError) -> None:
+        if self.ended:
+            return
+        if isinstance(start, KafkaError):
+            return self.end(start.code)
         config = self.config
         self._state_epoch = stored.state_epoch
         self._window = Window(
@@ -125,16 +135,6 @@ class SharePartition:
             locks_max=config.share_partition_max_record_locks,
         )
         self._request_write()  # a later leader must not choose a later start
-
-    def _first_start(self) -> int:
-        reset, partition = self.config.share_auto_offset_reset, self.partition
-        if reset == "earliest":
-            return partition.log.start
-        found = None
-        if reset != "latest":
-            since_ms = max(0, self._context.clock.wall_ms() - duration_ms_of(reset))
-            found = partition.log.find_time(since_ms, up_to=partition.high_watermark)
-        return partition.high_watermark if found is None else found[0]
 
     def _later(self, call: Callable[[], None], seconds: float = OPEN_PAUSE_SECONDS) -> None:
         clock = self._context.clock

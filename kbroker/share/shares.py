@@ -6,6 +6,7 @@ A broker without share groups imports little more than this module.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Protocol, cast
 
@@ -71,6 +72,7 @@ class Shares:
         self._alarms = Alarms(clock, _expire_locks)
         self._loaders = RoundRobin(clock, partial(logger.exception, "reading share states broke"))
         self._led: dict[str, dict[ShareKey, SharePartition]] = {}  # by group, none empty
+        self._changing: list[str] = []  # a group id for each admin request that changes start offsets
         self.shards: Shards[StateShard] = Shards(
             SHARE_STATE_TOPIC, self._new_shard, state=cluster, partitions=partitions, leased=leased
         )
@@ -146,9 +148,11 @@ class Shares:
     @cached_property
     def _context(self) -> PartitionContext:
         from kbroker.share.partition import PartitionContext
+        from kbroker.share.time_search import TimeSearches
 
+        searches = TimeSearches(self._clock, self._threads)
         return PartitionContext(
-            self._turn, self._clock, self._alarms, self.states, self._ask_assigned, self._forget
+            self._turn, self._clock, self._alarms, self.states, searches, self._ask_assigned, self._forget
         )
 
     def _all_led(self) -> list[SharePartition]:
@@ -167,6 +171,21 @@ class Shares:
         for shard in self.shards:
             if shard.state_log.state is LogState.SERVING:
                 yield from list(shard.states.items())
+
+    @contextmanager
+    def changing(self, group_id: str) -> Iterator[None]:
+        """Mark a group while an admin changes its states: no member joins it, and no leader creates a state for it."""
+        self._changing.append(group_id)
+        try:
+            yield
+        finally:
+            self._changing.remove(group_id)
+
+    def check_not_changing(self, group_id: str) -> None:
+        """Raise COORDINATOR_LOAD_IN_PROGRESS, after which clients ask again, while `changing` marks a group."""
+        if group_id in self._changing:
+            why = "An admin is changing the start offsets of the group: try again."
+            raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, why)
 
     def _new_shard(self, partition: Partition) -> StateShard:
         from kbroker.share.state_shard import ShardContext, StateShard
@@ -208,6 +227,7 @@ class Shares:
 
     def _tell_assigned(self, key: ShareKey, answer: Callable[[StateAnswer], None]) -> None:
         try:
+            self.check_not_changing(key.group_id)
             assigned = self._groups.was_assigned(*key)
         except KafkaError as error:
             return answer(StateAnswer(error.code))

@@ -988,9 +988,9 @@ class PartitionLog:
         except OSError as error:
             raise self.unreadable(error) from error
 
-    def find_time(self, timestamp_ms: int, *, up_to: int) -> tuple[int, int, int] | None:
-        """Find the first record at or after a time: (offset, timestamp, leader epoch)."""
-        return self._look(lookup.find_time, timestamp_ms, min(up_to, self.written), self.start)
+    def find_time(self, timestamp_ms: int, *, up_to: int, wait: bool = True) -> tuple[int, int, int] | None:
+        """Find the first record at or after a time: (offset, timestamp, leader epoch). `wait`: as for `read`."""
+        return self._look(lookup.find_time, timestamp_ms, min(up_to, self.written), self.start, wait)
 
     def max_timestamp(self, up_to: int) -> tuple[int, int, int] | None:
         """Find the first record with the largest timestamp: (offset, timestamp, leader epoch)."""

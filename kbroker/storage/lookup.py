@@ -16,7 +16,7 @@ OffsetAtTime = tuple[int, int, int]  # offset, timestamp, leader epoch
 
 
 def find_time(
-    segments: list[Segment], indexes: IndexCache, timestamp: int, up_to: int, start: int
+    segments: list[Segment], indexes: IndexCache, timestamp: int, up_to: int, start: int, wait: bool = True
 ) -> OffsetAtTime | None:
     """Find the first record from offset `start` to below `up_to` whose timestamp is at or after `timestamp`."""
     for segment in segments:
@@ -29,7 +29,7 @@ def find_time(
         assert segment.index is not None
         before = segment.times.floor(timestamp)
         at = segment.index.floor(before) if before >= 0 else 0
-        for batch in scan.walk(segment.file, at, segment.file.size):
+        for batch in scan.walk(segment.file, at, segment.file.size, wait=wait):
             if batch.base >= up_to:
                 return None
             if batch.max_timestamp >= timestamp and batch.last >= start:

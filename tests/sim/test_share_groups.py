@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from unittest.mock import patch
 
 import pytest
@@ -11,10 +12,20 @@ from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC
 from kbroker.errors import ErrorCode as E
 from kbroker.errors import KafkaError, StartError
 from kbroker.node.changes import Changes
+from kbroker.protocol.messages.groups import DeleteGroupsRequest
 from tests.sim.cluster import SimCluster
 from tests.sim.runs.sharers import GROUP, SimSharer
 from tests.sim.test_transactions import place
-from tests.support.raw_share import ACCEPT, RELEASE, configure_request
+from tests.support.memory_disk import MemoryFile
+from tests.support.raw import error_codes
+from tests.support.raw_share import (
+    ACCEPT,
+    RELEASE,
+    alter_offsets_request,
+    configure_request,
+    delete_offsets_request,
+    heartbeat_request,
+)
 
 OPTIONS = {"share.coordinator.state.topic.num.partitions": "1", "offsets.topic.num.partitions": "1"}
 TP = ("t", 0)
@@ -35,8 +46,8 @@ class Scene:
         place(sim, SHARE_STATE_TOPIC, share_coordinator)
         assert dict.fromkeys(range(5), 1) == self.take(self.anne)
 
-    def member(self, name):
-        member = SimSharer(self.sim.new_client(name), name)
+    def member(self, name, group=GROUP):
+        member = SimSharer(self.sim.new_client(name), name, group)
         while not self.sim.wait(member.client.retry(lambda: member.heartbeat("t"))):
             self.sim.run(0.5)
         return member
@@ -126,6 +137,53 @@ def test_an_old_leader_can_neither_acknowledge_nor_deliver(scene, does):
         assert E.NOT_LEADER_OR_FOLLOWER == scene.acknowledge(scene.anne, {1: ACCEPT}, at=sim[0])
     else:
         assert {} == sim.wait(scene.anne.fetch(TP, sim[0]))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        DeleteGroupsRequest(groups_names=[GROUP]),
+        delete_offsets_request(GROUP, "t"),
+        alter_offsets_request(GROUP, "t", 0),
+    ],
+    ids=lambda request: type(request).__name__,
+)
+def test_a_member_joins_only_after_an_admin_has_changed_the_start_offsets(scene, change):
+    sim, admin = scene.sim, scene.sim.new_client("admin")
+    assert E.NONE == scene.acknowledge(scene.anne, {0: ACCEPT})
+    coordinator = sim.wait(sim.client.coordinator(GROUP))
+    sim.wait(sim.client.ask(coordinator, heartbeat_request(GROUP, "anne", -1)))
+
+    with patch.object(sim[1].node.services.shares.shards, "at", side_effect=KafkaError(E.NOT_COORDINATOR)):
+        changing = sim.spawn(admin.ask(coordinator, change))
+        sim.run(0.5)
+        early = sim.wait(sim.client.ask(coordinator, heartbeat_request(GROUP, "bob", 0, ["t"])))
+
+    assert {E.NONE} == set(error_codes(sim.wait(changing)))
+    assert E.COORDINATOR_LOAD_IN_PROGRESS == early.error_code
+    sim.wait(
+        sim.client.call(configure_request(GROUP, auto_offset_reset="earliest"), lambda a: a.responses[0])
+    )
+    assert 0 in scene.take(scene.member("bob"))
+
+
+def test_a_thread_reads_the_cold_headers_of_a_search_for_the_first_start_offset(scene):
+    sim, read_into, waited = scene.sim, MemoryFile.read_into, []
+    request = configure_request("late", auto_offset_reset="by_duration:PT1H")
+    sim.wait(sim.client.call(request, lambda answer: answer.responses[0]))
+    member = scene.member("bob", "late")
+
+    def read_cold(file, view, at, *, wait=True):
+        if "/t-0/" in file.path and not waited:
+            if not wait:
+                raise BlockingIOError
+            waited.append(sys._getframe(1).f_code.co_qualname)
+        return read_into(file, view, at)
+
+    with patch.object(MemoryFile, "read_into", read_cold):
+        assert dict.fromkeys(range(5), 1) == scene.take(member)
+
+    assert ["NotCached.load"] == waited
 
 
 def test_no_record_of_a_share_group_is_written_while_an_older_broker_is_registered(sim):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import ExitStack
 
 from kbroker.cooperative import Pace, Work, is_large, slices
 from kbroker.errors import ErrorCode, KafkaError
@@ -180,18 +181,25 @@ def _delete(services: Services, call: Call, names: list[str]) -> Work[DeleteGrou
     for some in slices(names):
         errors = dict.fromkeys(some, ErrorCode.GROUP_AUTHORIZATION_FAILED)
         allowed = [name for name in some if call.allows(Resource.GROUP, name)]
-        for name in [name for name in allowed if _is_share_group(services, name)]:
-            from kbroker.server.handlers.share_offsets import delete_all_states
-
-            if error := (yield from delete_all_states(services, call, name)):
-                errors[name] = error
-                allowed.remove(name)
-        if allowed:
-            ended = Awaited[dict[str, ErrorCode]]()
-            services.groups.delete(allowed, ended)
-            yield ended
-            errors |= ended.value
-        else:
-            yield None
+        errors |= yield from _delete_some(services, call, allowed)
         results += _deleted(errors, 0).results
     return DeleteGroupsResponse(results=results)
+
+
+def _delete_some(services: Services, call: Call, names: list[str]) -> Work[dict[str, ErrorCode]]:
+    """Delete groups. A share group takes no member from the deletion of its states until its own."""
+    errors: dict[str, ErrorCode] = {}
+    with ExitStack() as changing:
+        for name in [name for name in names if _is_share_group(services, name)]:
+            from kbroker.server.handlers.share_offsets import delete_all_states
+
+            changing.enter_context(services.shares.changing(name))
+            if error := (yield from delete_all_states(services, call, name)):
+                errors[name] = error
+        if len(errors) == len(names):
+            yield None
+            return errors
+        ended = Awaited[dict[str, ErrorCode]]()
+        services.groups.delete([name for name in names if name not in errors], ended)
+        yield ended
+    return errors | ended.value

@@ -94,6 +94,7 @@ def _first_heartbeat(
     """Handle a heartbeat that may create a group. Log the reason of a refusal: librdkafka does not show it."""
     try:
         yield from begin_use(services, call)
+        services.shares.check_not_changing(group_id)
     except KafkaError as error:
         result = ShareHeartbeatResult(error.code, error.message)
     else:

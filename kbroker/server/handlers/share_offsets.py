@@ -1,7 +1,7 @@
 """DescribeShareGroupOffsets, AlterShareGroupOffsets, DeleteShareGroupOffsets: the start offsets of share groups.
 
 The group's coordinator serves them. It lists a partition in the group before a state is stored for it, and until that
-is deleted.
+is deleted. Members that want to join wait while states are changed (`Shares.changing`).
 """
 
 from __future__ import annotations
@@ -163,10 +163,11 @@ def _alter(
             yield None
     add = {topic_id: frozenset(some) for topic_id, some in added.items()}
     try:
-        yield from _change(services, call, request.group_id, ChangePartitions(None, add, creates=True))
+        with services.shares.changing(request.group_id):
+            yield from _change(services, call, request.group_id, ChangePartitions(None, add, creates=True))
+            outcomes = yield from _ask_all(services, list(resets.values()))
     except KafkaError as error:
         return m.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=shortened(error.message))
-    outcomes = yield from _ask_all(services, list(resets.values()))
     for key, answer in answers:
         answer.error_code = outcomes[key].error
     return response
@@ -198,9 +199,10 @@ def _delete(
             yield None
     wanted = [answer for answer in response.responses if not answer.error_code]
     try:
-        errors = yield from _delete_states(
-            services, call, request.group_id, [each.topic_id for each in wanted]
-        )
+        with services.shares.changing(request.group_id):
+            errors = yield from _delete_states(
+                services, call, request.group_id, [each.topic_id for each in wanted]
+            )
     except KafkaError as error:
         return m.DeleteShareGroupOffsetsResponse(
             error_code=error.code, error_message=shortened(error.message)
