@@ -39,6 +39,7 @@ class ReadStep:
     __slots__ = (
         "_loading",
         "_loads",
+        "_over_at",
         "_reader",
         "_services",
         "_settle_requested",
@@ -52,6 +53,7 @@ class ReadStep:
         self._reader: Reader | None = reader
         self._wait_ms = min(wait_ms, WAIT_MS_MAX)
         self._timer: Timer | None = None
+        self._over_at = 0.0  # the timer's time
         self._settle_requested = False
         self._loading = False
         self._loads = 0
@@ -78,7 +80,17 @@ class ReadStep:
         self.read_whole()
         if self._timer is None:
             clock = self._services.clock
-            self._timer = clock.call_at(clock.monotonic() + self._wait_ms * 0.001, self.time_over)
+            self._over_at = clock.monotonic() + self._wait_ms * 0.001
+            self._timer = clock.call_at(self._over_at, self.time_over)
+
+    def wait_at_most(self, wait_ms: int) -> None:
+        """Note that a whole read has found too little, and let the time be over after `wait_ms` at the latest."""
+        clock = self._services.clock
+        self.wait_for_records()
+        when = clock.monotonic() + wait_ms * 0.001
+        if self._timer is not None and when < self._over_at:
+            self._timer.cancel()
+            self._over_at, self._timer = when, clock.call_at(when, self.time_over)
 
     def ready(self) -> None:
         """Look once all partitions have settled in this turn: one has moved."""

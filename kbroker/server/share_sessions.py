@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 PARTITIONS_MAX = 10_000
 # Partitions of all sessions: some 250 MB. A session that grows beyond it ends with SHARE_SESSION_LIMIT_REACHED.
 ALL_PARTITIONS_MAX = 1_000_000
+# The longest wait of a fetch whose member owes acknowledgements. A slow member costs one request in this time.
+OWING_WAIT_MS_MAX = 1000
 
 
 class Member(NamedTuple):
@@ -85,7 +87,7 @@ class FollowedPartition:
 class ShareSession:
     """The partitions that one member fetches."""
 
-    __slots__ = ("connection", "entries", "epoch", "member", "on_ready", "ready")
+    __slots__ = ("connection", "entries", "epoch", "member", "on_ready", "owing_wait_ms", "ready")
 
     def __init__(self, member: Member) -> None:
         self.member = member
@@ -94,6 +96,7 @@ class ShareSession:
         self.entries: dict[ShareKey, FollowedPartition] = {}
         self.ready: dict[FollowedPartition, None] = {}  # in the order in which they are read
         self.on_ready: WaitingRequest | None = None
+        self.owing_wait_ms = 0  # for records, while they wait for this member's acknowledgements
 
     def follow(self, key: ShareKey) -> None:
         """Add a partition, unless the session has it. KafkaError beyond PARTITIONS_MAX."""
@@ -113,6 +116,10 @@ class ShareSession:
     def set_waiting(self, waiting: WaitingRequest | None) -> None:
         """Set the request to wake when a partition becomes ready; None: none waits."""
         self.on_ready = waiting
+
+    def read_ended(self, *, owes: bool) -> None:
+        """Double `owing_wait_ms` after a read that found a full window waiting for the member; else begin again at 0."""
+        self.owing_wait_ms = min(2 * self.owing_wait_ms + 1, OWING_WAIT_MS_MAX) if owes else 0
 
     def end_wait(self) -> None:
         """Have the request that waits for records answered without them."""

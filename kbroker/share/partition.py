@@ -246,6 +246,11 @@ class SharePartition:
             return None
         return Delivery(batches.region, acquired)
 
+    def waits_for(self, holder: Hashable) -> bool:
+        """Tell whether new records wait for acknowledgements, of which a member owes some."""
+        window = self._window
+        return window is not None and window.waits_for(holder) and window.end < self.partition.high_watermark
+
     @property
     def _reads_committed(self) -> bool:
         return bool(self.config.share_isolation_level == "read_committed")

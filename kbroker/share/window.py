@@ -128,6 +128,14 @@ class Window:
             last = self.end + min(left, room) - 1
         return Offer(first, last, self.end + room + OVERSHOOT_RECORDS_MAX - 1)
 
+    def waits_for(self, holder: Hashable) -> bool:
+        """Tell whether the window is full, and a member holds some of its records."""
+        if self.end - self.start >= self.locks_max:
+            for run in self._runs:
+                if run.state == ACQUIRED and run.holder == holder:
+                    return True
+        return False
+
     @property
     def _suspect_deliveries(self) -> int:
         """The number of failed deliveries from which on a record may be the one that crashes its consumers."""

@@ -167,6 +167,17 @@ def test_a_fetch_waits_for_its_min_bytes(serve):
     assert [(0, 100, 1)] == anne.fetched()
 
 
+def test_a_fetch_does_not_wait_while_a_full_window_waits_for_its_members_acknowledgements(serve):
+    _, queue = serve(partition_max_record_locks=100)
+    queue.produce(100, 10)
+    anne = queue.worker()
+    anne.take()
+    anne.client.sock.settimeout(30)
+
+    assert [[]] * 4 == [anne.fetch(max_wait_ms=60_000) for _ in range(4)]
+    assert [(100, 109, 1)] == anne.fetch((0, 99, ACCEPT))
+
+
 def test_new_partitions_are_assigned_and_a_deleted_topic_takes_its_offsets_along(serve):
     _, queue = serve()
     anne = queue.worker()

@@ -186,6 +186,23 @@ def test_a_thread_reads_the_cold_headers_of_a_search_for_the_first_start_offset(
     assert ["NotCached.load"] == waited
 
 
+def test_a_member_that_keeps_a_window_full_is_answered_after_ever_longer_waits(scene):
+    sim = scene.sim
+    request = configure_request(GROUP, partition_max_record_locks=100)
+    sim.wait(sim.client.call(request, lambda answer: answer.responses[0]))
+    sim.wait(sim.client.produce(*TP, *[b"job"] * 95))
+    sim.wait(sim.client.produce(*TP, b"waits"))
+    assert 95 == len(scene.take(scene.anne))
+    waits = []
+
+    for _ in range(11):
+        began = sim.now
+        assert {} == sim.wait(scene.anne.fetch(TP, sim[0]))
+        waits.append(round(sim.now - began, 1))
+
+    assert [0.0] * 6 + [0.1, 0.1, 0.3, 0.3, 0.3] == waits
+
+
 def test_no_record_of_a_share_group_is_written_while_an_older_broker_is_registered(sim):
     sim.stop(sim[2])
     with patch.object(features, "LEVEL", features.SHARE_GROUPS - 1):

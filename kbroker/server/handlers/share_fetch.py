@@ -185,13 +185,34 @@ class _ShareFetch:
         not_cached: list[NotCached] = []
         if step.is_over or self._min_bytes <= 1 or has_more or self._has_min_bytes(entries, not_cached):
             self._acquire(entries, not_cached)
-        if self._deliveries or self._failed or (step.is_over and not not_cached):
+        if self._deliveries or self._failed:
+            session.read_ended(owes=False)
             return self._end_read()
         if not_cached:
             return step.load(not_cached)
-        step.wait_for_records()
+        owes = self._owes_acknowledgements(entries)
+        if step.is_over or (owes and not session.owing_wait_ms):
+            session.read_ended(owes=owes)
+            return self._end_read()
+        if owes:
+            step.wait_at_most(session.owing_wait_ms)
+        else:
+            step.wait_for_records()
         if has_more:
             self._services.clock.call_at(self._services.clock.monotonic(), step.ready)
+
+    def _owes_acknowledgements(self, entries: list[FollowedPartition]) -> bool:
+        """Tell whether a full window waits for this member. Its partition stays ready, so that the next look tells too.
+
+        franz-go sends the next fetch before its records are processed, and acknowledges them only after the response.
+        Such a fetch is answered at once, and each further one after twice the time.
+        """
+        session = self._session
+        for entry in entries:
+            if entry.share is not None and entry.share.waits_for(session.member):
+                session.ready[entry] = None
+                return True
+        return False
 
     def _has_min_bytes(self, entries: list[FollowedPartition], not_cached: list[NotCached]) -> bool:
         size = 0
