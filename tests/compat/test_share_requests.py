@@ -1,5 +1,7 @@
 """Share groups by raw requests: locks, acknowledgements, sessions, members and offsets, with Kafka's errors."""
 
+import time
+
 import pytest
 
 from kbroker.errors import ErrorCode as E
@@ -323,6 +325,18 @@ def test_accepted_records_come_again_after_an_admin_has_changed_the_offsets(queu
 
     assert (again or -1) == queue.progress()[0]
     assert [(again, 4, 1)] == queue.worker().take()
+
+
+@pytest.mark.parametrize(("offset", "first"), [(-1, 3), (-2, 0)])
+def test_a_start_offset_of_minus_one_is_none_and_a_lower_one_is_the_logs_start(new_queue, offset, first):
+    queue = new_queue(auto_offset_reset="by_duration:PT1H")
+    queue.produce(3, timestamp_ms=int(time.time() - 7200) * 1000)
+    queue.produce(2)
+    until(lambda: queue.alter(4), E.NONE.__eq__)
+
+    assert E.NONE == queue.alter(offset)
+
+    assert [(first, 4, 1)] == queue.worker().take()
 
 
 def test_start_offsets_create_their_group_and_name_what_does_not_exist(queue):

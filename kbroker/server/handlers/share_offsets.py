@@ -123,7 +123,8 @@ def handle_alter_share_group_offsets(
     """AlterShareGroupOffsets: v0.
 
     Only for a group without members; one that does not exist is created. The records from the new start offset on are
-    delivered as if for the first time.
+    delivered as if for the first time. As in Kafka, -1 leaves the choice to `share.auto.offset.reset`, and a lower offset
+    means the log's start.
     """
     return in_slices(call, _alter(services, call, request))
 
@@ -146,15 +147,11 @@ def _alter(
                 answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             elif shape is None or not 0 <= each.partition_index < shape.partitions:
                 answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            elif each.start_offset < NO_START:
-                answer.error_code, answer.error_message = (
-                    ErrorCode.INVALID_REQUEST,
-                    "An offset is not negative.",
-                )
             else:
                 topic.topic_id = shape.id
                 key = ShareKey(request.group_id, shape.id, each.partition_index)
-                resets[key] = StateRequest(Action.RESET, key, start=each.start_offset)
+                start = 0 if each.start_offset < NO_START else each.start_offset
+                resets[key] = StateRequest(Action.RESET, key, start=start)
                 answers.append((key, answer))
                 added.setdefault(shape.id, set()).add(key.partition)
             if pace.over():
