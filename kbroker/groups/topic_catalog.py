@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 from uuid import UUID
+from weakref import WeakValueDictionary
 
 from kbroker.cluster.state import Change, ClusterState
 
@@ -25,6 +26,7 @@ class TopicCatalog:
         self.names_version = 0  # rises when topics come or go
         self._state = state
         self._shapes: dict[str, TopicShape] = {}
+        self._subscriptions: WeakValueDictionary[int, frozenset[str]] = WeakValueDictionary()  # by hash
 
     def apply(self, change: Change) -> None:
         """Follow a change of the cluster state."""
@@ -55,6 +57,11 @@ class TopicCatalog:
     def names(self) -> list[str]:
         """Return the names of all topics."""
         return list(self._state.topics)
+
+    def shared(self, names: frozenset[str]) -> frozenset[str]:
+        """Return one object for equal subscriptions. A full garbage collection visits each name of each copy."""
+        known = self._subscriptions.setdefault(hash(names), names)
+        return known if known == names else names
 
     def hash_of(self, names: Iterable[str]) -> int:
         """Return an int64 that changes when one of these topics is created, deleted or grown; 0 if none exists.

@@ -360,6 +360,16 @@ def test_a_failed_write_is_repeated_before_any_member_hears_of_its_change(house)
     assert house.groups.group("g").description() == house.again().groups.group("g").description()
 
 
+def test_members_that_subscribe_alike_share_one_set_of_names_also_after_a_restart(house):
+    for name in "ab":
+        Consumer(house, name).join()
+
+    def sets_of(house):
+        return {id(member.profile.topics) for member, _ in house.groups.group("g").description().members}
+
+    assert (1, 1) == (len(sets_of(house)), len(sets_of(house.again())))
+
+
 def test_ten_thousand_partitions_are_assigned_in_slices_while_members_come_and_go():
     house = consumer_house(10_000, fsync=False)
     a, b, c = (

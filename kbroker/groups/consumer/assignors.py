@@ -185,8 +185,12 @@ def _loads(drafts: list[_Draft], pace: Pace) -> Work[list[int]]:
 
 def _finished(members: Sequence[Subscriber], drafts: list[_Draft], pace: Pace) -> Work[dict[str, Assignment]]:
     assignments: dict[str, Assignment] = {}
+    shared: dict[
+        frozenset[int], frozenset[int]
+    ] = {}  # equal sets as one object: garbage collections stay short
     for member, draft in zip(members, drafts, strict=True):
-        assignments[member.member_id] = {topic_id: frozenset(some) for topic_id, some in draft.items()}
+        sets = [shared.setdefault(some, some) for some in map(frozenset, draft.values())]
+        assignments[member.member_id] = dict(zip(draft, sets, strict=True))
         if pace.over(1 + len(draft)):
             yield
     return assignments

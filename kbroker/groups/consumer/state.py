@@ -92,6 +92,7 @@ class GroupState:
 
     def restore(self, member: Member, now: Now) -> None:
         """Add a member that the log has. Its timers begin again."""
+        member = member._replace(profile=self._with_shared_topics(member.profile))
         self._subscriptions.change(_NO_PROFILE, member.profile)
         self.roster.put(member)
         self.renew_session(member, now)
@@ -121,6 +122,7 @@ class GroupState:
         before = self.roster.members.get(member_id)
         if before is not None and before.profile == profile:
             return before
+        profile = self._with_shared_topics(profile)
         old, assignor = _NO_PROFILE if before is None else before.profile, self.assignor
         member = Member(member_id, profile, Current() if before is None else before.current)
         self.roster.put(member)
@@ -183,6 +185,9 @@ class GroupState:
         """Have every member give up all of its partitions once."""
         self._recalled = set(self.roster.members)
         self._new_cause = "all partitions are recalled"
+
+    def _with_shared_topics(self, profile: Profile) -> Profile:
+        return profile._replace(topics=self.env.topics.shared(profile.topics))
 
     def _drop(self, member: Member) -> None:
         self.roster.remove(member)
