@@ -36,8 +36,8 @@ def shares(bench: Bench, name: str) -> None:
             topic(peer, "jobs", 1) as jobs,
         ):
             records = _fill(bench, peer, jobs)
-            for _ in range(8 if name == "kafka" else 1):
-                _run(peer, jobs, consumers=max(CONSUMERS), records=records, seconds=bench.seconds)
+            for consumers in CONSUMERS * (4 if name == "kafka" else 1):
+                _run(peer, jobs, consumers=consumers, records=records, seconds=bench.seconds)
             for _, consumers in itertools.product(range(bench.rounds), CONSUMERS):
                 key, meter = f"{'fsync_' * fsync}share{consumers}", Meter(peer)
                 result = _run(peer, jobs, consumers=consumers, records=records, seconds=bench.seconds)
