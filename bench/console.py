@@ -69,7 +69,7 @@ def add_topics(broker: Broker) -> None:
 def main() -> None:
     with Broker({"message.max.bytes": 11_000_000}) as broker:
         began = time.monotonic()
-        with console(broker.bootstrap_servers, patient=False) as running:
+        with console(broker.bootstrap_servers, limits={}) as running:
             visitor = Visitor.with_link(running.link)
             visitor.get("/")
             print(f"start to the first page: {time.monotonic() - began:.2f} s; {memory(running)}")
@@ -79,6 +79,13 @@ def main() -> None:
             time_page(visitor, "newest records of 500 partitions", "/topics/wide")
             time_page(visitor, "a group", "/groups/group-1")
             time_page(visitor, f"{GROUPS} groups", "/groups")
+            time_page(visitor, "500 partitions", "/topics/wide/partitions")
+            time_page(visitor, "a topic's configs", "/topics/large/configs")
+            time_page(visitor, "one record", "/topics/large/records/0/0")
+            time_page(visitor, "the preview of a reset", "/groups/group-1/reset?to=end")
+            time_page(visitor, "users", "/users")
+            time_page(visitor, "ACLs", "/acls")
+            print(f"before the searches: {memory(running)}")
             time_search(visitor, running, "text", '"n": 7,')
             time_search(visitor, running, "jmespath", "value.n == `7`")
             time_page(visitor, "records of 10 MB", "/topics/huge")

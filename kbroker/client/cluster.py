@@ -12,7 +12,15 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from kbroker.client.connection import CLIENT_ID, Address, Connection, connect
-from kbroker.client.errors import ClientError, Disconnected, TopicError, Unreachable, error_of, raise_error
+from kbroker.client.errors import (
+    ClientError,
+    Disconnected,
+    GivenUp,
+    TopicError,
+    Unreachable,
+    error_of,
+    raise_error,
+)
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.metadata import (
@@ -51,7 +59,10 @@ _WITHOUT = {
 
 
 class Cluster:
-    """A cluster found through its bootstrap servers. `async with Cluster(servers, tls) as cluster`."""
+    """A cluster found through its bootstrap servers. `async with Cluster(servers, tls) as cluster`.
+
+    An `impatient` one gives a broker only the short wait for a connection, even where no answer is possible without it.
+    """
 
     def __init__(
         self,
@@ -61,6 +72,7 @@ class Cluster:
         sasl: Credentials | None = None,
         client_id: str = CLIENT_ID,
         retry_seconds: float = RETRY_SECONDS_MAX,
+        impatient: bool = False,
     ) -> None:
         self.bootstrap = list(bootstrap)
         self.tls = tls
@@ -69,14 +81,15 @@ class Cluster:
         self.controller_id = -1
         self.cluster_id: str | None = None
         self.short_wait_seconds = SHORT_WAIT_SECONDS
-        self.silent: dict[int, ClientError] = {}  # brokers that `ask_each` has given up, and why
+        self.silent: dict[int, ClientError] = {}  # brokers that were given up, and why
         self._client_id = client_id
         self._retry_seconds = retry_seconds
+        self._impatient = impatient
         self._connections: dict[tuple[Address, bool], Connection] = {}
         self._opening: dict[tuple[Address, bool], asyncio.Lock] = {}
         self._leaders: dict[tuple[str, int], int] = {}
         self._partitions: dict[str, int] = {}
-        self._coordinators: dict[str, Address] = {}
+        self._coordinators: dict[str, tuple[int, Address]] = {}
 
     async def __aenter__(self) -> Cluster:
         await self.any()
@@ -154,9 +167,9 @@ class Cluster:
                     await self.broker(node)
                 answers[node] = await ask(node)
             except TimeoutError:
-                self.silent[node] = Unreachable(f"no answer within {self.short_wait_seconds:g} s")
+                self._give_up(node)
             except (Unreachable, Disconnected) as error:
-                self.silent[node] = error
+                self.silent.setdefault(node, error)
 
         await asyncio.gather(*(ask_one(node) for node in nodes if node not in self.silent))
         return dict(sorted(answers.items()))
@@ -171,7 +184,24 @@ class Cluster:
             raise ClientError(
                 f"there is no broker {node_id}: choose among {', '.join(map(str, sorted(self.brokers)))}"
             )
-        return await self.at(address, patient=patient)
+        return await self._reach(node_id, address, patient=patient)
+
+    async def _reach(self, node: int, address: Address, *, patient: bool) -> Connection:
+        if not self._impatient:
+            return await self.at(address, patient=patient)
+        if not isinstance(self.silent.get(node), GivenUp):
+            try:
+                async with asyncio.timeout(self.short_wait_seconds):
+                    return await self.at(address, patient=patient)
+            except TimeoutError:
+                self._give_up(node)
+        raise GivenUp(
+            f"broker {node} at {address} did not answer within {self.short_wait_seconds:g} s; is it hung, or behind a "
+            "firewall?"
+        )
+
+    def _give_up(self, node: int) -> None:
+        self.silent[node] = GivenUp(f"no answer within {self.short_wait_seconds:g} s")
 
     async def controller(self) -> Connection:
         """The connection for changes: the controller, else any broker."""
@@ -182,13 +212,13 @@ class Cluster:
 
     async def coordinator(self, group: str, *, patient: bool = False) -> Connection:
         """The connection to the broker that coordinates a group."""
-        address = self._coordinators.get(group)
-        if address is None:
+        known = self._coordinators.get(group)
+        if known is None:
             request = FindCoordinatorRequest(key=group, key_type=GROUP)
             answer = await (await self.any()).ask(request, oldest=1, newest=3)
             raise_error(answer)
-            address = self._coordinators[group] = Address(answer.host, answer.port)
-        return await self.at(address, patient=patient)
+            known = self._coordinators[group] = answer.node_id, Address(answer.host, answer.port)
+        return await self._reach(*known, patient=patient)
 
     async def transaction_coordinator_id(self, transactional_id: str) -> int:
         """Return the id of the broker that coordinates a transactional id."""
@@ -217,6 +247,11 @@ class Cluster:
                 ErrorCode.LEADER_NOT_AVAILABLE, f"partition {partition} of {topic} has no leader now"
             )
         return node
+
+    def known_leader(self, place: tuple[str, int]) -> int | None:
+        """Return the broker that Metadata last named as a partition's leader, without asking."""
+        node = self._leaders.get(place)
+        return node if node in self.brokers and place[1] < self._partitions[place[0]] else None
 
     def forget(self) -> None:
         """Leaders and coordinators are asked for anew: what we knew did not hold."""
@@ -268,6 +303,8 @@ class Cluster:
             except Disconnected:
                 if time.monotonic() + pause > deadline:
                     raise
+            except GivenUp:
+                raise
             except Unreachable:
                 # the first contact must not take half a minute to fail; later a broker may be restarting
                 if not self.brokers or time.monotonic() + pause > deadline:

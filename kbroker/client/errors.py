@@ -53,6 +53,10 @@ class TlsRefused(Unreachable):
     """One side refused the TLS handshake. Another attempt ends the same way."""
 
 
+class GivenUp(Unreachable):
+    """A broker opened no connection within the short wait. It is not tried again."""
+
+
 class LoginRefused(ClientError):
     """The SASL login failed, or the listener wants one. Another attempt ends the same way."""
 

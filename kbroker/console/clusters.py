@@ -79,7 +79,9 @@ class Clusters:
 
     def _new(self, sasl: Credentials | None) -> Cluster:
         addresses = list(dict.fromkeys([*self.settings.bootstrap, *self._seen]))
-        cluster = Cluster(addresses, self._tls, sasl=sasl, client_id=CLIENT_ID, retry_seconds=RETRY_SECONDS)
+        cluster = Cluster(
+            addresses, self._tls, sasl=sasl, client_id=CLIENT_ID, retry_seconds=RETRY_SECONDS, impatient=True
+        )
         cluster.short_wait_seconds = SHORT_WAIT_SECONDS
         return cluster
 

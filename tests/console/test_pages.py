@@ -286,7 +286,7 @@ def test_pages_say_that_the_broker_is_dead_and_work_again_when_it_is_back():
 def test_a_page_says_that_the_broker_hangs():
     with (
         socket.create_server(("127.0.0.1", 0)) as mute,
-        console(f"127.0.0.1:{mute.getsockname()[1]}", patient=False) as running,
+        console(f"127.0.0.1:{mute.getsockname()[1]}", limits={}) as running,
     ):
         page = Visitor.with_link(running.link).get("/topics")
 

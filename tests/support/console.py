@@ -8,9 +8,10 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from http.cookies import SimpleCookie
+from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlencode, urlsplit
 
@@ -21,19 +22,34 @@ from tests.support.peers import line_within
 LIMIT_S = 60
 KBROKER = [sys.executable, "-P", "-m", "kbroker"]
 # After these times a page goes without a part, or fails. A loaded machine must not decide what a test sees.
-_PATIENT = """
+PATIENT = {
+    "console.app:PAGE_SECONDS_MAX": 40,
+    "console.clusters:CONNECT_SECONDS": 15,
+    "console.clusters:SHORT_WAIT_SECONDS": 9,
+    "console.pages.groups:LAGS_SECONDS": 30,
+    "console.pages.groups:RECORDS_SECONDS": 15,
+    "console.pages.groups:HOLDS_SECONDS": 20,
+}
+_WITH_LIMITS = """
+from importlib import import_module
 from kbroker.__main__ import main
-from kbroker.console import app, clusters
-from kbroker.console.pages import groups
 
-for module, names, factor in [
-    (app, "PAGE_SECONDS_MAX", 4),
-    (clusters, "CONNECT_SECONDS SHORT_WAIT_SECONDS", 6),
-    (groups, "LAGS_SECONDS RECORDS_SECONDS HOLDS_SECONDS", 10),
-]:
-    for name in names.split():
-        setattr(module, name, factor * getattr(module, name))
+for place, seconds in {limits!r}.items():
+    module, name = place.split(":")
+    assert hasattr(import_module("kbroker." + module), name), place
+    setattr(import_module("kbroker." + module), name, seconds)
 main()
+"""
+
+_VISIT = """
+import sys
+from tests.support.console import Visitor
+
+link, path, *login = sys.argv[1:]
+visitor = Visitor.with_link(link)
+if login:
+    visitor.follow(visitor.post("/login", user=login[0], password=login[1]))
+print(visitor.get(path).text)
 """
 
 
@@ -47,10 +63,12 @@ class Running(NamedTuple):
 
 
 @contextmanager
-def console(servers: str, *options: str, patient: bool = True, **variables: str) -> Iterator[Running]:
-    """Run a console. It must end well at SIGTERM, and must not have logged a traceback."""
+def console(
+    servers: str, *options: str, limits: Mapping[str, float] = PATIENT, **variables: str
+) -> Iterator[Running]:
+    """Run a console with `limits` in place of its own. It must end well at SIGTERM, and must not have logged a traceback."""
     port = () if "--port" in options else ("--port", "0")
-    program = [sys.executable, "-P", "-c", _PATIENT] if patient else KBROKER
+    program = [sys.executable, "-P", "-c", _WITH_LIMITS.format(limits=limits)] if limits else KBROKER
     command = [*program, "console", "-b", servers, *port, *options]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=os.environ | variables
@@ -78,6 +96,12 @@ def commit(servers: str, group: str, topic: str, offset: int) -> None:
         consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
     finally:
         consumer.close()
+
+
+def visit_command(link: str, path: str, *login: str) -> list[str]:
+    """Return a command that opens a link or logs in, and prints a page's words: for a console in another network."""
+    root = Path(__file__).parents[2]
+    return ["env", f"PYTHONPATH={root}", sys.executable, "-c", _VISIT, link, path, *login]
 
 
 def run_command_of(page: Answer) -> bytes:
