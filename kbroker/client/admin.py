@@ -179,9 +179,13 @@ async def known_offsets(
     cluster: Cluster, places: Iterable[Place], when: int, *, isolation: int = READ_UNCOMMITTED
 ) -> dict[Place, int]:
     """Return offsets as `offsets_at` does, without the partitions that do not tell theirs within a short wait."""
-    found: dict[Place, int] = {}
-    missing, deadline = set(places), time.monotonic() + cluster.short_wait_seconds
+    wanted = list(places)
+    # The leaders that are known mostly still lead, and Metadata for thousands of topics costs more than their offsets.
+    answers = await _ask_leaders(cluster, wanted, when, isolation)
+    found = {place: part.offset for place, part in answers.items() if not part.error_code}
+    missing, deadline = set(wanted) - found.keys(), time.monotonic() + cluster.short_wait_seconds
     while missing:
+        await cluster.metadata(sorted({topic for topic, _ in missing}))
         answers = await _ask_leaders(cluster, missing, when, isolation)
         missing = {place for place, part in answers.items() if code_of(part.error_code).retriable}
         found |= {
@@ -194,15 +198,13 @@ async def known_offsets(
 
 
 async def _ask_leaders(
-    cluster: Cluster, places: set[Place], when: int, isolation: int
+    cluster: Cluster, places: Iterable[Place], when: int, isolation: int
 ) -> dict[Place, ListOffsetsPartitionResponse]:
-    """Return the answers about those partitions that exist and have a leader that answers."""
+    """Return the answers about those partitions whose leader is known and answers."""
     by_leader: dict[int, dict[Place, int]] = defaultdict(dict)
-    for topic in (await cluster.metadata(sorted({topic for topic, _ in places}))).topics:
-        for part in topic.partitions:
-            place = (topic.name or "", part.partition_index)
-            if place in places and part.leader_id in cluster.brokers:
-                by_leader[part.leader_id][place] = when
+    for place in places:
+        if (node := cluster.known_leader(place)) is not None:
+            by_leader[node][place] = when
     answers = await cluster.ask_each(
         by_leader, lambda node: _offsets_of(cluster, node, by_leader[node], isolation)
     )

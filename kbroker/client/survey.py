@@ -96,7 +96,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         topics=sorted(answer.topics, key=lambda topic: topic.name or ""),
         quorum=quorum,
         silent=frozenset(cluster.silent.keys() & members),
-        min_in_sync=await _min_in_sync(cluster, [topic.name or "" for topic in answer.topics]),
+        min_in_sync=await _min_in_sync(cluster, answer.topics),
         refusals={(each.topic, each.partition): each for some in refusals.values() for each in some},
         disks=disks,
         moves=moves or {},
@@ -140,14 +140,18 @@ async def _refusals(cluster: Cluster, node: int) -> list[Refusal]:
     return list((await connection.ask(DescribeRefusalsRequest())).refusals)
 
 
-async def _min_in_sync(cluster: Cluster, topics: list[str]) -> dict[str, MinInSync]:
-    if not topics:
+async def _min_in_sync(cluster: Cluster, topics: Sequence[MetadataResponseTopic]) -> dict[str, MinInSync]:
+    """Ask about the replicated topics. A single replica is the minimum whatever is configured."""
+    names = [
+        topic.name or "" for topic in topics if any(len(part.replica_nodes) > 1 for part in topic.partitions)
+    ]
+    if not names:
         return {}
     resources = [
         DescribeConfigsResource(
             resource_type=TOPIC, resource_name=name, configuration_keys=["min.insync.replicas"]
         )
-        for name in topics
+        for name in names
     ]
     answer = await (await cluster.any()).ask(DescribeConfigsRequest(resources=resources), oldest=1)
     return {

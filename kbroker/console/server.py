@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import signal
 import socket
 from collections.abc import Callable, Iterator
@@ -24,6 +25,9 @@ CONNECTIONS_MAX = 500
 HEAD_BYTES_MAX = 256 << 10
 STOP_SECONDS = 2
 TIDY_SECONDS = 5.0
+# New objects between two collections of cycles. With Python's 700, collections take a quarter of the overview of 5,000
+# topics. With ten times this number, the cycles that a JMESPath search leaves take 16 MB.
+OBJECTS_PER_COLLECTION = 20_000
 
 
 class _Server(uvicorn.Server):
@@ -58,6 +62,8 @@ async def serve(
         )
     console = Console(site, Visitors(site.token), Clusters(settings), build_templates(), explain)
     server = _Server(_config(console), on_ready)
+    gc.freeze()  # the modules stay
+    gc.set_threshold(OBJECTS_PER_COLLECTION)
     tidying = asyncio.create_task(_tidy(console), name="closing idle connections")
     try:
         await server.serve([listener])

@@ -8,6 +8,7 @@ import pytest
 from kbroker.client import admin, connection
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
+from kbroker.client.errors import GivenUp
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
 from kbroker.testing import Broker
@@ -57,6 +58,31 @@ async def test_a_silent_broker_is_left_out_and_is_not_tried_again(address, hung)
 
     assert [7] == list(cluster.silent)
     assert_tried_once(hung)
+
+
+async def test_an_impatient_cluster_names_a_silent_broker_that_it_needs_and_tries_it_once(address, hung):
+    async with asyncio.timeout(LIMIT_S), Cluster([address], impatient=True) as cluster:
+        cluster.brokers[7], cluster.short_wait_seconds = Address(*hung.getsockname()), 0.3
+
+        for _ in range(2):
+            with pytest.raises(
+                GivenUp, match=f"broker 7 at {cluster.brokers[7]} did not answer within 0.3 s"
+            ):
+                await cluster.retry(lambda: cluster.broker(7))
+
+    assert_tried_once(hung)
+
+
+async def test_offsets_come_from_the_new_leader_when_the_known_one_is_silent(address, hung):
+    async with asyncio.timeout(LIMIT_S), Cluster([address]) as cluster:
+        await cluster.topic("t")
+        await cluster.broker(0)
+        cluster.brokers[7], cluster.short_wait_seconds = Address(*hung.getsockname()), 0.3
+        cluster._leaders["t", 0] = 7
+
+        assert {("t", 0): 0, ("t", 1): 0} == await admin.known_offsets(
+            cluster, [("t", 0), ("t", 1)], admin.LATEST
+        )
 
 
 async def test_a_partition_that_does_not_tell_its_end_is_left_out(address, monkeypatch):
