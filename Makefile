@@ -146,7 +146,7 @@ screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every 
 image: $(RUN_STAMP)  ## the container image, as kbroker:test (needs Docker; ARGS=--source: not compiled)
 	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(BIN)/python -m tools.image build $(ARGS)
 
-containers: $(DEV_STAMP)  ## what `make image` built, under docker run, compose and testcontainers (ports 9090 and 9092 must be free)
+containers: $(DEV_STAMP)  ## what `make image` built, under docker run, compose and testcontainers (ports 9088 to 9094 must be free)
 	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(PYTEST) tests/image -rfEs $(PYTEST_ARGS)
 
 kubernetes: $(DEV_STAMP)  ## the Helm chart on a real Kubernetes (tests/kubernetes/README.md)

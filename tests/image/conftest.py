@@ -1,4 +1,4 @@
-"""Tests of the image that `make image` built. They publish ports 9090 to 9094 on loopback, so they run one at a time."""
+"""Tests of the image that `make image` built. They publish ports 9088 to 9094 on loopback, so they run one at a time."""
 
 from contextlib import ExitStack
 

@@ -8,6 +8,7 @@ import pytest
 
 from tests.image.docker import eventually
 from tests.support.clients import require
+from tests.support.console import visit_command
 from tools.image import IMAGE, ROOT
 
 COMPOSE = ROOT / "docker" / "compose.yaml"
@@ -19,6 +20,22 @@ def test_every_mounted_file_exists(docker):
     mounts = [mount for service in services.values() for mount in service.get("volumes", ())]
 
     assert {True} == {Path(mount["source"]).is_file() for mount in mounts if mount["type"] == "bind"}
+
+
+def test_the_link_in_the_consoles_log_shows_three_brokers_and_their_records(docker, tmp_path):
+    services = {
+        name: {"image": IMAGE, "pull_policy": "never", "restart": "no"} for name in (*BROKERS, "console")
+    }
+    (tmp_path / "override.json").write_text(json.dumps({"services": services}))
+    project = docker.compose(COMPOSE, tmp_path / "override.json")
+    project.run("up", "--wait", "--no-build", *services)
+    link = project.run("logs", "console").split()[-1]
+
+    docker.kcat("-P", "-t", "orders", input="order 1\n")
+
+    assert link.startswith("http://localhost:9088/?token=")
+    eventually(lambda: "order 1" in docker.output(*visit_command(link, "/topics/orders")))
+    eventually(lambda: 3 == docker.output(*visit_command(link, "/")).count(" serving "))
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="runs this machine's Prometheus in a container")

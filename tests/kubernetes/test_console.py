@@ -1,11 +1,19 @@
-"""The console's objects, as `helm template` renders them."""
+"""The console's objects as `helm template` renders them, and its pages on a running cluster."""
+
+import base64
+import os
+import subprocess
+from contextlib import contextmanager
 
 import pytest
 
 from kbroker.cli.console import console
 from kbroker.console.site import Site, new_token
-from tests.kubernetes.chart import pod_specs, render
-from tests.kubernetes.cluster import CommandFailed
+from tests.kubernetes import programs
+from tests.kubernetes.chart import ONE, pod_specs, render
+from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually, run
+from tests.support.console import visit_command
+from tests.support.peers import line_within
 
 ENABLED = "console.enabled=true"
 
@@ -62,3 +70,53 @@ def test_a_console_for_tls_gets_the_certificate_of_the_authority_and_no_key_or_p
 def test_a_console_that_could_not_start_is_refused(values, message):
     with pytest.raises(CommandFailed, match=message):
         render(ENABLED, values)
+
+
+@contextmanager
+def port_forward(release):
+    """Forward the console's port, as the manual says."""
+    place = ["--context", release.cluster.context, "--namespace", release.namespace]
+    command = release.cluster.outside("kubectl", *place, "port-forward", "service/kbroker-console", "9088")
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, env=os.environ | {"PATH": programs.PATH}
+    ) as process:
+        try:
+            assert b"Forwarding from" in line_within(process, LIMIT_S)
+            yield
+        finally:
+            process.kill()
+
+
+def page_of(release, link, path, *login):
+    return run(*release.cluster.outside(*visit_command(link, path, *login)))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3 * LIMIT_S)
+def test_the_link_in_the_pods_log_shows_three_brokers_and_their_records(release):
+    release.install(ENABLED)
+    release.kbroker("produce", "orders", stdin="order 1\n")
+    link = release.kubectl("logs", "deploy/kbroker-console").split()[-1]
+
+    with port_forward(release):
+        eventually("the record", lambda: "order 1" in page_of(release, link, "/topics/orders"))
+        eventually("three brokers", lambda: 3 == page_of(release, link, "/").count(" serving "))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3 * LIMIT_S)
+def test_a_person_logs_in_to_a_broker_with_sasl_and_tls(release):
+    token = "0123456789abcdef"
+    release.kubectl("create", "secret", "generic", "ours", f"--from-literal=token={token}")
+    release.install(ONE, ENABLED, "console.tokenSecret=ours", "listeners.client.protocol=SASL_SSL")
+    eventually("the broker", lambda: release.as_admin("topic", "list", "--output=json"))
+    release.as_admin("produce", "orders", stdin="order 1\n")
+    password = base64.b64decode(release.secrets()["kbroker-users"]["admin"]).decode()
+    link = f"http://localhost:9088/?token={token}"
+
+    with port_forward(release):
+        eventually(
+            "the record", lambda: "order 1" in page_of(release, link, "/topics/orders", "admin", password)
+        )
+        assert "order 1" not in page_of(release, link, "/topics/orders")
+    assert token not in release.kubectl("logs", "deploy/kbroker-console")
