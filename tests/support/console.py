@@ -66,7 +66,7 @@ class Running(NamedTuple):
 def console(
     servers: str, *options: str, limits: Mapping[str, float] = PATIENT, **variables: str
 ) -> Iterator[Running]:
-    """Run a console with `limits` in place of its own. It must end well at SIGTERM, and must not have logged a traceback."""
+    """Run a console with `limits` in place of its own. It must end well at SIGTERM, without a traceback in its log."""
     port = () if "--port" in options else ("--port", "0")
     program = [sys.executable, "-P", "-c", _WITH_LIMITS.format(limits=limits)] if limits else KBROKER
     command = [*program, "console", "-b", servers, *port, *options]
