@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from bench import (
     authorization,
+    balance,
     cluster_life,
     compaction,
     consumer_groups,
@@ -37,6 +38,7 @@ KBROKER_ONLY = frozenset(
         "counting",
         "failover",
         "catch-up",
+        "balance",
         "authorization",
         "cluster-kills",
     }
@@ -71,6 +73,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "replicated": replicated.loads,
     "failover": replicated.failover,
     "catch-up": replicated.catch_up,
+    "balance": balance.balance,
 }
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "produce": loaded.produce,

@@ -5,7 +5,9 @@ from __future__ import annotations
 import contextlib
 import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
 
 from bench import client, frames
 from bench.brokers import KAFKA_HEAP, SHARED_CONFIG, Kbroker
@@ -21,24 +23,27 @@ WAIT_S_MAX = 120
 class Cluster:
     """Three brokers with empty folders, not started yet."""
 
-    def __init__(self, bench: Bench, name: str, *, fsync: bool) -> None:
+    def __init__(self, bench: Bench, name: str, *, fsync: bool, turns: Path | None = None) -> None:
         self.name = name
         self._folder = bench.folder / "cluster"
-        self.brokers = self._kafkas() if name == "kafka" else self._kbrokers(bench, fsync)
+        self._new_kbroker = partial(
+            Kbroker, certificate=None, python=bench.kbroker_python, fsync=fsync, turns=turns
+        )
+        self._builds = bench.builds
+        self.brokers = self._kafkas() if name == "kafka" else self._kbrokers()
         self.addresses = [broker.plain for broker in self.brokers]
 
-    def _kbrokers(self, bench: Bench, fsync: bool) -> list[Kbroker]:
-        code = bench.builds[self.name]
-        brokers = [
-            Kbroker(self._folder / str(node), None, python=bench.kbroker_python, code=code, fsync=fsync)
-            for node in NODES
-        ]
+    def _kbrokers(self) -> list[Kbroker]:
+        brokers = [self._kbroker(node) for node in NODES]
         for broker in brokers:
-            broker.prepare()
-        voters = ",".join(f"{node}@127.0.0.1:{brokers[node].plain.port}" for node in NODES)
-        for node in NODES:
-            brokers[node].configure({**CONFIG, "node.id": str(node), "kbroker.cluster.voters": voters})
+            broker.configure(_voters_of(brokers))
         return brokers
+
+    def _kbroker(self, node: int) -> Kbroker:
+        config = {**CONFIG, "node.id": str(node)}
+        broker = self._new_kbroker(self._folder / str(node), code=self._builds[self.name], config=config)
+        broker.prepare()
+        return broker
 
     def _kafkas(self) -> list[_KafkaNode]:
         ports = [free_port() for _ in NODES]
@@ -63,6 +68,14 @@ class Cluster:
         for broker in self.brokers:
             broker.launch()
 
+    def add_broker(self) -> None:
+        """Start one more kbroker, which has no vote."""
+        broker = self._kbroker(len(self.brokers))
+        broker.configure(_voters_of(self.brokers))
+        self.brokers.append(broker)
+        self.addresses.append(broker.plain)
+        broker.launch()
+
     def kill(self) -> None:
         """Kill all brokers; their data stays."""
         for broker in self.brokers:
@@ -82,8 +95,9 @@ class Cluster:
         return [self.addresses[leader] for leader in self.metadata(topic, at=at).leaders]
 
     def until_complete(self) -> None:
-        """Wait until each broker names all three."""
-        until(lambda: all(self.metadata("none", at=node).brokers == len(NODES) for node in NODES))
+        """Wait until each broker names all brokers."""
+        nodes = range(len(self.brokers))
+        until(lambda: all(self.metadata("none", at=node).brokers == len(nodes) for node in nodes))
 
     def until_in_sync(self, topic: str) -> None:
         """Wait until each broker shows three in-sync replicas for all partitions of a topic."""
@@ -103,6 +117,12 @@ class Cluster:
         return not refused or refused[topic][0] == client.TOPIC_EXISTS
 
 
+def _voters_of(brokers: Sequence[Kbroker]) -> dict[str, str]:
+    return {
+        "kbroker.cluster.voters": ",".join(f"{node}@127.0.0.1:{brokers[node].plain.port}" for node in NODES)
+    }
+
+
 class _KafkaNode(Kafka):
     """A node of Apache Kafka with the names that `Cluster` uses."""
 
@@ -115,9 +135,9 @@ class _KafkaNode(Kafka):
 
 
 @contextlib.contextmanager
-def running_cluster(bench: Bench, name: str, *, fsync: bool) -> Iterator[Cluster]:
+def running_cluster(bench: Bench, name: str, *, fsync: bool, turns: Path | None = None) -> Iterator[Cluster]:
     """Run a new cluster, and end it whatever happens."""
-    cluster = Cluster(bench, name, fsync=fsync)
+    cluster = Cluster(bench, name, fsync=fsync, turns=turns)
     try:
         cluster.launch()
         cluster.until_complete()

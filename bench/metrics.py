@@ -288,6 +288,12 @@ METRICS = (
     _more(
         "catch_up_bare", "bare loop: 12 appends of 1 MiB, then four threads fdatasync the six files", "MB/s"
     ),
+    _less("settled_p50", "500 records/s with acks=all and fsync before a balance, median", "ms", digits=1),
+    _less("settled_p99", "the same: 99th percentile", "ms", digits=1),
+    _less("balance_p50", "the same during a balance from 3 to 5 brokers, median", "ms", digits=1),
+    _less("balance_p99", "the same: 99th percentile", "ms", 2.0, digits=1, against="settled_p99"),
+    _less("balance", "the time of that balance", "s", digits=1),
+    _less("plan_turn", "a balance of 10,000 partitions: CPU of the longest turn", "ms", limit=50.0, digits=1),
     _less("request_at_1", "sync produce with 1 partition in the broker: server CPU", "us/request", digits=1),
     _less("request_at_100", "with 100 partitions", "us/request", digits=1),
     _less("request_at_10000", "with 10,000 partitions", "us/request", digits=1),
