@@ -3,7 +3,8 @@
 - `directory`: a log directory, its lock and its partitions' folders; `health`: whether it may be written
 - `log`: a `PartitionLog`. Its state is owned by `segments` (of `segment` and `index`), `derived` (epochs, producers,
   transactions) and `log_start`. All logs of a directory share a `context`
-- `recovery` opens a folder after a stop; `retention` decides which segments go; `compaction` keeps each key's last record
+- `last_run` replays the journal and has `recovery` open each folder after a stop
+- `retention` decides which segments go; `compaction` keeps each key's last record
 - `unwritten` has the batches that are not in the file yet; `write_threads` write the large ones; `write_back` follows
 - `unsynced` knows which files the next fsync must cover; `flusher` has threads do it
 - the `journal` makes the small writes of all logs durable with one fsync

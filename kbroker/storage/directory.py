@@ -19,7 +19,7 @@ from kbroker.errors import StartError
 from kbroker.model import TopicPartition, new_uuid
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Lock, NotOpened, Random, Threads
-from kbroker.storage import presence, recovery
+from kbroker.storage import presence
 from kbroker.storage.checkpointer import Checkpointer
 from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, read_partition_metadata
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
@@ -39,15 +39,14 @@ from kbroker.storage.identity import (
 from kbroker.storage.indexes import IndexCache
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.journal.journal import JOURNAL_BYTES, Journal
+from kbroker.storage.last_run import LastRun
 from kbroker.storage.locks import NO_LOCKS
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.missing_segments import gaps_between, not_of_compaction
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.recovery_progress import RecoveryProgress
 from kbroker.storage.removal import Removals
 from kbroker.storage.roster import Roster
 from kbroker.storage.saver import Saver
-from kbroker.storage.segment import OFFSET_MAX
 from kbroker.storage.write_back import WriteBack
 from kbroker.storage.write_threads import WriteThreads
 from kbroker.turn import Turn
@@ -172,15 +171,12 @@ class LogDirectory:
         self._identity_mutex = Mutex()  # a thread writes the journal's mark
         self._alone = alone
         self._broker_epoch = UNKNOWN_EPOCH
-        self._clean = True
+        self._last_run = LastRun(self.context, alone=alone)
         self._marked = False  # the mark of the last clean stop is still there: nothing was written since
-        self._rewrite = False
         self._unchecked = RecoveryProgress(path, clock)
         self._lost: set[TopicPartition] = set()  # they had records, their folders are gone
         self._nameless: list[TopicPartition] = []  # folders without a topic id, as a power cut may leave them
         self._doomed: set[TopicPartition] = set()  # deleted, and their folders could not be renamed
-        # the logs' ends as the journal had them, until each log is opened
-        self._replayed_ends: dict[TopicPartition, int] = {}
         # topic ids of the folders that were there when it was opened, until each is opened: not read again
         self._seen: dict[TopicPartition, UUID] = {}
 
@@ -242,8 +238,8 @@ class LogDirectory:
             fsync=self.fsync,
             alone=self._alone,
         )
-        self._clean = self._marked = disk.exists(f"{path}/{CLEAN_FILE}")
-        self._rewrite = disk.exists(f"{path}/{FSYNC_FAILED_FILE}")
+        self._last_run.read_marks()
+        clean = self._marked = self._last_run.clean
         try:
             self.checkpoints.read()
         except ValueError as error:
@@ -254,19 +250,20 @@ class LogDirectory:
         partitions = yield from self._partitions(names)
         if self.identity.journal_id or any(name in names for name in JOURNAL_FILES):
             try:
-                yield from self._replay(partitions, names)
+                renamed = {key for key, _ in self._renamed_folders(_DELETED_PARTITION, names)}
+                yield from self._last_run.replay(self.identity.journal_id, partitions, renamed)
             except OSError as error:
                 if not passes(error) and not isinstance(error, NotOpened | PermissionError):
                     self.health.fsync_failed(error)
                 raise
         for key, name in self._renamed_folders(_REPLACED, names):
             self.replaced.setdefault(key, []).append(name)
-        if self._clean:
+        if clean:
             self._broker_epoch = marked_epoch(disk, path)
         if self._alone:
             self.begin_writing()
         self._seen = dict(partitions)
-        if not self._clean:
+        if not clean:
             self._unchecked.begin(partitions)
         gone = [name for name in names if _DELETED.fullmatch(name)]
         deleted = {name.rpartition(".")[0] for name in gone}
@@ -282,7 +279,7 @@ class LogDirectory:
         missing.difference_update((topic_id, tp.partition) for tp, topic_id in partitions.items())
         return Opened(
             self.identity,
-            self._clean,
+            clean,
             partitions,
             frozenset(self._lost),
             self._broker_epoch,
@@ -298,30 +295,6 @@ class LogDirectory:
             for match in filter(None, map(pattern.fullmatch, names))
             if (topic_id := read_partition_metadata(self.disk, f"{self.path}/{match[0]}"))
         ]
-
-    def _replay(self, partitions: Mapping[TopicPartition, UUID], names: list[str]) -> Work[None]:
-        """Put into the segments what only the journal had synced, with or without fsync in this run."""
-        from kbroker.storage.journal.replay import replay
-
-        marked_id, replayed = self.identity.journal_id, None
-        if marked_id or not self._clean:
-            replayed = yield from replay(
-                self.disk,
-                self.path,
-                marked_id,
-                partitions=partitions,
-                deleted={key for key, _ in self._renamed_folders(_DELETED_PARTITION, names)},
-                reserve=self.health.reserve,
-                alone=self._alone,
-            )
-        self._replayed_ends = {} if replayed is None else replayed.ends
-        if replayed is not None and marked_id:
-            self.journal.take_over(replayed.journal_id, replayed.next_sequence)
-            return
-        for name in JOURNAL_FILES:  # a crash came before the mark was raised, or after it was lowered
-            if self.disk.exists(f"{self.path}/{name}"):
-                self.disk.remove(f"{self.path}/{name}")
-        self.disk.sync_dir(self.path)
 
     def begin_writing(self) -> None:
         """Remove the mark of a clean stop, before anything is written that this stop did not see.
@@ -424,7 +397,7 @@ class LogDirectory:
         if seen is not None or disk.exists(folder):
             found_id = read_partition_metadata(disk, folder) if seen is None else seen
             if found_id == topic_id:
-                yield from self._open_log(opened, replaceable=replaceable)
+                yield from self._last_run.open_log(opened, replaceable=replaceable)
             else:
                 self._clear(tp, found_id)
         if tp in self._lost:
@@ -437,85 +410,10 @@ class LogDirectory:
         self._unchecked.done(tp)
         return opened
 
-    def _open_log(self, opened: PartitionLog, *, replaceable: bool) -> Work[None]:
-        point = self.checkpoints.recovery.get(opened.tp, 0)
-        start = self.checkpoints.starts.get(opened.tp, 0)
-        stopped_at = 0  # where the log ended at a clean stop; OFFSET_MAX if that is unknown
-        if self._clean:
-            found = recovery.open_clean(self.disk, opened.folder, opened.config)
-            # A clean stop saves the end as the recovery point. The last batch alone may have a wrong offset.
-            if found is not None and not (replaceable and found.end > point):
-                yield from self._found(opened, found, start, found.end, replaceable=replaceable)
-                return
-            stopped_at = self.checkpoints.recovery.get(opened.tp, OFFSET_MAX) if found is None else found.end
-        found = yield from recovery.recover(
-            self.disk,
-            opened.folder,
-            opened.config,
-            point=point,
-            start=start,
-            fsync=self.fsync,
-            rewrite=self._rewrite,
-            gaps=opened.may_have_gaps,
-            compacted_to=self._compacted_to(opened),
-        )
-        # A clean stop leaves no torn tail: what was cut had been flushed, even if the recovery point is lost.
-        found.lost |= replaceable and found.end < stopped_at
-        if found.end < (flushed := self._replayed_ends.pop(opened.tp, 0)):
-            logger.error("flushed records are lost", partition=str(opened.tp), end=found.end, flushed=flushed)
-            found.lost |= replaceable
-        yield from self._found(opened, found, start, point, replaceable=replaceable)
-
     def lacks_records(self, tp: TopicPartition) -> bool:
         """Tell whether a recovered log lacks records that were once flushed."""
         log = self.logs[tp]
         return log.lost or log.end < self.checkpoints.recovery.get(tp, 0)
-
-    def _compacted_to(self, log: PartitionLog) -> int:
-        """Return an offset beyond which a log was never compacted. Only what a checkpoint has saved is compacted."""
-        point = self.checkpoints.recovery.get(log.tp)
-        # it was saved, and the point is lost
-        if point is None and self.disk.exists(f"{log.folder}/{EPOCHS_FILE}"):
-            return OFFSET_MAX
-        return max(point or 0, self.checkpoints.compacted.offsets.get(log.tp, 0))
-
-    def _found(
-        self,
-        opened: PartitionLog,
-        found: recovery.RecoveredLog,
-        start: int,
-        trusted: int,
-        *,
-        replaceable: bool,
-    ) -> Work[None]:
-        unsaved = replaceable and not self._clean and trusted <= start < found.end
-        if unsaved and not any(each.size for each in found.segments):
-            # A follower began anew and did not save its start, or the segments before this empty one are lost.
-            yield from opened.open(found, start=start, trusted=trusted)
-            return opened.restart_at(start)
-        if replaceable and start > found.end:
-            # The checkpoint may be the only sign of the loss: it stays until the cluster has heard of that.
-            found.lost, start = True, 0
-        elif replaceable or (not self._alone and opened.may_have_gaps):  # it may get replicas later
-            gaps = yield from gaps_between(self.disk, found.segments, start=start)
-            if opened.may_have_gaps:
-                compacted = self.checkpoints.compacted.offsets.get(opened.tp, 0)
-                unlisted = compacted if self.checkpoints.had_checksums else max(compacted, trusted)
-                bases = [each.base for each in found.segments]
-                gaps = not_of_compaction(self.disk, opened.folder, gaps, bases=bases, unlisted_below=unlisted)
-            if gaps and replaceable:
-                found.lost = True
-                logger.error(
-                    "a segment is missing or too short",
-                    partition=str(opened.tp),
-                    offset=gaps[0][0],
-                    cure="none is needed if another replica is whole. To free space, lower retention.bytes",
-                )
-        reached = self.checkpoints.reached(opened.tp)
-        if found.segments or not reached:
-            yield from opened.open(found, start=start, trusted=trusted)
-        else:  # a crash right after the folder was made anew
-            opened.begin_at(reached)
 
     def _clear(self, tp: TopicPartition, found_id: UUID | None) -> None:
         """Remove or put aside a folder that does not belong to this topic id."""
@@ -620,7 +518,7 @@ class LogDirectory:
             )
             return
         mark_clean(self.disk, self.path, self._broker_epoch, fsync=self.fsync)
-        if self._rewrite and self.disk.exists(f"{self.path}/{FSYNC_FAILED_FILE}"):
+        if self._last_run.fsync_failed and self.disk.exists(f"{self.path}/{FSYNC_FAILED_FILE}"):
             self.disk.remove(f"{self.path}/{FSYNC_FAILED_FILE}")
 
     def abandon(self) -> None:

@@ -52,6 +52,10 @@ class RecoveredLog:
     had_aborted: bool = False  # the checksums of these files are there
     markers: bool = False  # transactions end, or go on, in the checked batches
 
+    def note_loss(self) -> None:
+        """Take note that the log lacks records which were once flushed."""
+        self.lost = True
+
 
 def open_clean(disk: Disk, folder: str, config: TopicConfig) -> RecoveredLog | None:
     """Find the log that a clean stop left, without checking its records. None when its last segment is damaged."""

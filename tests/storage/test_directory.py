@@ -357,7 +357,7 @@ def test_a_stop_in_the_middle_of_a_checkpoint_is_not_clean(disk: MemoryDisk) -> 
     broker.directory.close()
 
     again = opened(disk)
-    assert not again.directory._clean
+    assert not again.directory._last_run.clean
     log = again.directory.log(TP, TOPIC_ID, config())
     assert [(0, 0)] == log.epochs.pairs
 

@@ -1,0 +1,153 @@
+"""`LastRun`: how the last run in a log directory ended, and the checks and repairs that its files need because of that."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING
+from uuid import UUID
+
+from kbroker.cooperative import Work
+from kbroker.model import TopicPartition
+from kbroker.observe import logs
+from kbroker.storage import recovery
+from kbroker.storage.checkpoints import EPOCHS_FILE
+from kbroker.storage.health import FSYNC_FAILED_FILE
+from kbroker.storage.identity import CLEAN_FILE
+from kbroker.storage.journal.format import FILES as JOURNAL_FILES
+from kbroker.storage.missing_segments import gaps_between, not_of_compaction
+from kbroker.storage.segment import OFFSET_MAX
+
+if TYPE_CHECKING:
+    from kbroker.storage.context import LogContext
+    from kbroker.storage.log import PartitionLog
+
+logger = logs.get_logger("storage")
+
+
+class LastRun:
+    """Replays the journal, and then opens each log that has a folder."""
+
+    def __init__(self, context: LogContext, *, alone: bool) -> None:
+        self._context = context
+        self._disk = context.disk
+        self._checkpoints = context.checkpoints
+        self._alone = alone
+        self.clean = True  # it ended with a clean stop
+        self.fsync_failed = False  # the page cache may have bytes that the disk lacks
+        # the logs' ends as the journal had them, until each log is opened
+        self._replayed_ends: dict[TopicPartition, int] = {}
+
+    def read_marks(self) -> None:
+        """Look for the files that tell how the run ended."""
+        self.clean = self._disk.exists(f"{self._context.path}/{CLEAN_FILE}")
+        self.fsync_failed = self._disk.exists(f"{self._context.path}/{FSYNC_FAILED_FILE}")
+
+    def replay(
+        self, marked_id: int, partitions: Mapping[TopicPartition, UUID], deleted: Collection[tuple[UUID, int]]
+    ) -> Work[None]:
+        """Put into the segments what only the journal had synced, with or without fsync in this run.
+
+        `marked_id` is the journal's id in meta.properties, or 0.
+        """
+        from kbroker.storage.journal.replay import replay
+
+        context, disk, replayed = self._context, self._disk, None
+        if marked_id or not self.clean:
+            replayed = yield from replay(
+                disk,
+                context.path,
+                marked_id,
+                partitions=partitions,
+                deleted=deleted,
+                reserve=context.health.reserve,
+                alone=self._alone,
+            )
+        self._replayed_ends = {} if replayed is None else replayed.ends
+        if replayed is not None and marked_id:
+            context.journal.take_over(replayed.journal_id, replayed.next_sequence)
+            return
+        for name in JOURNAL_FILES:  # a crash came before the mark was raised, or after it was lowered
+            if disk.exists(f"{context.path}/{name}"):
+                disk.remove(f"{context.path}/{name}")
+        disk.sync_dir(context.path)
+
+    def open_log(self, opened: PartitionLog, *, replaceable: bool) -> Work[None]:
+        """Open a log from its folder. `replaceable`: other replicas can repair it, so each loss is looked for."""
+        point = self._checkpoints.recovery.get(opened.tp, 0)
+        start = self._checkpoints.starts.get(opened.tp, 0)
+        stopped_at = 0  # where the log ended at a clean stop; OFFSET_MAX if that is unknown
+        if self.clean:
+            found = recovery.open_clean(self._disk, opened.folder, opened.config)
+            # A clean stop saves the end as the recovery point. The last batch alone may have a wrong offset.
+            if found is not None and not (replaceable and found.end > point):
+                yield from self._found(opened, found, start, found.end, replaceable=replaceable)
+                return
+            stopped_at = self._checkpoints.recovery.get(opened.tp, OFFSET_MAX) if found is None else found.end
+        found = yield from recovery.recover(
+            self._disk,
+            opened.folder,
+            opened.config,
+            point=point,
+            start=start,
+            fsync=self._context.fsync,
+            rewrite=self.fsync_failed,
+            gaps=opened.may_have_gaps,
+            compacted_to=self._compacted_to(opened),
+        )
+        # A clean stop leaves no torn tail: what was cut had been flushed, even if the recovery point is lost.
+        if replaceable and found.end < stopped_at:
+            found.note_loss()
+        if found.end < (flushed := self._replayed_ends.pop(opened.tp, 0)):
+            logger.error("flushed records are lost", partition=str(opened.tp), end=found.end, flushed=flushed)
+            if replaceable:
+                found.note_loss()
+        yield from self._found(opened, found, start, point, replaceable=replaceable)
+
+    def _compacted_to(self, log: PartitionLog) -> int:
+        """Return an offset beyond which a log was never compacted. Only what a checkpoint has saved is compacted."""
+        point = self._checkpoints.recovery.get(log.tp)
+        # it was saved, and the point is lost
+        if point is None and self._disk.exists(f"{log.folder}/{EPOCHS_FILE}"):
+            return OFFSET_MAX
+        return max(point or 0, self._checkpoints.compacted.offsets.get(log.tp, 0))
+
+    def _found(
+        self,
+        opened: PartitionLog,
+        found: recovery.RecoveredLog,
+        start: int,
+        trusted: int,
+        *,
+        replaceable: bool,
+    ) -> Work[None]:
+        unsaved = replaceable and not self.clean and trusted <= start < found.end
+        if unsaved and not any(each.size for each in found.segments):
+            # A follower began anew and did not save its start, or the segments before this empty one are lost.
+            yield from opened.open(found, start=start, trusted=trusted)
+            return opened.restart_at(start)
+        if replaceable and start > found.end:
+            # The checkpoint may be the only sign of the loss: it stays until the cluster has heard of that.
+            found.note_loss()
+            start = 0
+        elif replaceable or (not self._alone and opened.may_have_gaps):  # it may get replicas later
+            gaps = yield from gaps_between(self._disk, found.segments, start=start)
+            if opened.may_have_gaps:
+                compacted = self._checkpoints.compacted.offsets.get(opened.tp, 0)
+                unlisted = compacted if self._checkpoints.had_checksums else max(compacted, trusted)
+                bases = [each.base for each in found.segments]
+                gaps = not_of_compaction(
+                    self._disk, opened.folder, gaps, bases=bases, unlisted_below=unlisted
+                )
+            if gaps and replaceable:
+                found.note_loss()
+                logger.error(
+                    "a segment is missing or too short",
+                    partition=str(opened.tp),
+                    offset=gaps[0][0],
+                    cure="none is needed if another replica is whole. To free space, lower retention.bytes",
+                )
+        reached = self._checkpoints.reached(opened.tp)
+        if found.segments or not reached:
+            yield from opened.open(found, start=start, trusted=trusted)
+        else:  # a crash right after the folder was made anew
+            opened.begin_at(reached)
