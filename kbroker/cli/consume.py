@@ -11,12 +11,10 @@ from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, topic_argument
 from kbroker.cli.common import Session, remote
 from kbroker.client.isolation import LEVELS
-from kbroker.client.positions import BEGINNING, END, Position
+from kbroker.client.positions import BEGINNING, Position
 
 if TYPE_CHECKING:
-    from kbroker.cli.reading import Reader
     from kbroker.cli.records.sinks import Sink
-    from kbroker.client.admin import Place
 
 
 @click.command()
@@ -75,7 +73,7 @@ async def consume(
     kbroker consume orders --from 15m -o json
     kbroker consume orders -p 0 --from -10 -e -K :
     """
-    from kbroker.cli.reading import Reader
+    from kbroker.cli.reading import Reader, follow, read_to_ends
 
     if group == "":
         raise click.UsageError("--group is empty: give the group's name")
@@ -99,31 +97,7 @@ async def consume(
             await read_as_member(reader, group, [topic], where, stop_at_end=stop_at_end)
         else:
             chosen = [(topic, partition) for partition in partitions or known]
-            if stop_at_end:
-                await _answering_first(reader, chosen, where or BEGINNING)
-            else:
-                await assigned(reader, chosen, where or BEGINNING, stop_at_end)
-
-
-async def _answering_first(reader: Reader, chosen: list[Place], where: Position) -> None:
-    """Read these partitions to their ends. Those that do not answer come last, and may fail then."""
-    from kbroker.client.admin import LATEST, known_offsets
-
-    answering = await known_offsets(reader.cluster, chosen, LATEST)
-    await assigned(reader, [each for each in chosen if each in answering], where, stop_at_end=True)
-    if (missing := [each for each in chosen if each not in answering]) and reader.left != 0:
-        click.echo(f"waiting for partition {', '.join(str(index) for _, index in missing)}", err=True)
-        await assigned(reader, missing, where, stop_at_end=True)
-
-
-async def assigned(reader: Reader, chosen: list[Place], where: Position, stop_at_end: bool) -> None:
-    """Read these partitions."""
-    starts = await reader.offsets_of(chosen, where)
-    words = positions.beyond(where, starts)
-    if words:
-        click.echo(words, err=True)
-    ends = await reader.offsets_of(chosen, END) if stop_at_end else None
-    await reader.read(starts, ends)
+            await (read_to_ends if stop_at_end else follow)(reader, chosen, where or BEGINNING)
 
 
 def sink(session: Session, key_separator: str | None, form: str | None, raw: bool) -> Sink:

@@ -13,7 +13,7 @@ from kbroker.cli import positions
 from kbroker.cli.progress import Progress
 from kbroker.cli.records.sinks import Sink
 from kbroker.client import groups
-from kbroker.client.admin import Place
+from kbroker.client.admin import LATEST, Place, known_offsets
 from kbroker.client.batches import body_of, records_of
 from kbroker.client.cluster import Cluster
 from kbroker.client.consumer import Chunk, Consumer, Gap, name_of
@@ -25,6 +25,8 @@ from kbroker.protocol.records import RecordBatch
 
 # As Kafka's consumers: how often a group learns how far we came.
 COMMIT_EVERY_SECONDS = 5.0
+# Between two questions to partitions that have no leader.
+ASK_AGAIN_SECONDS = 1.0
 
 
 class Reader:
@@ -128,6 +130,56 @@ def report_gap(gap: Gap) -> None:
     )
 
 
+async def read_to_ends(reader: Reader, chosen: list[Place], where: Position) -> None:
+    """Read these partitions to their ends. Those that do not answer come last, and may fail then."""
+    answering = await known_offsets(reader.cluster, chosen, LATEST)
+    await _read_to_ends(reader, [each for each in chosen if each in answering], where)
+    if (missing := [each for each in chosen if each not in answering]) and reader.left != 0:
+        _report_waiting(missing)
+        await _read_to_ends(reader, missing, where)
+
+
+async def _read_to_ends(reader: Reader, places: list[Place], where: Position) -> None:
+    await reader.read(await _offsets_at(reader, places, where), await reader.offsets_of(places, END))
+
+
+async def follow(reader: Reader, chosen: list[Place], where: Position) -> None:
+    """Read these partitions on and on. Those that do not answer join the others as soon as they do."""
+    starts: dict[Place, int] = {}
+    answering = list(await known_offsets(reader.cluster, chosen, LATEST)) or chosen
+    while True:
+        starts |= await _offsets_at(reader, sorted(answering), where)
+        missing = [each for each in chosen if each not in starts]
+        if not missing:
+            return await reader.read(starts, None)
+        _report_waiting(missing)
+        reading = asyncio.create_task(reader.read(starts, None), name="reading")
+        waiting = asyncio.create_task(_until_some_answer(reader.cluster, missing), name="waiting")
+        if reading in await until_one_ends([reading, waiting]):
+            return reading.result()
+        starts, answering = dict(reader.written), waiting.result()
+
+
+async def _until_some_answer(cluster: Cluster, places: list[Place]) -> list[Place]:
+    while True:
+        await asyncio.sleep(ASK_AGAIN_SECONDS)
+        if found := await cluster.retry(lambda: known_offsets(cluster, places, LATEST)):
+            return list(found)
+
+
+def _report_waiting(places: list[Place]) -> None:
+    click.echo(f"waiting for {', '.join(map(name_of, places))}: no leader answers", err=True)
+
+
+async def _offsets_at(reader: Reader, places: list[Place], where: Position) -> dict[Place, int]:
+    """Return the offsets of a position, and say so if it lies outside a partition."""
+    offsets = await reader.offsets_of(places, where)
+    words = positions.beyond(where, offsets)
+    if words:
+        click.echo(words, err=True)
+    return offsets
+
+
 async def read_as_member(
     reader: Reader, group: str, topics: list[str], where: Position | None, *, stop_at_end: bool
 ) -> None:
@@ -154,10 +206,7 @@ async def _starts(
 ) -> dict[Place, int]:
     """Return each partition's start: the group's committed offset or, if there is none, the position given by --from."""
     new = [place for place in assignment if place not in committed]
-    begin = await reader.offsets_of(new, where or BEGINNING) if new else {}
-    words = positions.beyond(where, begin)
-    if words:
-        click.echo(words, err=True)
+    begin = await _offsets_at(reader, new, where or BEGINNING) if new else {}
     return {place: committed[place] if place in committed else begin[place] for place in assignment}
 
 

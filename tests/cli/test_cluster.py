@@ -47,6 +47,7 @@ def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli,
         assert [False, False, True] == [each["may_stop"] for each in during["brokers"]]
         assert ", strict-0" in cli("cluster", "status", code=1).err
         assert "x\nx\n" == cli("consume", "single", "--stop-at-end", "-n", 2).out
+        assert "x\nx\n" == cli("consume", "single", "-n", 2).out
         cli("topic", "delete", "single")
         status_when(cli, lambda found: "single" not in found["fragile_topics"])
         assert "refuse writes, of strict" in cli("doctor", code=1).out
@@ -64,3 +65,20 @@ def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli,
         assert 3 == len(rows)
         assert "incomplete" in cli("group", "list", code=1).err
         cluster.kill()
+
+
+def test_consume_prints_the_other_partitions_and_reads_an_offline_one_when_it_returns(cli, process):
+    with Cluster(3) as cluster:
+        at = ("-b", cluster.bootstrap_servers)
+        cli("topic", "create", "single", "-p", 3, "-r", 1, *at)
+        for index in range(3):
+            cli("produce", "single", "-p", index, *at, stdin=b"%d\n" % index)
+        cluster.stop(2)
+
+        reading = process("consume", "single", "-n", "3", *at)
+        first = [reading.stdout.readline() for _ in range(2)]
+        cluster.start(2)
+        rest, warnings = reading.communicate(timeout=LIMIT_S)
+
+        assert (0, [b"0\n", b"1\n", b"2\n"]) == (reading.returncode, sorted([*first, rest]))
+        assert b"waiting for single-" in warnings

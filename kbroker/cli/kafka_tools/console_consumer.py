@@ -10,7 +10,6 @@ from pathlib import Path
 
 from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure
-from kbroker.cli.consume import assigned
 from kbroker.cli.kafka_tools.connecting import PAUSE_SECONDS, client_parser, run
 from kbroker.cli.kafka_tools.flags import (
     INT64_MAX,
@@ -23,7 +22,7 @@ from kbroker.cli.kafka_tools.flags import (
     warn,
 )
 from kbroker.cli.kafka_tools.formatter import DEFAULTS, Formatter
-from kbroker.cli.reading import Reader, read_as_member
+from kbroker.cli.reading import Reader, follow, read_as_member
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.isolation import LEVELS
@@ -142,7 +141,7 @@ async def _read(reader: Reader, flags: Namespace, start: Position, *, create: bo
         await read_as_member(reader, flags.group, topics, start, stop_at_end=False)
     else:
         chosen = places if flags.partition is None else [(flags.topic, flags.partition)]
-        await assigned(reader, chosen, start, stop_at_end=False)
+        await follow(reader, chosen, start)
 
 
 async def _partitions(cluster: Cluster, flags: Namespace, *, create: bool) -> list[Place]:
