@@ -1,6 +1,7 @@
 """Write the tables of docs/performance.md from one run: `python -m bench.page .cache/bench/bench-TIME.json`.
 
 The page has a selection of the figures, under names that stand alone. Its text is not generated.
+Headings after the file name choose tables, for a run with `--only`.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from bench.metrics import BY_KEY
@@ -35,6 +36,14 @@ TABLES = {
         "e2e_p99": "end-to-end latency, 99th percentile",
         "commit_cpu": "broker CPU to commit the offsets of 10 partitions",
         "compaction_100": "compact 100 B records, of which a tenth stays",
+    },
+    "Consumer groups and share groups": {
+        "heartbeat_cpu": "broker CPU for a heartbeat of the consumer protocol",
+        "assignment_turn": "longest turn while 10,000 partitions are assigned to 1,000 members",
+        "share1": "1 share consumer",
+        "fsync_share1": "1 share consumer, with fsync",
+        "share8": "8 share consumers",
+        "fsync_share8": "8 share consumers, with fsync",
     },
     "Three brokers": {
         "rf3_produce": "produce 1 KiB records",
@@ -63,12 +72,15 @@ TABLES = {
 }
 
 
-def filled(page: str, medians: Medians) -> str:
-    """Return the page with the first table below each heading replaced."""
-    missing = [key for rows in TABLES.values() for key in rows if "kbroker" not in medians.get(key, {})]
+def filled(page: str, medians: Medians, headings: Sequence[str] = ()) -> str:
+    """Return the page with the first table below these headings replaced; without any, below each."""
+    if unknown := set(headings) - set(TABLES):
+        raise SystemExit(f"no table is below {', '.join(sorted(unknown))}: choose of {'; '.join(TABLES)}")
+    tables = {heading: TABLES[heading] for heading in headings or TABLES}
+    missing = [key for rows in tables.values() for key in rows if "kbroker" not in medians.get(key, {})]
     if missing:
         raise SystemExit(f"this run lacks {', '.join(missing)}: run `make bench` without --only and --peer")
-    for heading, rows in TABLES.items():
+    for heading, rows in tables.items():
         lines = ["| | unit | Apache Kafka | kbroker | better |", "|---|---|--:|--:|---|"]
         lines += [_row(key, name, medians) for key, name in rows.items()]
         at = page.index(f"\n## {heading}\n")
@@ -90,7 +102,8 @@ def _row(key: str, name: str, medians: Medians) -> str:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
+    if len(sys.argv) < 2:
         raise SystemExit(__doc__)
     run = json.loads(Path(sys.argv[1]).read_text())
-    PAGE.write_text(filled(PAGE.read_text(), {key: each["median"] for key, each in run["metrics"].items()}))
+    found = {key: each["median"] for key, each in run["metrics"].items()}
+    PAGE.write_text(filled(PAGE.read_text(), found, sys.argv[2:]))

@@ -43,3 +43,12 @@ def test_a_new_run_changes_only_the_figures():
 def test_a_run_that_lacks_a_row_is_refused():
     with pytest.raises(SystemExit, match="lacks failover"):
         page.filled(page.PAGE.read_text(), MEDIANS | {"failover": {}})
+
+
+def test_a_run_of_some_cases_fills_only_the_table_that_is_named():
+    heading, before = "Consumer groups and share groups", page.PAGE.read_text()
+
+    after = page.filled(before, {key: MEDIANS[key] for key in page.TABLES[heading]}, [heading])
+
+    changed = [line for line in after.splitlines() if line not in before.splitlines()]
+    assert list(page.TABLES[heading].values()) == [line.split(" | ")[0][2:] for line in changed]
