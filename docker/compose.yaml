@@ -59,7 +59,7 @@ services:
     command: >-
       kbroker console -b kbroker:19092,kbroker-2:19092,kbroker-3:19092
       --listen 0.0.0.0 --behind-proxy --url http://localhost:9088
-    depends_on: [kbroker]
+    depends_on: [kbroker, kbroker-2, kbroker-3] # all three, so that they stop together
     ports: ["127.0.0.1:9088:9088"]
     healthcheck:
       test: [CMD, nc, -z, 127.0.0.1, "9088"]
