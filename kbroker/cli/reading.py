@@ -163,6 +163,7 @@ async def follow(reader: Reader, chosen: list[Place], where: Position) -> None:
 async def _until_some_answer(cluster: Cluster, places: list[Place]) -> list[Place]:
     while True:
         await asyncio.sleep(ASK_AGAIN_SECONDS)
+        cluster.forget_silence()
         if found := await cluster.retry(lambda: known_offsets(cluster, places, LATEST)):
             return list(found)
 

@@ -248,6 +248,10 @@ class Cluster:
             )
         return node
 
+    def forget_silence(self) -> None:
+        """Have the brokers that were given up asked again."""
+        self.silent.clear()
+
     def known_leader(self, place: tuple[str, int]) -> int | None:
         """Return the broker that Metadata last named as a partition's leader, without asking."""
         node = self._leaders.get(place)

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from kbroker.client import cluster as client
 from kbroker.testing import Cluster
 from tests.cli.conftest import LIMIT_S, on_terminal
@@ -67,17 +69,20 @@ def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli,
         cluster.kill()
 
 
-def test_consume_prints_the_other_partitions_and_reads_an_offline_one_when_it_returns(cli, process):
-    with Cluster(3) as cluster:
+@pytest.mark.parametrize(("leave", "come_back"), [("stop", "start"), ("pause", "resume")])
+def test_consume_prints_the_other_partitions_and_reads_a_missing_one_when_it_returns(
+    cli, process, leave, come_back
+):
+    with Cluster(3, config={"broker.session.timeout.ms": 2000 * LIMIT_S}) as cluster:
         at = ("-b", cluster.bootstrap_servers)
         cli("topic", "create", "single", "-p", 3, "-r", 1, *at)
         for index in range(3):
             cli("produce", "single", "-p", index, *at, stdin=b"%d\n" % index)
-        cluster.stop(2)
+        getattr(cluster, leave)(2)
 
         reading = process("consume", "single", "-n", "3", *at)
         first = [reading.stdout.readline() for _ in range(2)]
-        cluster.start(2)
+        getattr(cluster, come_back)(2)
         rest, warnings = reading.communicate(timeout=LIMIT_S)
 
         assert (0, [b"0\n", b"1\n", b"2\n"]) == (reading.returncode, sorted([*first, rest]))
