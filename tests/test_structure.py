@@ -146,6 +146,9 @@ KEPT_OUT = (
     "structlog",
     "pysyncobj",
     "kbroker.console",
+    "cramjam",
+    "shutil",
+    "pathlib",
 )
 
 

@@ -6,7 +6,6 @@ import gc
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
 import click
@@ -26,13 +25,13 @@ if TYPE_CHECKING:
 )
 @click.option(
     "--data-dir",
-    type=GivenPath(path_type=Path, file_okay=False),
+    type=GivenPath(file_okay=False),
     metavar="DIR",
     help="Where the logs are kept [default: $XDG_DATA_HOME/kbroker].",
 )
 @click.option(
     "--config",
-    type=GivenPath(path_type=Path, dir_okay=False),
+    type=GivenPath(dir_okay=False),
     metavar="FILE",
     help="Settings in the syntax and with the names of Kafka's server.properties.",
 )
@@ -57,8 +56,8 @@ if TYPE_CHECKING:
 def start(
     *,
     port: int | None,
-    data_dir: Path | None,
-    config: Path | None,
+    data_dir: str | None,
+    config: str | None,
     assignments: tuple[str, ...],
     seeds: tuple[str, ...],
     voters: str | None,
@@ -102,7 +101,7 @@ def log_lines(environment: Mapping[str, str]) -> None:
     logs.to_stderr(style=chosen["KBROKER_LOG"] or "text", level=chosen["KBROKER_LOG_LEVEL"] or "info")
 
 
-def log_dir_of(data_dir: Path | None, assignments: Sequence[str]) -> list[str]:
+def log_dir_of(data_dir: str | None, assignments: Sequence[str]) -> list[str]:
     """--data-dir as a setting. It stands above FILE; beside --set one of the two must be meant otherwise."""
     from kbroker.errors import StartError
 
@@ -114,7 +113,7 @@ def log_dir_of(data_dir: Path | None, assignments: Sequence[str]) -> list[str]:
             raise StartError(
                 f"--data-dir {data_dir} and --set {assignment} both name the data's folder: give one"
             )
-    return [f"log.dirs={data_dir.absolute()}"]
+    return [f"log.dirs={os.path.abspath(data_dir)}"]
 
 
 def cluster_of(seeds: Sequence[str], voters: str | None) -> list[str]:
@@ -135,16 +134,16 @@ def serve(settings: Settings, on_ready: Callable[[str], None]) -> None:
     run(settings, on_ready)
 
 
-def load(*, port: int | None, overrides: list[str], config: Path | None) -> Settings:
+def load(*, port: int | None, overrides: list[str], config: str | None) -> Settings:
     """The settings of FILE, with the overrides above it. `port` is for the default listener: it adds none, moves none."""
     from kbroker.config import Settings
     from kbroker.errors import StartError
 
     settings = Settings.load(config, overrides, environment=os.environ, host_name=host_name)
-    if config is not None and config.is_file() and not config.stat().st_size:
+    if config is not None and os.path.isfile(config) and not os.path.getsize(config):
         from kbroker.observe import logs
 
-        logs.get_logger("start").warning("the file of options is empty: defaults hold", file=str(config))
+        logs.get_logger("start").warning("the file of options is empty: defaults hold", file=config)
     if port is None:
         return settings
     if "listeners" not in settings.static:

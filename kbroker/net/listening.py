@@ -102,7 +102,8 @@ def bind(host: str, port: int, buffers: SocketBuffers = SYSTEMS_CHOICE) -> socke
             if size >= 0:
                 sock.setsockopt(socket.SOL_SOCKET, name, size)
         # a link-local address is one only with its interface, which is a number of its own in what `bind` takes
-        sock.bind(socket.getaddrinfo(host, port, family, socket.SOCK_STREAM, 0, socket.AI_NUMERICHOST)[0][4])
+        ip = host.encode()  # a str would have the codec for international names imported
+        sock.bind(socket.getaddrinfo(ip, port, family, socket.SOCK_STREAM, 0, socket.AI_NUMERICHOST)[0][4])
         sock.listen(LISTEN_BACKLOG)
         sock.setblocking(False)
     except OSError:

@@ -9,9 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack
-from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kbroker.cluster import features
 from kbroker.cluster.commands import Command
@@ -65,8 +64,7 @@ STOP_FLUSH_SECONDS = 10.0
 LOAD_SECONDS = 1.0
 
 
-@dataclass(frozen=True, slots=True)
-class _Parts:
+class _Parts(NamedTuple):
     """The parts that need the open log directory."""
 
     storage: Storage

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import closing
-from dataclasses import dataclass
+from typing import NamedTuple
 from uuid import UUID
 
 from kbroker.cluster import features
@@ -38,8 +38,7 @@ LINE_SECONDS = 5.0
 SLICE_SECONDS = 0.01
 
 
-@dataclass(frozen=True, slots=True)
-class Storage:
+class Storage(NamedTuple):
     """The open log directory, and the cluster's log in it."""
 
     directory: LogDirectory

@@ -2,6 +2,7 @@
 
 Decompressed bytes are in a scratch buffer that is valid for a time: `with decompressed(...) as view`. The usual buffer is
 small and reused; a larger batch gets pages of its own, which go back to the system.
+cramjam is imported on first use: it takes 0.7 MB, and many brokers never see a compressed batch.
 """
 
 from __future__ import annotations
@@ -11,8 +12,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from mmap import mmap
 from struct import Struct
-
-import cramjam
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.seams import Buffer
@@ -67,6 +66,8 @@ def compress(codec: int, data: Buffer, level: int | None = None) -> bytes:
         return deflate.compress(data) + deflate.flush()
     if codec == SNAPPY:
         return _compress_xerial(memoryview(data))
+    import cramjam
+
     if codec == LZ4:
         # Kafka's Java clients read frames of independent blocks only (KIP-57).
         fast = level is None or level == LZ4_DEFAULT_LEVEL
@@ -130,6 +131,8 @@ def _decompress(codec: int, data: memoryview, bytes_max: int) -> tuple[bytearray
 
 
 def _into(codec: int, data: memoryview, out: bytearray | mmap) -> int:
+    import cramjam
+
     try:
         if codec == LZ4:
             _check_lz4(data)
@@ -203,12 +206,16 @@ def _snappy_into(data: memoryview, out: bytearray | mmap) -> int:
 
 
 def _raw_snappy_into(data: memoryview, out: bytearray | mmap | memoryview) -> int:
+    import cramjam
+
     if cramjam.snappy.decompress_raw_len(data) > len(out):
         raise _Overflow
     return cramjam.snappy.decompress_raw_into(data, out)
 
 
 def _compress_xerial(data: memoryview) -> bytes:
+    import cramjam
+
     parts = [_XERIAL_HEADER]
     for start in range(0, len(data), _XERIAL_BLOCK_BYTES):
         block = bytes(cramjam.snappy.compress_raw(data[start : start + _XERIAL_BLOCK_BYTES]))

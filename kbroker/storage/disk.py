@@ -10,7 +10,6 @@ import errno
 import fcntl
 import mmap
 import os
-import shutil
 import threading
 from _thread import LockType
 from collections import OrderedDict, deque
@@ -412,10 +411,12 @@ class RealDisk:
                 os.close(fd)
 
     def free_bytes(self, folder: str) -> int:
-        return shutil.disk_usage(folder).free
+        usage = os.statvfs(folder)
+        return usage.f_bavail * usage.f_frsize
 
     def total_bytes(self, folder: str) -> int:
-        return shutil.disk_usage(folder).total
+        usage = os.statvfs(folder)
+        return usage.f_blocks * usage.f_frsize
 
     def lock(self, path: str) -> RealLock:
         return RealLock(path)

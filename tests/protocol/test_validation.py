@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 
+import cramjam
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -91,7 +92,7 @@ def test_batches_built_by_other_clients_are_accepted(module, codec):
 def test_raw_snappy_is_accepted():
     """As librdkafka sends it."""
     plain = three()
-    raw = bytes(compression.cramjam.snappy.compress_raw(plain[61:]))
+    raw = bytes(cramjam.snappy.compress_raw(plain[61:]))
 
     assert None is code_of(with_records(with_fields(plain, attributes=compression.SNAPPY), raw))
 

@@ -28,7 +28,6 @@ from kbroker.protocol.messages.metadata import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.coordinators import create_internal_topic
 from kbroker.server.handlers.shared import (
     OPERATIONS_NOT_ASKED,
     reachable,
@@ -159,6 +158,8 @@ def _why_missing(name: str) -> ErrorCode:
 
 async def _create(services: Services, call: Call, missing: list[str]) -> dict[str, KafkaError]:
     if GROUPS_TOPIC in missing:
+        from kbroker.server.handlers.coordinators import create_internal_topic
+
         await create_internal_topic(services, call, GROUPS_TOPIC)  # with configs of its own
     return await auto_create(services, call, [name for name in missing if name != GROUPS_TOPIC])
 

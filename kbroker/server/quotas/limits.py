@@ -10,7 +10,6 @@ time is that of its decoding and its handler. Writing, syncing and sending serve
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Generator, Mapping
-from hashlib import blake2b
 from typing import Any, NamedTuple, Protocol
 
 from kbroker.config.addresses import plain
@@ -331,6 +330,8 @@ def _normalized(entity: Entity) -> Entity:
 
 
 def _digest(name: str) -> str:
+    from hashlib import blake2b
+
     return blake2b(name.encode(), digest_size=16).hexdigest()
 
 

@@ -8,9 +8,8 @@ old groups stay in it, and the header's sequence number says which are void.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from struct import Struct
-from typing import Final
+from typing import Final, NamedTuple
 
 from kbroker.protocol.crc import crc32c
 
@@ -29,8 +28,7 @@ GROUP_HEAD_BYTES: Final = _CRC.size + _GROUP.size
 ENTRY_HEAD_BYTES: Final = ENTRY.size
 
 
-@dataclass(frozen=True, slots=True)
-class Header:
+class Header(NamedTuple):
     """The start of a file."""
 
     journal_id: int  # random, and in every group: no client knows it, so no record passes for a group
@@ -38,8 +36,7 @@ class Header:
     version: int = VERSION
 
 
-@dataclass(frozen=True, slots=True)
-class Group:
+class Group(NamedTuple):
     """The entries that one sync has made durable."""
 
     sequence: int
@@ -101,8 +98,7 @@ def entries_in(group: Group) -> Iterator[Entry]:
         yield topic_id, partition, base, position, end, view[at - size : at]
 
 
-@dataclass(frozen=True, slots=True)
-class Contents:
+class Contents(NamedTuple):
     """The contents of both files of a journal."""
 
     journal_id: int

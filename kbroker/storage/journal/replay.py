@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from uuid import UUID
 
@@ -110,7 +110,7 @@ def _read(disk: Disk, path: str, journal_id: int) -> format.Contents | None:
         contents = format.decode(files, journal_id)
     except ValueError as error:
         raise StartError(f"the journal in {path} {error}: start the version that wrote it") from error
-    return replace(contents, damage=contents.damage + bad_blocks[:1])
+    return contents._replace(damage=contents.damage + bad_blocks[:1])
 
 
 def _readable(disk: Disk, path: str, bad_blocks: list[str]) -> bytes:
