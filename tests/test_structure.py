@@ -149,6 +149,7 @@ KEPT_OUT = (
     "cramjam",
     "shutil",
     "pathlib",
+    "hashlib",
 )
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, Protocol
+
+from msgspec import Struct
 
 from kbroker.cluster.commands import Command
 from kbroker.cluster.state import Change, ClusterState
@@ -13,8 +14,7 @@ from kbroker.model import BrokerId
 Done = Callable[[Any, BaseException | None], None]
 
 
-@dataclass(frozen=True, slots=True)
-class MemberStatus:
+class MemberStatus(Struct, frozen=True):
     """A broker's copy of the log, as the leader last saw it. -1 stands for unknown."""
 
     id: int
@@ -23,8 +23,7 @@ class MemberStatus:
     caught_up_ms_ago: int = -1  # since it last held all of the leader's entries
 
 
-@dataclass(frozen=True, slots=True)
-class LogStatus:
+class LogStatus(Struct, frozen=True):
     """Position and size of a `ReplicatedLog`, for metrics and DescribeQuorum."""
 
     index: int  # last entry applied

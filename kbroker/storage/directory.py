@@ -8,10 +8,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
 from functools import partial
 from threading import Lock as Mutex
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from uuid import UUID
 
 from kbroker.cooperative import Work, run_now
@@ -72,8 +71,7 @@ _REPLACED = re.compile(r".+-(\d+)\.[0-9a-f]{32}-damaged")
 _NOT_OURS = frozenset({"__cluster_metadata"})  # Kafka's own Raft log: no topic
 
 
-@dataclass(frozen=True, slots=True)
-class Opened:
+class Opened(NamedTuple):
     """The content of a log directory when it was opened."""
 
     identity: Identity
@@ -124,7 +122,7 @@ class LogDirectory:
             random=random,
             health=self.health,
             size_bytes=journal_bytes,
-            mark=lambda journal_id: self._identify(lambda old: replace(old, journal_id=journal_id)),
+            mark=lambda journal_id: self._identify(lambda old: old._replace(journal_id=journal_id)),
         )
         self.flusher = Flusher(
             turn, threads, clock, self.journal, self.health.fsync_failed, self.health.retry_flush
@@ -310,11 +308,11 @@ class LogDirectory:
     def join(self, cluster_id: str) -> None:
         """Write down the cluster that the broker has formed or joined."""
         if cluster_id != self.identity.cluster_id:
-            self._identify(lambda old: replace(old, cluster_id=cluster_id))
+            self._identify(lambda old: old._replace(cluster_id=cluster_id))
 
     def renew_id(self) -> None:
         """Give the directory a new id: it may lack records that the cluster has seen in it."""
-        self._identify(lambda old: replace(old, directory_id=new_uuid(self.random)))
+        self._identify(lambda old: old._replace(directory_id=new_uuid(self.random)))
 
     def _identify(self, change: Callable[[Identity], Identity]) -> None:
         with self._identity_mutex:

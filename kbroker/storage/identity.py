@@ -6,7 +6,7 @@ Errors say in one sentence why the directory cannot be used.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from typing import NamedTuple
 from uuid import UUID
 
 from kbroker.errors import StartError
@@ -23,8 +23,7 @@ JOURNAL_META_VERSION = "2"
 _JOURNAL_ID = "kbroker.journal.id"
 
 
-@dataclass(frozen=True, slots=True)
-class Identity:
+class Identity(NamedTuple):
     """The identity of a log directory: its cluster, its broker and its own id."""
 
     cluster_id: str  # "" until a broker of a cluster has formed or joined it

@@ -50,11 +50,10 @@ class Reserve:
         with suppress(OSError):
             if not self._room():
                 return
-            from hashlib import shake_128
+            from random import Random  # noqa: TID251 - the same bytes each time
 
-            chunk = memoryview(
-                shake_128().digest(CHUNK_BYTES)
-            )  # zeros take no space where files are compressed
+            # zeros take no space where files are compressed
+            chunk = memoryview(Random(0).randbytes(CHUNK_BYTES))
             while size := self._room():
                 with self._mutex, closing(self._disk.open(self._path, create=True)) as file:
                     file.append([chunk[:size]])
