@@ -318,7 +318,7 @@ class _Cleaning:
         """End the round. In a cluster the log then has a list of gaps, also if the round has changed no segment."""
         log = self.partition.log
         context = log.context
-        if context.roster is None or not self.wanted:
+        if context.roster is None or self.partition.gone is not None:
             return self._end(end, None)
         unlisted = context.compacted.offsets.get(log.tp, 0)
         work = partial(begin_list, context.disk, log.folder, [each.base for each in log.segments], unlisted)

@@ -64,8 +64,9 @@ def begin_list(disk: Disk, folder: str, bases: list[int], unlisted_below: int) -
         listed = []
         for base, following in pairwise(each for each in bases if each <= unlisted_below):
             stem = f"{folder}/{segment_name(base)}"
-            if (end := _end_of_file(disk, f"{stem}.log", f"{stem}.index", base)) < following:
-                listed.append((end, following))
+            with suppress(FileNotFoundError):  # retention has deleted it meanwhile
+                if (end := _end_of_file(disk, f"{stem}.log", f"{stem}.index", base)) < following:
+                    listed.append((end, following))
         replace_file(disk, f"{folder}/{GAPS_FILE}", encode_epochs(listed), fsync=True)
     return listed
 
