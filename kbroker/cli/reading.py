@@ -148,7 +148,10 @@ async def follow(reader: Reader, chosen: list[Place], where: Position) -> None:
     starts: dict[Place, int] = {}
     answering = list(await known_offsets(reader.cluster, chosen, LATEST)) or chosen
     while True:
-        starts |= await _offsets_at(reader, sorted(answering), where)
+        joining = await _offsets_at(reader, sorted(answering), where)
+        for place, offset in joining.items() if starts else ():
+            click.echo(f"{name_of(place)} answers again, and is read from offset {offset}", err=True)
+        starts |= joining
         missing = [each for each in chosen if each not in starts]
         if not missing:
             return await reader.read(starts, None)

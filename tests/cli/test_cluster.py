@@ -87,3 +87,4 @@ def test_consume_prints_the_other_partitions_and_reads_a_missing_one_when_it_ret
 
         assert (0, [b"0\n", b"1\n", b"2\n"]) == (reading.returncode, sorted([*first, rest]))
         assert b"waiting for single-" in warnings
+        assert b"is read from offset 0" in warnings
