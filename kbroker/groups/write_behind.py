@@ -72,9 +72,8 @@ class WriteBehind:
         self._when_writable(partial(self._append, records))
 
     def _append(self, records: list[Record], error: ErrorCode) -> None:
-        if (
-            error is ErrorCode.UNSUPPORTED_VERSION
-        ):  # beside an older broker only the group's offsets are loaded
+        if error is ErrorCode.UNSUPPORTED_VERSION:
+            # Beside an older broker only the group's offsets are loaded.
             self._log.read_anew()
             error = ErrorCode.NOT_COORDINATOR
         if error:

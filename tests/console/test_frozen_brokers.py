@@ -15,6 +15,7 @@ from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console
 NEVER_S = 10 * LIMIT_S
 ONLY_SHORT_WAITS = {
     "console.app:PAGE_SECONDS_MAX": NEVER_S,
+    "console.clusters:CONNECT_SECONDS": NEVER_S,
     "client.connection:CONNECT_SECONDS_MAX": NEVER_S,
     "client.connection:ANSWER_SECONDS_MAX": NEVER_S,
 }

@@ -185,9 +185,8 @@ def _loads(drafts: list[_Draft], pace: Pace) -> Work[list[int]]:
 
 def _finished(members: Sequence[Subscriber], drafts: list[_Draft], pace: Pace) -> Work[dict[str, Assignment]]:
     assignments: dict[str, Assignment] = {}
-    shared: dict[
-        frozenset[int], frozenset[int]
-    ] = {}  # equal sets as one object: garbage collections stay short
+    # Equal sets are one object, so that garbage collections stay short.
+    shared: dict[frozenset[int], frozenset[int]] = {}
     for member, draft in zip(members, drafts, strict=True):
         sets = [shared.setdefault(some, some) for some in map(frozenset, draft.values())]
         assignments[member.member_id] = dict(zip(draft, sets, strict=True))
