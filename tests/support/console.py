@@ -15,9 +15,10 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlencode, urlsplit
 
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
 from tests.support.peers import line_within
+from tests.support.prometheus import eventually
 
 LIMIT_S = 60
 KBROKER = [sys.executable, "-P", "-m", "kbroker"]
@@ -92,10 +93,21 @@ def commit(servers: str, group: str, topic: str, offset: int) -> None:
     consumer = Consumer({"bootstrap.servers": servers, "group.id": group, "enable.auto.commit": False})
     try:
         consumer.list_topics(topic, LIMIT_S)
-        consumer.committed([TopicPartition(topic, 0)], LIMIT_S)  # waits for a coordinator
+        eventually(lambda: _has_coordinator(consumer, topic), "the group has a coordinator")
         consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
     finally:
         consumer.close()
+
+
+def _has_coordinator(consumer: Consumer, topic: str) -> bool:
+    """Apache Kafka names the first coordinator before that has loaded its partition of `__consumer_offsets`."""
+    try:
+        consumer.committed([TopicPartition(topic, 0)], LIMIT_S)
+    except KafkaException as error:
+        if error.args[0].code() != KafkaError.NOT_COORDINATOR:
+            raise
+        return False
+    return True
 
 
 def visit_command(link: str, path: str, *login: str) -> list[str]:
