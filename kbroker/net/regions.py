@@ -14,6 +14,8 @@ from kbroker.storage.region import Region
 REGION_MAP_MIN: Final = 32 << 10
 # Threads that read for consumers. They are a pool of their own, so that slow reads hold up no checkpoint.
 READ_THREADS_MAX: Final = 6
+# Times in a row that these threads load batch headers for one read. If they are still not cached, the loop reads them.
+LOADS_MAX: Final = 8
 
 
 def next_piece(region: Region, stream: Stream, buffers: Buffers, taken: int) -> Buffer | None:

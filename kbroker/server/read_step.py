@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Protocol
 
-from kbroker.net.regions import read_threads
+from kbroker.net.regions import LOADS_MAX, read_threads
 from kbroker.seams import Timer
 from kbroker.server.services import Services
 from kbroker.storage.scan import NotCached
@@ -19,8 +19,6 @@ from kbroker.storage.scan import NotCached
 # client has gone, and its session's slot and what it follows stay taken. As long as systems keep their half of a closed
 # connection; the default of clients is half a second.
 WAIT_MS_MAX = 60_000
-# Times in a row that a thread loads batch headers for one request. If they are still not cached, the loop reads them.
-LOADS_MAX = 8
 
 
 class Reader(Protocol):

@@ -7,16 +7,13 @@ from functools import partial
 
 from kbroker.cooperative import RoundRobin
 from kbroker.errors import KafkaError
-from kbroker.net.regions import read_threads
+from kbroker.net.regions import LOADS_MAX, read_threads
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
 from kbroker.storage.scan import NotCached
 
 logger = logs.get_logger("groups")
-
-# Times that a thread loads batch headers for one search. If they are still not cached, the loop reads them.
-LOADS_MAX = 8
 
 Found = Callable[[int | KafkaError], None]
 
