@@ -183,13 +183,12 @@ def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
     for case, fresh in FRESH.items():
         if case not in asked.only:
             continue
+        brokers = [name for name in names if name != "kafka" or case not in KBROKER_ONLY]
         by_rounds = BEFORE in names and case in FRESH_BY_ROUNDS
-        for turn in range(bench.rounds if by_rounds else 1):
-            for name in reversed(names) if turn % 2 else names:
-                if name != "kafka" or case not in KBROKER_ONLY:
-                    attempt(
-                        name, case, partial(fresh, replace(bench, rounds=1) if by_rounds else bench, name)
-                    )
+        turns, of_turn = (bench.rounds, replace(bench, rounds=1)) if by_rounds else (1, bench)
+        for turn in range(turns):
+            for name in reversed(brokers) if turn % 2 else brokers:
+                attempt(name, case, partial(fresh, of_turn, name))
     wanted = [case for case in LOADED if case in asked.only]
     if wanted:
         attempt(" and ".join(names), "loads", partial(run_loaded, bench, names, wanted, asked, attempt))

@@ -6,7 +6,6 @@ import contextlib
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from pathlib import Path
 
 from bench import client, frames
@@ -26,10 +25,9 @@ class Cluster:
     def __init__(self, bench: Bench, name: str, *, fsync: bool, turns: Path | None = None) -> None:
         self.name = name
         self._folder = bench.folder / "cluster"
-        self._new_kbroker = partial(
-            Kbroker, certificate=None, python=bench.kbroker_python, fsync=fsync, turns=turns
-        )
-        self._builds = bench.builds
+        self._bench = bench
+        self._fsync = fsync
+        self._turns = turns
         self.brokers = self._kafkas() if name == "kafka" else self._kbrokers()
         self.addresses = [broker.plain for broker in self.brokers]
 
@@ -40,8 +38,15 @@ class Cluster:
         return brokers
 
     def _kbroker(self, node: int) -> Kbroker:
-        config = {**CONFIG, "node.id": str(node)}
-        broker = self._new_kbroker(self._folder / str(node), code=self._builds[self.name], config=config)
+        broker = Kbroker(
+            self._folder / str(node),
+            None,
+            python=self._bench.kbroker_python,
+            code=self._bench.builds[self.name],
+            fsync=self._fsync,
+            config={**CONFIG, "node.id": str(node)},
+            turns=self._turns,
+        )
         broker.prepare()
         return broker
 

@@ -133,34 +133,31 @@ def report_gap(gap: Gap) -> None:
 async def read_to_ends(reader: Reader, chosen: list[Place], where: Position) -> None:
     """Read these partitions to their ends. Those that do not answer come last, and may fail then."""
     answering = await known_offsets(reader.cluster, chosen, LATEST)
-    await _read_to_ends(reader, [each for each in chosen if each in answering], where)
+    await _read_stored(reader, [each for each in chosen if each in answering], where)
     if (missing := [each for each in chosen if each not in answering]) and reader.left != 0:
         _report_waiting(missing)
-        await _read_to_ends(reader, missing, where)
+        await _read_stored(reader, missing, where)
 
 
-async def _read_to_ends(reader: Reader, places: list[Place], where: Position) -> None:
+async def _read_stored(reader: Reader, places: list[Place], where: Position) -> None:
     await reader.read(await _offsets_at(reader, places, where), await reader.offsets_of(places, END))
 
 
 async def follow(reader: Reader, chosen: list[Place], where: Position) -> None:
     """Read these partitions on and on. Those that do not answer join the others as soon as they do."""
-    starts: dict[Place, int] = {}
     answering = list(await known_offsets(reader.cluster, chosen, LATEST)) or chosen
-    while True:
-        joining = await _offsets_at(reader, sorted(answering), where)
-        for place, offset in joining.items() if starts else ():
-            click.echo(f"{name_of(place)} answers again, and is read from offset {offset}", err=True)
-        starts |= joining
-        missing = [each for each in chosen if each not in starts]
-        if not missing:
-            return await reader.read(starts, None)
+    starts = await _offsets_at(reader, sorted(answering), where)
+    while missing := [each for each in chosen if each not in starts]:
         _report_waiting(missing)
         reading = asyncio.create_task(reader.read(starts, None), name="reading")
         waiting = asyncio.create_task(_until_some_answer(reader.cluster, missing), name="waiting")
         if reading in await until_one_ends([reading, waiting]):
             return reading.result()
-        starts, answering = dict(reader.written), waiting.result()
+        returned = await _offsets_at(reader, sorted(waiting.result()), where)
+        for place, offset in returned.items():
+            click.echo(f"{name_of(place)} answers again, and is read from offset {offset}", err=True)
+        starts = reader.written | returned
+    await reader.read(starts, None)
 
 
 async def _until_some_answer(cluster: Cluster, places: list[Place]) -> list[Place]:
