@@ -101,8 +101,8 @@ def bind(host: str, port: int, buffers: SocketBuffers = SYSTEMS_CHOICE) -> socke
         for name, size in ((socket.SO_SNDBUF, buffers.send), (socket.SO_RCVBUF, buffers.receive)):
             if size >= 0:
                 sock.setsockopt(socket.SOL_SOCKET, name, size)
+        ip = host.encode()  # with a str, getaddrinfo imports the IDNA codec
         # a link-local address is one only with its interface, which is a number of its own in what `bind` takes
-        ip = host.encode()  # a str would have the codec for international names imported
         sock.bind(socket.getaddrinfo(ip, port, family, socket.SOCK_STREAM, 0, socket.AI_NUMERICHOST)[0][4])
         sock.listen(LISTEN_BACKLOG)
         sock.setblocking(False)

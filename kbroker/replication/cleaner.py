@@ -20,7 +20,7 @@ from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.storage import retention, scan
 from kbroker.storage.directory import LogDirectory
-from kbroker.storage.missing_segments import begin_list, list_gap
+from kbroker.storage.missing_segments import ensure_gaps_file, list_gap
 
 if TYPE_CHECKING:
     from kbroker.storage.compaction.cleaner import Cleaned, Job, Outcome
@@ -321,7 +321,9 @@ class _Cleaning:
         if context.roster is None or self.partition.gone is not None:
             return self._end(end, None)
         unlisted = context.compacted.offsets.get(log.tp, 0)
-        work = partial(begin_list, context.disk, log.folder, [each.base for each in log.segments], unlisted)
+        work = partial(
+            ensure_gaps_file, context.disk, log.folder, [each.base for each in log.segments], unlisted
+        )
         self._threads.run(work, lambda _, error: self._end(end if error is None else None, error))
 
     def _list_gap(self, cleaned: Cleaned) -> None:

@@ -248,8 +248,8 @@ class LogDirectory:
         partitions = yield from self._partitions(names)
         if self.identity.journal_id or any(name in names for name in JOURNAL_FILES):
             try:
-                renamed = {key for key, _ in self._renamed_folders(_DELETED_PARTITION, names)}
-                yield from self._last_run.replay(self.identity.journal_id, partitions, renamed)
+                to_remove = {key for key, _ in self._renamed_folders(_DELETED_PARTITION, names)}
+                yield from self._last_run.replay(self.identity.journal_id, partitions, to_remove)
             except OSError as error:
                 if not passes(error) and not isinstance(error, NotOpened | PermissionError):
                     self.health.fsync_failed(error)

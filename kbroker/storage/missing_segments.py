@@ -54,7 +54,7 @@ def not_of_compaction(
     return [gap for gap in gaps if gap[1] - gap[0] <= GAP_IN_SEGMENT_MAX and gap not in made]
 
 
-def begin_list(disk: Disk, folder: str, bases: list[int], unlisted_below: int) -> list[Gap]:
+def ensure_gaps_file(disk: Disk, folder: str, bases: list[int], unlisted_below: int) -> list[Gap]:
     """Return the listed gaps. A log without the list gets one, durably, with the gaps that it has below `unlisted_below`.
 
     Without a list, a start takes every gap below the compacted offset for one of compaction.
@@ -77,7 +77,7 @@ def list_gap(
     """List, durably, the gap behind the `.cleaned` segment at `base`. Gaps that touch none of `bases` are dropped."""
     stem = f"{folder}/{segment_name(base)}"
     end = _end_of(last_batches(disk, f"{stem}.log{CLEANED}", f"{stem}.index{CLEANED}"), base)
-    before = begin_list(disk, folder, bases, unlisted_below)
+    before = ensure_gaps_file(disk, folder, bases, unlisted_below)
     gaps = _merged([*before, (end, next_base)])
     gaps = [(low, high) for low, high in gaps if any(low <= each <= high for each in bases)]
     if gaps != before:

@@ -178,16 +178,19 @@ def test_a_list_of_gaps_that_is_made_anew_hides_no_segment_that_is_lost_later(ma
         sim.start()
         _compacted_without_a_change(sim)
         values = list(damaged.VALUES)
-        if sim[0].files("t-0/compacted-gaps"):
-            sim[0].remove("t-0/compacted-gaps")
+        sim[0].remove("t-0/compacted-gaps")
         if made_by == "a start":
             sim.stop(sim[0])
             damaged.until_whole(sim)
         else:
             sim.wait(sim.client.set_config("t", "min.cleanable.dirty.ratio", "0"))
-            for value in (b"superseded", b"new", b"in the last segment"):
-                sim.wait(sim.client.produce("t", 0, value, key=b"last" if b" " in value else b"key"))
-                sim.run(0 if value == b"superseded" else 1.1)
+            for key, value, pause in (
+                (b"key", b"superseded", 0),
+                (b"key", b"new", 1.1),
+                (b"last", b"in the last segment", 1.1),
+            ):
+                sim.wait(sim.client.produce("t", 0, value, key=key))
+                sim.run(pause)
             values += [b"new", b"in the last segment"]
             sim.until(lambda: all(b"superseded" not in damaged.stored(each) for each in sim.brokers))
         sim[0].power_cut("none")

@@ -94,8 +94,8 @@ def _files(covered: Sequence[Covered]) -> list[File]:
 
 
 def _sync(disk: Disk, files: Sequence[File]) -> _Missing:
-    """Sync files. All are handed to the disk first: it works on them at once, and their metadata shares its writes."""
-    for file in files[1:]:
+    """Sync files. Their write-back begins first: the disk works on all at once, and their metadata shares its writes."""
+    for file in files[1:]:  # the first one's sync begins at once
         with suppress(OSError):  # the sync reports the same
             disk.write_back(file.path)
     missing = {}
