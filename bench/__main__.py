@@ -23,9 +23,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench import common, comparison, keyed, keyed_rows, machine, report
-from bench.brokers import COMPILED, ROOT, alive, make_certificate
+from bench.brokers import COMPILED, ROOT, Peer, alive, make_certificate
 from bench.builds import build_of
-from bench.cases import BY_ROUNDS, FRESH, FRESH_BY_ROUNDS, KBROKER_ONLY, LOADED
+from bench.cases import BY_ROUNDS, FRESH, FRESH_BY_ROUNDS, KBROKER_ONLY, LOADED, OWN_BROKER_BY_ROUNDS
 from bench.common import Bench
 from bench.metrics import BEFORE
 from tools import kafka
@@ -87,7 +87,8 @@ def options(argv: list[str]) -> argparse.Namespace:
         asked.only = list(COMPARED_CASES if asked.before else names)
     else:
         asked.only = asked.only.split(",")
-    if asked.before and (single := set(asked.only) - BY_ROUNDS - FRESH_BY_ROUNDS - {"keyed"}):
+    comparable = BY_ROUNDS | FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS | {"keyed"}
+    if asked.before and (single := set(asked.only) - comparable):
         parser.error(f"--before takes turns by rounds, which {', '.join(sorted(single))} cannot")
     if unknown := set(asked.only) - set(names):
         parser.error(f"unknown cases {', '.join(sorted(unknown))}; there are {', '.join(names)}")
@@ -180,19 +181,31 @@ def run(bench: Bench, names: list[str], asked: argparse.Namespace) -> list[str]:
             failed.append(f"{name}: {case}: {type(error).__name__}: {error}")
             bench.say(f"  FAILED: {error}")
 
-    for case, fresh in FRESH.items():
+    fresh_cases = dict(FRESH)
+    if BEFORE in names:
+        fresh_cases |= {
+            case: partial(run_on_new_broker, load)
+            for case, load in LOADED.items()
+            if case in OWN_BROKER_BY_ROUNDS
+        }
+    for case, fresh in fresh_cases.items():
         if case not in asked.only:
             continue
         brokers = [name for name in names if name != "kafka" or case not in KBROKER_ONLY]
-        by_rounds = BEFORE in names and case in FRESH_BY_ROUNDS
+        by_rounds = BEFORE in names and case in FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS
         turns, of_turn = (bench.rounds, replace(bench, rounds=1)) if by_rounds else (1, bench)
         for turn in range(turns):
             for name in reversed(brokers) if turn % 2 else brokers:
                 attempt(name, case, partial(fresh, of_turn, name))
-    wanted = [case for case in LOADED if case in asked.only]
+    wanted = [case for case in LOADED if case in asked.only and case not in fresh_cases]
     if wanted:
         attempt(" and ".join(names), "loads", partial(run_loaded, bench, names, wanted, asked, attempt))
     return failed
+
+
+def run_on_new_broker(load: Callable[[Bench, Peer], None], bench: Bench, name: str) -> None:
+    with common.running(bench.new_peer(name)) as peer:
+        load(bench, peer)
 
 
 def run_loaded(

@@ -51,6 +51,9 @@ BY_ROUNDS = frozenset({"produce", "sync", "small", "fetch", "rdkafka", "latency"
 # These start their own brokers, and can do so for each round: two builds take turns.
 FRESH_BY_ROUNDS = frozenset({"start", "memory", "fsync", "neighbours", "replicated"})
 
+# These loads leave groups behind. When two builds take turns, each round gets a new broker.
+OWN_BROKER_BY_ROUNDS = frozenset({"rebalance", "commits", "group-consume"})
+
 FRESH: dict[str, Callable[[Bench, str], None]] = {
     "start": fresh.start_up,
     "memory": fresh.memory,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import statistics
+
 from bench import client, generator, group_load
 from bench import group_frames as gf
 from bench.brokers import Meter, Peer
@@ -29,8 +31,8 @@ def rebalance(bench: Bench, peer: Peer) -> None:
             _one_more(peer, members, name)
         for _ in range(bench.rounds):
             meter = Meter(peer)
-            for _ in range(SETTLES_PER_ROUND):
-                bench.put(peer.name, "rebalance", _one_more(peer, members, name) * 1e3)
+            settles_s = [_one_more(peer, members, name) for _ in range(SETTLES_PER_ROUND)]
+            bench.put(peer.name, "rebalance", statistics.median(settles_s) * 1e3)
             bench.put(peer.name, "rebalance_cpu", meter.cpu_s() / SETTLES_PER_ROUND * 1e3)
         for member in members:
             member.leave()
