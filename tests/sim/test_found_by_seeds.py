@@ -8,6 +8,7 @@ import pytest
 from kbroker.protocol.records import build_batch, record
 from tests.sim import damaged
 from tests.sim.checks.cluster_log import StateCheck
+from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.cluster import SimCluster
 from tests.sim.runs.repairs import Repairs
 
@@ -243,3 +244,21 @@ def test_the_operator_of_a_run_adds_a_third_replica_for_damage_that_is_found_lat
         sim.wait(operator.add_missing_replicas())
 
         damaged.assert_all_serve(sim)
+
+
+def test_the_check_of_a_damaged_leader_finds_records_that_its_crashed_follower_has_only_in_the_journal(sim):
+    check = ReplicaCheck(sim)
+    damaged.fill(sim, replicas=(0, 1))
+    sim.wait(sim.client.produce("t", 0, b"in a new segment"))
+    damaged.flip(sim[0], 5)
+    sim[0].damaged.append(damaged.segment(0))
+    sim[0].threads.pools["sync"].work.hold()
+    producing = sim.spawn(sim.client.produce("t", 0, b"acknowledged"))
+    sim.run(0.1)
+    sim[1].power_cut("none")
+    assert b"acknowledged" not in damaged.stored(sim[1])
+
+    sim[0].threads.pools["sync"].work.release()
+    sim.wait(producing)
+
+    assert b"acknowledged" == check.histories["t", 0].records[-1].value

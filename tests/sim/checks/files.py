@@ -16,6 +16,8 @@ BATCH_HEAD = Struct(">qii7xi")
 LENGTH_END = 12
 _IN_PARTITION = re.compile(r"([^/]+)-(\d+)/")
 
+JournalFiles = tuple[tuple[str, bytes], ...]  # name and content
+
 
 def partition_of(name: str) -> tuple[str, int] | None:
     """Return the partition in whose folder a file is."""
@@ -40,22 +42,48 @@ def is_in_damaged_journal(broker: SimBroker, tp: tuple[str, int], batch: bytes) 
 
 
 def segment_files(broker: SimBroker, tp: tuple[str, int]) -> list[bytes]:
+    return [broker.disk.read(path) for path in _segment_paths(broker, tp)]
+
+
+def replayed_segment_files(broker: SimBroker, tp: tuple[str, int], topic_id: bytes) -> list[bytes]:
+    """Return a replica's segments. A broker that is down may have their newest batches only in its journal."""
+    if broker.opened:
+        return segment_files(broker, tp)
+    segments = {int(path[-24:-4]): bytearray(broker.disk.read(path)) for path in _segment_paths(broker, tp)}
+    for group in _live_groups(_synced_journal(broker.disk)):
+        for entry_topic_id, partition, base, position, _, batches in format.entries_in(group):
+            if (entry_topic_id, partition) == (topic_id, tp[1]):
+                segment = segments.setdefault(base, bytearray())
+                segment += bytes(max(0, position - len(segment)))
+                segment[position : position + len(batches)] = batches
+    return [bytes(segments[base]) for base in sorted(segments)]
+
+
+def _segment_paths(broker: SimBroker, tp: tuple[str, int]) -> list[str]:
     folder = f"{DATA_DIR}/{tp[0]}-{tp[1]}"
     names = broker.disk.list(folder) if broker.disk.exists(folder) else ()
-    return [broker.disk.read(f"{folder}/{name}") for name in names if name.endswith(".log")]
+    return [f"{folder}/{name}" for name in names if name.endswith(".log")]
 
 
 def synced_entries(disk: SimDisk) -> bytes:
     """Return the live entries that a power cut would leave in the journal."""
+    return _live_entries(_synced_journal(disk))
+
+
+def _synced_journal(disk: SimDisk) -> JournalFiles:
     files = disk.synced_files(DATA_DIR)
-    return _live_entries(tuple((name, files[name]) for name in format.FILES if name in files))
+    return tuple((name, files[name]) for name in format.FILES if name in files)
 
 
 @lru_cache(maxsize=32)
-def _live_entries(files: tuple[tuple[str, bytes], ...]) -> bytes:
+def _live_entries(files: JournalFiles) -> bytes:
+    return b"".join(group.entries for group in _live_groups(files))
+
+
+def _live_groups(files: JournalFiles) -> list[format.Group]:
     header = next(filter(None, (format.decode_header(data) for _, data in files)), None)
     groups = {} if header is None else format.decode(dict(files), header.journal_id).groups
-    return b"".join(group.entries for each in groups.values() for group in each)
+    return sorted((group for each in groups.values() for group in each), key=lambda group: group.sequence)
 
 
 def batch_positions(data: bytes) -> list[int]:

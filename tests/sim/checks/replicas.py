@@ -16,6 +16,7 @@ from tests.sim.checks.files import (
     has_damaged_segment,
     is_in_damaged_journal,
     partition_of,
+    replayed_segment_files,
     segment_files,
     synced_entries,
 )
@@ -111,7 +112,8 @@ class ReplicaCheck:
                 return []
             members = set(topic.partitions[partition.tp.partition].isr) - {broker.id}
             history.require(members, "not on a majority of disks", f"{broker} commits {end} alone")
-            start, files = history.end, segment_files(self._sim[min(members)], _key(partition))
+            start = history.end
+            files = replayed_segment_files(self._sim[min(members)], _key(partition), topic.id.bytes)
         records: list[Record] = []
         first = max(start, partition.log.start)
         self._note_pruning(partition)
