@@ -74,6 +74,7 @@ class HostedId:
 
     __slots__ = (
         "_advancing",
+        "_began_at",
         "_delivery",
         "_host",
         "_key",
@@ -100,6 +101,7 @@ class HostedId:
         self._delivery: Delivery | None = None
         self._save_at = inf  # of a completed state that the log lacks
         self._retry_at = 0.0
+        self._began_at = host.clock.monotonic()  # when an ongoing transaction began, or was loaded
         self._advancing = False
 
     @property
@@ -221,6 +223,8 @@ class HostedId:
         """Write a state, and give the answer once it is committed. Without one the request waits again."""
         self._writes += 1
         self._proposed, self._save_at = state, inf
+        if self.state is None or self.state.status is not Status.ONGOING:
+            self._began_at = self._host.clock.monotonic()
 
         def committed() -> None:
             nonlocal waiting
@@ -269,12 +273,18 @@ class HostedId:
         state = self.state
         if state is None or state.status is not Status.ONGOING or self._writes:
             return inf
-        return max(now + (state.deadline_ms - self._host.clock.wall_ms()) * 0.001, self._retry_at)
+        by_stored_start = now + (state.deadline_ms - self._host.clock.wall_ms()) * 0.001
+        # A wall clock that is set back, or is behind the former coordinator's, must not put off the time-out.
+        at_the_latest = self._began_at + state.timeout_ms * 0.001
+        return max(min(by_stored_start, at_the_latest), self._retry_at)
 
     def _time_out(self, state: Transaction) -> None:
         host, is_first_try = self._host, not self._retry_at
+        ended_ms = max(
+            host.clock.wall_ms(), state.deadline_ms
+        )  # the stored times tell a time-out from an abort
         try:
-            self._write(machine.fenced(state, host.clock.wall_ms(), host.new_id), None, None)
+            self._write(machine.fenced(state, ended_ms, host.new_id), None, None)
         except KafkaError:  # no producer id is at hand
             self._retry_at = host.clock.monotonic() + RETRY_SECONDS
         if is_first_try:

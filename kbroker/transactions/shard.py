@@ -163,11 +163,8 @@ class TransactionShard:
         if self._unreadable:
             why, count = str(self._unreadable[0]), self._unreadable_count
             logger.warning("records left out", partition=str(self.state_log.tp), why=why, count=count)
-        now_ms = self._host.clock.wall_ms()
         while self._loaded:
             transactional_id, state = self._loaded.popitem()
-            if state.started_ms > now_ms:  # the former coordinator's clock must not put off the time-out
-                state = state._replace(started_ms=now_ms)
             hosted = self.ids[transactional_id] = HostedId(transactional_id, state, self._host)
             if state.status in OPEN:
                 self._loaded_open.append(hosted)

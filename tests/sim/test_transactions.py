@@ -399,3 +399,33 @@ def test_options_of_one_replica_do_not_weaken_a_cluster_in_silence():
 
         assert sim.controller().lines("leave transaction.state.log.replication.factor unset")
         assert "min.insync.replicas" not in sim[0].state.topic_config(TRANSACTIONS_TOPIC)
+
+
+@pytest.mark.parametrize("fails_over", [False, True], ids=["same coordinator", "next coordinator"])
+def test_a_transaction_times_out_although_the_clock_of_its_coordinator_is_set_back(scene, fails_over):
+    """Found by a random run, in which `read_committed` consumers waited until the clock had caught up."""
+    sim = scene.sim
+    sim[0].wall_skew_ms = 30 * 60_000
+    dead = begin(scene, b"left open", timeout_ms=4000)
+    scene.wait(begin(scene, b"behind it", name="other").end(commit=True))
+
+    sim[0].wall_skew_ms = 0
+    if fails_over:
+        sim.stop(sim[0])
+    sim.run(1)
+    assert [] == scene.committed()
+    sim.run(5)
+
+    assert [b"behind it"] == scene.committed()
+    assert E.PRODUCER_FENCED == scene.error_of(dead.end(commit=True))
+
+
+def test_each_transaction_of_a_producer_has_its_whole_timeout(scene):
+    producer = scene.producer(timeout_ms=4000)
+
+    for value in (b"first", b"second", b"third"):
+        scene.wait(producer.send("t", 0, value, key=value))
+        scene.sim.run(3)
+        scene.wait(producer.end(commit=True))
+
+    assert [b"first", b"second", b"third"] == scene.committed()
