@@ -11,6 +11,7 @@ from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.storage import recovery
 from kbroker.storage.checkpoints import EPOCHS_FILE
+from kbroker.storage.emptied_start import fill_first_segment
 from kbroker.storage.health import FSYNC_FAILED_FILE
 from kbroker.storage.identity import CLEAN_FILE
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
@@ -75,6 +76,8 @@ class LastRun:
         """Open a log from its folder. `replaceable`: other replicas can repair it, so each loss is looked for."""
         point = self._checkpoints.recovery.get(opened.tp, 0)
         start = self._checkpoints.starts.get(opened.tp, 0)
+        if self._alone and (compacted_to := self._checkpoints.compacted.offsets.get(opened.tp, 0)):
+            fill_first_segment(self._disk, opened.folder, compacted_to=compacted_to)
         stopped_at = 0  # where the log ended at a clean stop; OFFSET_MAX if that is unknown
         if self.clean:
             found = recovery.open_clean(self._disk, opened.folder, opened.config)

@@ -182,7 +182,7 @@ def find_segments(disk: Disk, folder: str, config: TopicConfig, *, known: int = 
     for empty in [segment for segment in segments if not segment.size and segment not in kept]:
         empty.remove()  # of a roll that failed: no hole
         segments.remove(empty)
-    snapshots, aborted = (_offsets(names, suffix) for suffix in (SNAPSHOT, ABORTED))
+    snapshots, aborted = (offsets_in_names(names, suffix) for suffix in (SNAPSHOT, ABORTED))
     return RecoveredLog(
         segments,
         snapshot=snapshots[-1] if snapshots else -1,
@@ -191,7 +191,7 @@ def find_segments(disk: Disk, folder: str, config: TopicConfig, *, known: int = 
     )
 
 
-def _offsets(names: list[str], suffix: str) -> list[int]:
+def offsets_in_names(names: list[str], suffix: str) -> list[int]:
     """Return the offsets in the names that end with `suffix`, rising."""
     return [
         int(name.removesuffix(suffix))

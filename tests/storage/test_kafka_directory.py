@@ -85,3 +85,23 @@ def test_producers_are_known_and_times_found(broker: Broker) -> None:
     found = log.find_time(newest[1], up_to=log.end)
     assert found == newest
     assert log.find_time(newest[1] + 1, up_to=log.end) is None
+
+
+def test_a_log_keeps_its_start_although_compaction_has_emptied_its_first_segments(broker: Broker) -> None:
+    """Kafka leaves files of 0 bytes where no record stays, and still serves a consumer whose offset is in them."""
+    folder = Path(broker.directory.path)
+    for base in (0, 1121):
+        for suffix in ("log", "index", "timeindex"):
+            (folder / f"plain-0/{base:020}.{suffix}").write_bytes(b"")
+    (folder / "cleaner-offset-checkpoint").write_text("0\n1\nplain 0 2241\n")
+
+    for _ in ("first start", "second start"):
+        opened = broker.directory.open(1, None)
+        log = broker.directory.log(PLAIN, opened.partitions[PLAIN], config())
+        broker.settle()
+
+        assert (0, 3000) == (log.start, log.end)
+        assert [b"%05d" % number + b"x" * 900 for number in range(2241, 3000)] == values(log)
+        assert 2241 == log.find_time(0, up_to=log.end)[0]
+        broker.directory.close()
+        broker = Broker(broker.disk, str(folder))
