@@ -280,9 +280,8 @@ class HostedId:
 
     def _time_out(self, state: Transaction) -> None:
         host, is_first_try = self._host, not self._retry_at
-        ended_ms = max(
-            host.clock.wall_ms(), state.deadline_ms
-        )  # the stored times tell a time-out from an abort
+        # The stored times tell a time-out from an abort that the producer has asked for.
+        ended_ms = max(host.clock.wall_ms(), state.deadline_ms)
         try:
             self._write(machine.fenced(state, ended_ms, host.new_id), None, None)
         except KafkaError:  # no producer id is at hand
