@@ -1,4 +1,4 @@
-"""Keeps the log start offset of a log whose first segment Kafka's compaction has emptied.
+"""Keeps the log start offset of a log whose first segment was emptied by Kafka's compaction.
 
 Recovery removes empty closed segments, and a log starts at its first segment at the earliest. A consumer below the next
 segment would be out of range, and by default go on at the log's end.
@@ -6,32 +6,56 @@ segment would be out of range, and by default go on at the log's end.
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import closing, suppress
+from functools import partial
 
+from kbroker.observe import logs
 from kbroker.protocol.records import build_batch
 from kbroker.seams import Disk
+from kbroker.storage import scan
 from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, replace_file
-from kbroker.storage.recovery import offsets_in_names
+from kbroker.storage.recovery import segment_bases
+from kbroker.storage.reserve import Reserve
 from kbroker.storage.segment import segment_name
 
+logger = logs.get_logger("storage")
 
-def fill_first_segment(disk: Disk, folder: str, *, compacted_to: int) -> None:
+
+def fill_first_segment(disk: Disk, folder: str, reserve: Reserve, *, compacted_to: int) -> None:
     """Put a batch without records into the first segment, if that is empty and lies below offset `compacted_to`.
 
     Our own compaction leaves such a batch. Kafka reads it too.
     """
-    bases = offsets_in_names(disk.list(folder), ".log")
+    bases = segment_bases(disk.list(folder))
     if len(bases) < 2 or bases[1] > compacted_to:
         return
-    path = f"{folder}/{segment_name(bases[0])}.log"
-    if not disk.size(path):
-        epoch = _epoch_at(disk, folder, bases[0])
-        batch = build_batch([], base_offset=bases[0], epoch=epoch, last_offset_delta=0)
-        replace_file(disk, path, batch, fsync=True)
+    first, *later = (f"{folder}/{segment_name(base)}.log" for base in bases)
+    if disk.size(first):
+        return
+    epoch = _epoch_before(disk, later, at_most=_listed_epoch(disk, folder, bases[0]))
+    batch = build_batch([], base_offset=bases[0], epoch=epoch, last_offset_delta=0)
+    try:
+        reserve.spend(partial(replace_file, disk, first, batch, fsync=True))
+    except OSError as error:  # a full disk must not keep the records from being read
+        logger.warning(
+            "log starts behind its empty first segment",
+            file=first,
+            error=str(error),
+            cure="reset groups that are below the new start to the earliest offset",
+        )
 
 
-def _epoch_at(disk: Disk, folder: str, offset: int) -> int:
+def _listed_epoch(disk: Disk, folder: str, offset: int) -> int:
     with suppress(ValueError):  # a damaged checkpoint is made anew from the batches
         pairs = read_epochs(disk, f"{folder}/{EPOCHS_FILE}")
         return max((epoch for epoch, start in pairs if start <= offset), default=0)
     return 0
+
+
+def _epoch_before(disk: Disk, paths: list[str], *, at_most: int) -> int:
+    """Return a leader epoch that may precede these segments. Recovery cuts a log where its epoch goes back."""
+    for path in paths:
+        with suppress(scan.Damaged), closing(disk.open(path)) as file:
+            for batch in scan.walk(file, 0, file.size):
+                return min(batch.epoch, at_most)
+    return at_most

@@ -76,8 +76,10 @@ class LastRun:
         """Open a log from its folder. `replaceable`: other replicas can repair it, so each loss is looked for."""
         point = self._checkpoints.recovery.get(opened.tp, 0)
         start = self._checkpoints.starts.get(opened.tp, 0)
+        # Kafka's directory is taken over by a single broker. In a cluster an empty segment is a sign of damage.
         if self._alone and (compacted_to := self._checkpoints.compacted.offsets.get(opened.tp, 0)):
-            fill_first_segment(self._disk, opened.folder, compacted_to=compacted_to)
+            reserve = self._context.health.reserve
+            fill_first_segment(self._disk, opened.folder, reserve, compacted_to=compacted_to)
         stopped_at = 0  # where the log ended at a clean stop; OFFSET_MAX if that is unknown
         if self.clean:
             found = recovery.open_clean(self._disk, opened.folder, opened.config)

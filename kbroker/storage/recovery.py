@@ -176,13 +176,13 @@ def find_segments(disk: Disk, folder: str, config: TopicConfig, *, known: int = 
             disk.remove(path)  # indexes: made anew
     if swapped:
         names = disk.list(folder)
-    bases = sorted(int(name[:-4]) for name in names if name.endswith(".log") and name[:-4].isdigit())
+    bases = segment_bases(names)
     segments = [Segment(disk, folder, base, disk.size(f"{folder}/{base:020d}.log"), config) for base in bases]
     kept = _first_emptied(segments, known) or segments[-1:]
     for empty in [segment for segment in segments if not segment.size and segment not in kept]:
         empty.remove()  # of a roll that failed: no hole
         segments.remove(empty)
-    snapshots, aborted = (offsets_in_names(names, suffix) for suffix in (SNAPSHOT, ABORTED))
+    snapshots, aborted = (_offsets(names, suffix) for suffix in (SNAPSHOT, ABORTED))
     return RecoveredLog(
         segments,
         snapshot=snapshots[-1] if snapshots else -1,
@@ -191,7 +191,12 @@ def find_segments(disk: Disk, folder: str, config: TopicConfig, *, known: int = 
     )
 
 
-def offsets_in_names(names: list[str], suffix: str) -> list[int]:
+def segment_bases(names: list[str]) -> list[int]:
+    """Return the base offsets of the segments among the names in a folder, rising."""
+    return sorted(_offsets(names, ".log"))
+
+
+def _offsets(names: list[str], suffix: str) -> list[int]:
     """Return the offsets in the names that end with `suffix`, rising."""
     return [
         int(name.removesuffix(suffix))

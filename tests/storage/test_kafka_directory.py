@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import tarfile
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 
 from kbroker.model import TopicPartition
 from kbroker.protocol.records import decode_records, split_batches
+from kbroker.storage import emptied_start
 from kbroker.storage.disk import RealDisk
 from kbroker.storage.log import PartitionLog
 from tests.support.storage import Broker, batch, config, region_bytes
@@ -87,21 +89,60 @@ def test_producers_are_known_and_times_found(broker: Broker) -> None:
     assert log.find_time(newest[1] + 1, up_to=log.end) is None
 
 
-def test_a_log_keeps_its_start_although_compaction_has_emptied_its_first_segments(broker: Broker) -> None:
-    """Kafka leaves files of 0 bytes where no record stays, and still serves a consumer whose offset is in them."""
+def empty_first_segments(broker: Broker, *, compacted_to: int = 2241) -> Path:
+    """Leave files of 0 bytes, as Kafka's compaction does where no record stays. Return the log directory."""
     folder = Path(broker.directory.path)
     for base in (0, 1121):
         for suffix in ("log", "index", "timeindex"):
             (folder / f"plain-0/{base:020}.{suffix}").write_bytes(b"")
-    (folder / "cleaner-offset-checkpoint").write_text("0\n1\nplain 0 2241\n")
+    (folder / "cleaner-offset-checkpoint").write_text(f"0\n1\nplain 0 {compacted_to}\n")
+    return folder
+
+
+def open_plain(broker: Broker) -> PartitionLog:
+    opened = broker.directory.open(1, None)
+    log = broker.directory.log(PLAIN, opened.partitions[PLAIN], config())
+    broker.settle()
+    return log
+
+
+def test_a_log_keeps_its_start_although_compaction_has_emptied_its_first_segments(broker: Broker) -> None:
+    folder = empty_first_segments(broker)
 
     for _ in ("first start", "second start"):
-        opened = broker.directory.open(1, None)
-        log = broker.directory.log(PLAIN, opened.partitions[PLAIN], config())
-        broker.settle()
+        log = open_plain(broker)
 
         assert (0, 3000) == (log.start, log.end)
         assert [b"%05d" % number + b"x" * 900 for number in range(2241, 3000)] == values(log)
         assert 2241 == log.find_time(0, up_to=log.end)[0]
         broker.directory.close()
         broker = Broker(broker.disk, str(folder))
+
+
+def test_a_wrong_checkpoint_of_epochs_costs_no_record_behind_an_emptied_segment(broker: Broker) -> None:
+    folder = empty_first_segments(broker)
+    (folder / "plain-0/leader-epoch-checkpoint").write_text("0\n1\n4 0\n")
+    for name in ("recovery-point-offset-checkpoint", ".kafka_cleanshutdown"):
+        (folder / name).unlink(missing_ok=True)
+
+    log = open_plain(broker)
+
+    assert (0, 3000) == (log.start, log.end)
+
+
+@pytest.mark.parametrize("broker", ["stopped"], indirect=True)
+def test_an_empty_segment_that_compaction_has_not_reached_is_not_filled(broker: Broker) -> None:
+    empty_first_segments(broker, compacted_to=1000)
+
+    assert 2241 == open_plain(broker).start
+
+
+@pytest.mark.parametrize("broker", ["stopped"], indirect=True)
+def test_a_log_with_an_emptied_segment_is_read_on_a_full_disk(broker: Broker, monkeypatch) -> None:
+    def full(*_, **__):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    empty_first_segments(broker)
+    monkeypatch.setattr(emptied_start, "replace_file", full)
+
+    assert 3000 - 2241 == len(values(open_plain(broker)))
