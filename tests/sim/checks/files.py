@@ -52,10 +52,9 @@ def replayed_segment_files(broker: SimBroker, tp: tuple[str, int], topic_id: byt
     segments = {int(path[-24:-4]): bytearray(broker.disk.read(path)) for path in _segment_paths(broker, tp)}
     for group in _live_groups(_synced_journal(broker.disk)):
         for entry_topic_id, partition, base, position, _, batches in format.entries_in(group):
-            if (entry_topic_id, partition) == (topic_id, tp[1]):
-                segment = segments.setdefault(base, bytearray())
-                segment += bytes(max(0, position - len(segment)))
-                segment[position : position + len(batches)] = batches
+            of_this_partition = (entry_topic_id, partition) == (topic_id, tp[1])
+            if of_this_partition and base in segments and position <= len(segments[base]):
+                segments[base][position : position + len(batches)] = batches
     return [bytes(segments[base]) for base in sorted(segments)]
 
 
