@@ -101,7 +101,8 @@ class HostedId:
         self._delivery: Delivery | None = None
         self._save_at = inf  # of a completed state that the log lacks
         self._retry_at = 0.0
-        self._began_at = host.clock.monotonic()  # when an ongoing transaction began, or was loaded
+        # when the transaction began or was loaded; counts only while the state is ONGOING
+        self._began_at = host.clock.monotonic()
         self._advancing = False
 
     @property

@@ -173,7 +173,7 @@ class TransactionShard:
             yield
 
     def loaded(self) -> None:
-        """Go on with the open transactions: time-outs run from their stored start, and all markers are sent again."""
+        """Go on with the open transactions: their time-outs are set, and all markers are sent again."""
         loaded, self._loaded_open = self._loaded_open, []
         for hosted in loaded:
             hosted.advance()
