@@ -48,8 +48,12 @@ def test_live_entries_are_shown_with_their_segments_and_records(journal):
 def test_a_bad_group_before_a_good_one_is_damage(journal):
     flip(journal, 2 * BLOCK_BYTES + 100)
 
-    assert (1, f"{journal}: DAMAGED 1 of its 3 groups of entries cannot be read\n") == dump(
-        "--verify", journal
+    code, output = dump("--verify", journal)
+
+    assert 1 == code
+    assert output == (
+        f"{journal}: DAMAGED the journal, in this file or the other: 1 of its 3 groups of entries cannot be read; "
+        "keep both: a start replays what is whole\n"
     )
 
 

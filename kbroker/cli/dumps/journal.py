@@ -32,7 +32,10 @@ def dump_journal(path: str, depth: Depth) -> Iterator[str]:
     except ValueError as error:
         yield Damage(f"position=0: the journal {error}")
         return
-    yield from map(Damage, contents.damage)
+    for why in contents.damage:  # a missing group leaves no trace of the file that had it
+        yield Damage(
+            f"the journal, in this file or the other: {why}; keep both: a start replays what is whole"
+        )
     folders, entries = _folders(folder or "."), 0
     for group in contents.groups[name]:
         yield f"position={group.position} group={group.sequence}"
