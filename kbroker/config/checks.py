@@ -207,7 +207,7 @@ def _check_alter_group(
     _check_no_lists(ops)
     for name in _set_by(ops):
         if name not in GROUP_OPTIONS:
-            raise _invalid(f"Unknown group config name: {name}" + _near(name, GROUP_OPTIONS))
+            raise _invalid(f"Unknown group config name: {name}{_near_group_options(name)}")
     after = altered(current, ops)
     for name in _set_by(ops):
         why = GROUP_OPTIONS[name].refusal(after[name])
@@ -220,13 +220,21 @@ def _check_alter_group(
     return list(ops)
 
 
+def _near_group_options(name: str) -> str:
+    """Name the option that may have been meant. One without its prefix may be meant for each kind of group."""
+    prefixed = [each for kind in ("consumer", "share") if (each := f"{kind}.{name}") in GROUP_OPTIONS]
+    return f": did you mean {' or '.join(prefixed)}?" if prefixed else _near(name, GROUP_OPTIONS)
+
+
 def _check_bounds(settings: Settings, name: str, value: int) -> None:
     """A group's option lies between those that the broker sets for it."""
     least, most = bounds_of(name)
     if settings.option(least) is not None and value < settings.value(least):
-        raise _invalid(f"{name} must be greater than or equal to {least}")
+        raise _invalid(
+            f"{name} must be greater than or equal to {least} ({settings.value(least)} on this broker)"
+        )
     if settings.option(most) is not None and value > settings.value(most):
-        raise _invalid(f"{name} must be less than or equal to {most}")
+        raise _invalid(f"{name} must be less than or equal to {most} ({settings.value(most)} on this broker)")
 
 
 def _check_sessions(settings: Settings, values: Mapping[str, str]) -> None:

@@ -106,3 +106,15 @@ def test_a_secret_is_neither_shown_nor_repeated(cli):
 def test_an_unknown_resource_or_config_is_an_error_that_names_it(cli, args, code, said):
     cli("topic", "create", "known", "--if-not-exists")
     assert said in cli("config", *args, code=code).err
+
+
+@pytest.mark.parametrize(
+    ("option", "hint"),
+    [
+        ("session.timeout.ms=50000", "did you mean consumer.session.timeout.ms or share.session.timeout.ms?"),
+        ("consumer.session.timeout.ms=10000", "group.consumer.min.session.timeout.ms (45000 on this broker)"),
+        ("consumer.session.timeout.ms=90000", "group.consumer.max.session.timeout.ms (60000 on this broker)"),
+    ],
+)
+def test_a_refused_option_of_a_group_names_what_is_allowed(cli, option, hint):
+    assert hint in cli("config", "set", "group", "billing", option, code=1).err
