@@ -117,8 +117,8 @@ def test_quotas_are_found_by_their_entity_and_removed(client: CountedCall, topic
         assert client.alter(entity, {PRODUCE: value, FETCH: value + 10}) == 0
 
     eventually(lambda: client.quotas(("user", 0, topic)), {(name,): {PRODUCE: 1.0, FETCH: 11.0}})
-    found = client.quotas(("user", 0, topic), ("client-id", 1, None))
-    assert {(default, name): {PRODUCE: 2.0, FETCH: 12.0}} == found
+    both = ("user", 0, topic), ("client-id", 1, None)
+    eventually(lambda: client.quotas(*both), {(default, name): {PRODUCE: 2.0, FETCH: 12.0}})
     assert client.alter((name,), {PRODUCE: None, FETCH: None}) == 0
     eventually(lambda: client.quotas(("user", 0, topic)), {})
 

@@ -6,7 +6,16 @@ import time
 from typing import Any
 
 from confluent_groups import group_ops
-from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    OFFSET_END,
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicCollection,
+    TopicPartition,
+)
 from confluent_kafka.admin import (
     AdminClient,
     AlterConfigOpType,
@@ -68,7 +77,21 @@ def create(ask: Ask) -> Any:
     new = NewTopic(ask["topic"], ask["partitions"], ask["replicas"], config=ask["configs"])
     client = admin(ask)
     done(client, client.create_topics([new], operation_timeout=LIMIT_S))
+    # Kafka's controller answers before its broker knows the topic: seconds before, on a busy machine.
+    deadline = time.monotonic() + LIMIT_S
+    while _is_unknown(client, ask["topic"]):
+        if time.monotonic() > deadline:
+            raise Failed(None, "the created topic is not in the metadata")
+        time.sleep(0.05)
     return {}
+
+
+def _is_unknown(client: AdminClient, topic: str) -> bool:
+    try:
+        done(client, client.describe_topics(TopicCollection([topic])))
+    except KafkaException as error:
+        return error.args[0].code() == KafkaError.UNKNOWN_TOPIC_OR_PART
+    return False
 
 
 def delete(ask: Ask) -> Any:
