@@ -2,7 +2,7 @@
 
     python stock_clients.py ROLE TOPIC PARTITIONS OPTIONS_AS_JSON
 
-Their settings are the defaults, but for idempotence, and a consumer that starts at the beginning.
+Their settings are the defaults, but for idempotence, and a consumer that starts at the beginning and does no re-bootstrap.
 """
 
 import itertools
@@ -84,6 +84,8 @@ def consumer(name, topic, partitions, options):
             if error is None and part.error is None and part.offset >= 0:
                 tell("committed", part.partition, part.offset)
 
+    # The main thread of librdkafka 2.16 can hang when a re-bootstrap fails an OffsetForLeaderEpoch request.
+    options = options | {"metadata.recovery.strategy": "none"}
     member = Consumer(options | {"group.id": topic, "auto.offset.reset": "earliest", "on_commit": committed})
     member.subscribe([topic], on_assign=assigned)
     while running():
