@@ -27,6 +27,8 @@ class Billing:
         self._consumer = KafkaConsumer(
             topic, bootstrap_servers=servers, group_id=group, enable_auto_commit=False, **GROUP
         )
+        # Late metadata cause a second join, and kafka-python 3.0 stands still if a poll times out during it.
+        self._consumer.partitions_for_topic(topic)
         self._bill = bill
 
     def work(self) -> None:
