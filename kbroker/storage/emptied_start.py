@@ -14,6 +14,7 @@ from kbroker.protocol.records import build_batch
 from kbroker.seams import Disk
 from kbroker.storage import scan
 from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, replace_file
+from kbroker.storage.derived.epochs import EpochCache
 from kbroker.storage.recovery import segment_bases
 from kbroker.storage.reserve import Reserve
 from kbroker.storage.segment import segment_name
@@ -47,8 +48,7 @@ def fill_first_segment(disk: Disk, folder: str, reserve: Reserve, *, compacted_t
 
 def _listed_epoch(disk: Disk, folder: str, offset: int) -> int:
     with suppress(ValueError):  # a damaged checkpoint is made anew from the batches
-        pairs = read_epochs(disk, f"{folder}/{EPOCHS_FILE}")
-        return max((epoch for epoch, start in pairs if start <= offset), default=0)
+        return max(0, EpochCache(read_epochs(disk, f"{folder}/{EPOCHS_FILE}")).epoch_at(offset))
     return 0
 
 

@@ -322,10 +322,10 @@ def _complete_swap(disk: Disk, folder: str, name: str, config: TopicConfig) -> N
     for batch in scan.walk_readable(swap, 0, swap.size):
         last = batch.last
     swap.close()
-    for other in disk.list(folder):
+    for other in segment_bases(disk.list(folder)):
         # one that lies behind all that stayed of it does no harm: later records of its keys follow
-        if other.endswith(".log") and other[:-4].isdigit() and base <= int(other[:-4]) <= last:
-            old = Segment(disk, folder, int(other[:-4]), 0, config)
+        if base <= other <= last:
+            old = Segment(disk, folder, other, 0, config)
             if old.base == base:
                 disk.remove(old.paths[0])
             else:
