@@ -403,7 +403,7 @@ def test_options_of_one_replica_do_not_weaken_a_cluster_in_silence():
 
 @pytest.mark.parametrize("fails_over", [False, True], ids=["same coordinator", "next coordinator"])
 def test_a_transaction_times_out_although_the_clock_of_its_coordinator_is_set_back(scene, fails_over):
-    """Found by a random run, in which `read_committed` consumers waited until the clock had caught up."""
+    """An open transaction holds `read_committed` consumers up, so its time-out must not wait for the wall clock."""
     sim = scene.sim
     sim[0].wall_skew_ms = 30 * 60_000
     dead = begin(scene, b"left open", timeout_ms=4000)
