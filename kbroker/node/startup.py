@@ -161,6 +161,7 @@ async def adopt(services: Services, folders: dict[TopicPartition, UUID]) -> bool
         path=log_dir,
         transaction_partitions=services.settings.transaction_state_log_num_partitions,
     )
+    services.directory.adopt()  # now, since the new topics open their logs
     await services.propose(AdoptTopics(services.node_id, topics))
     logger.warning(
         "log directory of Apache Kafka adopted without its topics' configs: nothing is deleted by age or size",

@@ -305,6 +305,10 @@ class LogDirectory:
             if self.fsync:
                 self.disk.sync_dir(self.path)
 
+    def adopt(self) -> None:
+        """Take note that Apache Kafka wrote the logs. Call it before any of them is opened."""
+        self._last_run.of_kafka = True
+
     def join(self, cluster_id: str) -> None:
         """Write down the cluster that the broker has formed or joined."""
         if cluster_id != self.identity.cluster_id:

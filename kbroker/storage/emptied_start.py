@@ -9,26 +9,27 @@ from __future__ import annotations
 from contextlib import closing, suppress
 from functools import partial
 
+from kbroker.config import TopicConfig
 from kbroker.observe import logs
 from kbroker.protocol.records import build_batch
 from kbroker.seams import Disk
 from kbroker.storage import scan
 from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, replace_file
 from kbroker.storage.derived.epochs import EpochCache
-from kbroker.storage.recovery import segment_bases
+from kbroker.storage.recovery import segment_bases, tidy_up
 from kbroker.storage.reserve import Reserve
 from kbroker.storage.segment import segment_name
 
 logger = logs.get_logger("storage")
 
 
-def fill_first_segment(disk: Disk, folder: str, reserve: Reserve, *, compacted_to: int) -> None:
-    """Put a batch without records into the first segment, if that is empty and lies below offset `compacted_to`.
+def fill_first_segment(disk: Disk, folder: str, config: TopicConfig, reserve: Reserve) -> None:
+    """Put a batch without records into the first segment, if that is empty and closed.
 
     Our own compaction leaves such a batch. Kafka reads it too.
     """
-    bases = segment_bases(disk.list(folder))
-    if len(bases) < 2 or bases[1] > compacted_to:
+    bases = segment_bases(tidy_up(disk, folder, config))
+    if len(bases) < 2:
         return
     first, *later = (f"{folder}/{segment_name(base)}.log" for base in bases)
     if disk.size(first):

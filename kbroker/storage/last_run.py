@@ -35,6 +35,8 @@ class LastRun:
         self._alone = alone
         self.clean = True  # it ended with a clean stop
         self.fsync_failed = False  # the page cache may have bytes that the disk lacks
+        # Kafka compacts segments before any checkpoint tells of it, so each of its logs may have gaps anywhere.
+        self.of_kafka = False
         # the logs' ends as the journal had them, until each log is opened
         self._replayed_ends: dict[TopicPartition, int] = {}
 
@@ -76,10 +78,8 @@ class LastRun:
         """Open a log from its folder. `replaceable`: other replicas can repair it, so each loss is looked for."""
         point = self._checkpoints.recovery.get(opened.tp, 0)
         start = self._checkpoints.starts.get(opened.tp, 0)
-        # Kafka's directory is taken over by a single broker. In a cluster an empty segment is a sign of damage.
-        if self._alone and (compacted_to := self._checkpoints.compacted.offsets.get(opened.tp, 0)):
-            reserve = self._context.health.reserve
-            fill_first_segment(self._disk, opened.folder, reserve, compacted_to=compacted_to)
+        if self.of_kafka:
+            fill_first_segment(self._disk, opened.folder, opened.config, self._context.health.reserve)
         stopped_at = 0  # where the log ended at a clean stop; OFFSET_MAX if that is unknown
         if self.clean:
             found = recovery.open_clean(self._disk, opened.folder, opened.config)
@@ -96,9 +96,11 @@ class LastRun:
             start=start,
             fsync=self._context.fsync,
             rewrite=self.fsync_failed,
-            gaps=opened.may_have_gaps,
-            compacted_to=self._compacted_to(opened),
+            gaps=opened.may_have_gaps or self.of_kafka,
+            compacted_to=OFFSET_MAX if self.of_kafka else self._compacted_to(opened),
         )
+        if self.of_kafka and found.gap_seen:
+            self._checkpoints.compacted.note_gaps(opened.tp, durable=False)
         # A clean stop leaves no torn tail: what was cut had been flushed, even if the recovery point is lost.
         if replaceable and found.end < stopped_at:
             found.note_loss()

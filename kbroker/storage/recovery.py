@@ -43,6 +43,7 @@ class RecoveredLog:
     segments: list[Segment]
     end: int = 0
     gaps: bool = False  # offsets may be missing between two batches: the topic is, or was, compacted
+    gap_seen: bool = False  # offsets are missing between the checked batches
     checked: list[Segment] = field(default_factory=list)  # those read from the recovery point on
     written: list[File] = field(default_factory=list)  # index files made anew, not synced
     epochs: list[tuple[int, int]] = field(default_factory=list)  # as the checked batches begin them
@@ -129,6 +130,7 @@ def recover(
             _drop(disk, folder, segments, at, found.end, why)
             taken_out = True
             break
+        found.gap_seen |= segment.base > found.end
         found.end = max(found.end, segment.base)
         found.checked.append(segment)
         try:
@@ -162,20 +164,7 @@ def find_segments(disk: Disk, folder: str, config: TopicConfig, *, known: int = 
     `known`: an offset that the log had reached. Where a power cut emptied the segments, it tells in which one the log
     goes on.
     """
-    names = disk.list(folder)
-    swapped = False
-    for name in names:
-        path = f"{folder}/{name}"
-        if name.endswith(_LEFT_OVER):
-            if disk.exists(path):  # it may have been of use to a swap
-                disk.remove(path)
-        elif name.endswith(".log.swap"):
-            _complete_swap(disk, folder, name, config)
-            swapped = True
-        elif name.endswith(".swap"):
-            disk.remove(path)  # indexes: made anew
-    if swapped:
-        names = disk.list(folder)
+    names = tidy_up(disk, folder, config)
     bases = segment_bases(names)
     segments = [Segment(disk, folder, base, disk.size(f"{folder}/{base:020d}.log"), config) for base in bases]
     kept = _first_emptied(segments, known) or segments[-1:]
@@ -189,6 +178,23 @@ def find_segments(disk: Disk, folder: str, config: TopicConfig, *, known: int = 
         aborted=aborted,
         had_aborted=ABORTED_CHECKSUMS in names,
     )
+
+
+def tidy_up(disk: Disk, folder: str, config: TopicConfig) -> list[str]:
+    """Complete interrupted swaps and remove files that are left over. Return the names, which include all segments."""
+    names = disk.list(folder)
+    swapped = False
+    for name in names:
+        path = f"{folder}/{name}"
+        if name.endswith(_LEFT_OVER):
+            if disk.exists(path):  # it may have been of use to a swap
+                disk.remove(path)
+        elif name.endswith(".log.swap"):
+            _complete_swap(disk, folder, name, config)
+            swapped = True
+        elif name.endswith(".swap"):
+            disk.remove(path)  # indexes: made anew
+    return disk.list(folder) if swapped else names
 
 
 def segment_bases(names: list[str]) -> list[int]:
@@ -233,8 +239,10 @@ def _check(
         for at, size, base, last, epoch, max_timestamp, attributes in scan.check(
             segment.file, position, segment.size
         ):
-            if base != expected and not (gaps and base > expected and last - segment.base <= INT32_MAX):
-                return scan.Damaged(at, f"its offset is {base}, {expected} is next")
+            if base != expected:
+                if not (gaps and base > expected and last - segment.base <= INT32_MAX):
+                    return scan.Damaged(at, f"its offset is {base}, {expected} is next")
+                found.gap_seen = True
             if epoch != newest:
                 if epoch < newest:
                     return scan.Damaged(at, f"epoch {epoch} after epoch {newest}")

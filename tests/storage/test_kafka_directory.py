@@ -89,18 +89,20 @@ def test_producers_are_known_and_times_found(broker: Broker) -> None:
     assert log.find_time(newest[1] + 1, up_to=log.end) is None
 
 
-def empty_first_segments(broker: Broker, *, compacted_to: int = 2241) -> Path:
+def empty_first_segments(broker: Broker) -> Path:
     """Leave files of 0 bytes, as Kafka's compaction does where no record stays. Return the log directory."""
     folder = Path(broker.directory.path)
     for base in (0, 1121):
         for suffix in ("log", "index", "timeindex"):
             (folder / f"plain-0/{base:020}.{suffix}").write_bytes(b"")
-    (folder / "cleaner-offset-checkpoint").write_text(f"0\n1\nplain 0 {compacted_to}\n")
+    (folder / "cleaner-offset-checkpoint").write_text("0\n1\nplain 0 2241\n")
     return folder
 
 
-def open_plain(broker: Broker) -> PartitionLog:
+def open_plain(broker: Broker, *, adopting: bool = True) -> PartitionLog:
     opened = broker.directory.open(1, None)
+    if adopting:
+        broker.directory.adopt()
     log = broker.directory.log(PLAIN, opened.partitions[PLAIN], config())
     broker.settle()
     return log
@@ -109,8 +111,8 @@ def open_plain(broker: Broker) -> PartitionLog:
 def test_a_log_keeps_its_start_although_compaction_has_emptied_its_first_segments(broker: Broker) -> None:
     folder = empty_first_segments(broker)
 
-    for _ in ("first start", "second start"):
-        log = open_plain(broker)
+    for adopting in (True, False):
+        log = open_plain(broker, adopting=adopting)
 
         assert (0, 3000) == (log.start, log.end)
         assert [b"%05d" % number + b"x" * 900 for number in range(2241, 3000)] == values(log)
@@ -131,10 +133,10 @@ def test_a_wrong_checkpoint_of_epochs_costs_no_record_behind_an_emptied_segment(
 
 
 @pytest.mark.parametrize("broker", ["stopped"], indirect=True)
-def test_an_empty_segment_that_compaction_has_not_reached_is_not_filled(broker: Broker) -> None:
-    empty_first_segments(broker, compacted_to=1000)
+def test_an_empty_segment_is_filled_only_in_a_takeover(broker: Broker) -> None:
+    empty_first_segments(broker)
 
-    assert 2241 == open_plain(broker).start
+    assert 2241 == open_plain(broker, adopting=False).start
 
 
 @pytest.mark.parametrize("broker", ["stopped"], indirect=True)
