@@ -24,17 +24,18 @@ class Progress:
         self.values: list[bytes] = []
         self.uncommitted: dict[int, int] = {}
         self._count = count
+        self._positions: dict[int, int] = {}  # a consumer that begins anew goes back
 
     def rounds(self) -> Iterator[None]:
-        """Yield until all is read and committed."""
+        """Yield until all is read and each partition's end is committed."""
         deadline = time.monotonic() + LIMIT_S
-        while len(set(self.values)) < self._count or self.uncommitted:
+        while sum(self._positions.values()) < self._count or self.uncommitted:
             assert time.monotonic() < deadline, f"read {self.values}, not committed {self.uncommitted}"
             yield
 
     def read(self, partition: int, offset: int, value: bytes) -> None:
         self.values.append(value)
-        self.uncommitted[partition] = offset + 1
+        self.uncommitted[partition] = self._positions[partition] = offset + 1
 
 
 def _chunks(orders: list[bytes]) -> Iterator[list[tuple[int, bytes]]]:
