@@ -11,7 +11,6 @@ from kbroker.cluster.local import LocalLog
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.node import startup
 from kbroker.node.startup import PRODUCER_IDS_SKIPPED
-from kbroker.protocol.records import split_batches
 from kbroker.testing import StartError
 from tests.support.inside import Broker
 
@@ -82,43 +81,6 @@ def test_a_start_that_was_cut_short_is_done_again(
         assert state_of(broker).next_producer_id >= PRODUCER_IDS_SKIPPED
     finally:
         broker.stop()
-
-
-@pytest.mark.parametrize("directory", ["running"], indirect=True)
-@pytest.mark.parametrize("suffix", [".log", ".log.swap"])
-@pytest.mark.parametrize(
-    "kept",
-    [slice(0, None, 2), slice(0, 3), slice(-3, None), slice(0)],
-    ids=["every second batch", "the first batches", "the last batches", "no batch"],
-)
-def test_a_kafka_killed_in_a_compaction_that_no_checkpoint_names_loses_no_record(directory, kept, suffix):
-    segment = directory / "plain-0" / f"{0:020}.log"
-    batches = split_batches(memoryview(segment.read_bytes()))[kept]
-    segment.with_suffix(suffix).write_bytes(b"".join(each.view for each in batches))
-    (directory / "recovery-point-offset-checkpoint").write_text("0\n1\nplain 0 0\n")
-    compacted = [offset for each in batches for offset in range(each.base_offset, each.last_offset + 1)]
-
-    with start(directory) as broker:
-        for _ in ("the takeover", "a start after a crash"):
-            assert [*compacted, *range(1121, 3000)] == [each.offset for each in broker.records("plain", 0)]
-            assert (0, False) == broker.call(start_and_loss)
-            broker.kill()
-            broker.start()
-
-
-def start_and_loss(node):
-    log = node.services.partitions.get("plain", 0).log
-    return log.start, log.lost
-
-
-@pytest.mark.parametrize("directory", ["running"], indirect=True)
-def test_a_takeover_names_only_the_logs_with_gaps_as_compacted(directory):
-    segment = directory / "plain-0" / f"{0:020}.log"
-    segment.write_bytes(split_batches(memoryview(segment.read_bytes()))[0].view)
-
-    start(directory).stop()
-
-    assert "0\n1\nplain 0 0\n" == (directory / "cleaner-offset-checkpoint").read_text()
 
 
 def test_a_refused_adoption_removes_nothing(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:

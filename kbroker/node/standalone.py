@@ -63,8 +63,8 @@ class Standalone:
             await startup.skip_producer_ids(services)
         # Recovered records are on the disk before anybody reads them, so that no high watermark goes back.
         await waiting.flushed(self._directory)
-        if adopted:  # a later start would take a gap behind the recovery point for a torn tail
-            await waiting.checkpointed(self._directory)
+        if adopted:
+            await startup.checkpoint_adopted(self._directory)
         await startup.register(services, self._listeners.bound)
 
     async def unfence(self, services: Services) -> None:

@@ -16,9 +16,9 @@ from kbroker.cluster.commands import AdoptTopics, AllocateProducerIds, EpochFloo
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.cooperative import breathe
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import NO_BROKER, Endpoint, TopicPartition
-from kbroker.node import adopted_acls
+from kbroker.node import adopted_acls, waiting
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk
 from kbroker.server.services import Services
@@ -161,7 +161,7 @@ async def adopt(services: Services, folders: dict[TopicPartition, UUID]) -> bool
         path=log_dir,
         transaction_partitions=services.settings.transaction_state_log_num_partitions,
     )
-    services.directory.adopt()  # now, since the new topics open their logs
+    services.directory.adopt()  # before the proposal, which opens logs
     await services.propose(AdoptTopics(services.node_id, topics))
     logger.warning(
         "log directory of Apache Kafka adopted without its topics' configs: nothing is deleted by age or size",
@@ -176,6 +176,19 @@ async def skip_producer_ids(services: Services) -> None:
     """Give out no producer id that an adopted log knows."""
     seen = max((max(each.log.producers.producers, default=0) for each in services.partitions), default=0)
     await services.propose(AllocateProducerIds(services.node_id, seen + PRODUCER_IDS_SKIPPED))
+
+
+async def checkpoint_adopted(directory: LogDirectory) -> None:
+    """Save the recovery points of the adopted logs: a later start cuts a log at a gap behind its point."""
+    # A round that is in progress may have begun before the logs were flushed.
+    await waiting.until(directory.clock, lambda: directory.idle)
+    directory.checkpoint()
+    await waiting.until(directory.clock, lambda: directory.idle)
+    if not directory.gaps_are_checkpointed:
+        raise StartError(
+            f"{directory.path} is not taken over, because its recovery points cannot be saved: "
+            "free some space, or mend the error that is logged above, and start again"
+        )
 
 
 async def open_partitions(services: Services, folders: dict[TopicPartition, UUID]) -> None:

@@ -29,10 +29,3 @@ async def flushed(directory: LogDirectory, seconds_max: float = inf) -> None:
         return directory.all_flushed
 
     await until(directory.clock, all_flushed, seconds_max)
-
-
-async def checkpointed(directory: LogDirectory) -> None:
-    """Wait until the recovery points cover all that is flushed, or could not be written."""
-    await until(directory.clock, lambda: directory.idle)  # a round in progress may have begun too early
-    directory.checkpoint()
-    await until(directory.clock, lambda: directory.idle)

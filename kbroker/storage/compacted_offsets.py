@@ -43,7 +43,7 @@ class CompactedOffsets:
         self._write()
 
     def note_gaps(self, tp: TopicPartition, *, durable: bool) -> None:
-        """Name a log that copies compacted records, so that recovery does not take a gap for a torn tail. OSError."""
+        """Name a log that has compacted records, so that recovery does not take a gap for a torn tail. OSError."""
         offsets = self._read().offsets
         if tp in offsets:
             return

@@ -193,6 +193,16 @@ class LogDirectory:
         """Whether some partitions are still to be checked after an unclean stop."""
         return bool(self._unchecked)
 
+    @property
+    def gaps_are_checkpointed(self) -> bool:
+        """Whether each log that may have gaps has a saved recovery point behind its closed segments."""
+        points = self.checkpoints.recovery
+        return all(
+            points.get(tp, 0) >= each.segments[-1].base and not self.checkpoints.recovery_behind
+            for tp, each in self.logs.items()
+            if each.may_have_gaps and len(each.segments) > 1
+        )
+
     # -- opening and closing
 
     def open(self, node_id: int, cluster_id: str | None) -> Opened:
@@ -307,7 +317,7 @@ class LogDirectory:
 
     def adopt(self) -> None:
         """Take note that Apache Kafka wrote the logs. Call it before any of them is opened."""
-        self._last_run.of_kafka = True
+        self._last_run.adopting = True
 
     def join(self, cluster_id: str) -> None:
         """Write down the cluster that the broker has formed or joined."""

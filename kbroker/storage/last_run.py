@@ -16,7 +16,7 @@ from kbroker.storage.health import FSYNC_FAILED_FILE
 from kbroker.storage.identity import CLEAN_FILE
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.missing_segments import gaps_between, not_of_compaction
-from kbroker.storage.segment import OFFSET_MAX
+from kbroker.storage.segment import CLEANED, DELETED, OFFSET_MAX
 
 if TYPE_CHECKING:
     from kbroker.storage.context import LogContext
@@ -35,8 +35,8 @@ class LastRun:
         self._alone = alone
         self.clean = True  # it ended with a clean stop
         self.fsync_failed = False  # the page cache may have bytes that the disk lacks
-        # Kafka compacts segments before any checkpoint tells of it, so each of its logs may have gaps anywhere.
-        self.of_kafka = False
+        # The logs are taken for Kafka's. It compacts segments before a checkpoint says so: gaps may be anywhere.
+        self.adopting = False
         # the logs' ends as the journal had them, until each log is opened
         self._replayed_ends: dict[TopicPartition, int] = {}
 
@@ -78,7 +78,9 @@ class LastRun:
         """Open a log from its folder. `replaceable`: other replicas can repair it, so each loss is looked for."""
         point = self._checkpoints.recovery.get(opened.tp, 0)
         start = self._checkpoints.starts.get(opened.tp, 0)
-        if self.of_kafka:
+        if self.adopting:
+            if _shows_compaction(self._disk.list(opened.folder)):  # now, since recovery removes those files
+                self._note_gaps(opened)
             fill_first_segment(self._disk, opened.folder, opened.config, self._context.health.reserve)
         stopped_at = 0  # where the log ended at a clean stop; OFFSET_MAX if that is unknown
         if self.clean:
@@ -96,11 +98,11 @@ class LastRun:
             start=start,
             fsync=self._context.fsync,
             rewrite=self.fsync_failed,
-            gaps=opened.may_have_gaps or self.of_kafka,
-            compacted_to=OFFSET_MAX if self.of_kafka else self._compacted_to(opened),
+            gaps=opened.may_have_gaps or self.adopting,
+            compacted_to=OFFSET_MAX if self.adopting else self._compacted_to(opened),
         )
-        if self.of_kafka and found.gap_seen:
-            self._checkpoints.compacted.note_gaps(opened.tp, durable=False)
+        if self.adopting and found.gap_seen:
+            self._note_gaps(opened)
         # A clean stop leaves no torn tail: what was cut had been flushed, even if the recovery point is lost.
         if replaceable and found.end < stopped_at:
             found.note_loss()
@@ -109,6 +111,16 @@ class LastRun:
             if replaceable:
                 found.note_loss()
         yield from self._found(opened, found, start, point, replaceable=replaceable)
+
+    def _note_gaps(self, log: PartitionLog) -> None:
+        """Save that an adopted log is compacted, so that no later check takes its gaps for damage."""
+        if not log.may_have_gaps:
+            self._checkpoints.compacted.note_gaps(log.tp, durable=True)
+            logger.warning(
+                "log taken for compacted, although Kafka's cleaner-offset-checkpoint does not name it",
+                partition=str(log.tp),
+                cure="none is needed if its topic is compacted. Otherwise records are missing between its offsets",
+            )
 
     def _compacted_to(self, log: PartitionLog) -> int:
         """Return an offset beyond which a log was never compacted. Only what a checkpoint has saved is compacted."""
@@ -158,3 +170,9 @@ class LastRun:
             yield from opened.open(found, start=start, trusted=trusted)
         else:  # a crash right after the folder was made anew
             opened.begin_at(reached)
+
+
+def _shows_compaction(names: list[str]) -> bool:
+    """Tell whether a folder has the files of a compaction that was in progress, or had just replaced a segment."""
+    replaced = {name.removesuffix(DELETED) for name in names if name.endswith(f".log{DELETED}")}
+    return not replaced.isdisjoint(names) or any(name.endswith((CLEANED, ".swap")) for name in names)

@@ -62,6 +62,11 @@ class OffsetCheckpoints:
         return self._recovery.offsets
 
     @property
+    def recovery_behind(self) -> bool:
+        """Whether the recovery points are being written, or their last write has failed."""
+        return self._recovery.behind
+
+    @property
     def starts(self) -> Mapping[TopicPartition, int]:
         """The log start offsets."""
         return self._starts.offsets

@@ -181,7 +181,10 @@ def find_segments(disk: Disk, folder: str, config: TopicConfig, *, known: int = 
 
 
 def tidy_up(disk: Disk, folder: str, config: TopicConfig) -> list[str]:
-    """Complete interrupted swaps and remove files that are left over. Return the names, which include all segments."""
+    """Complete interrupted swaps and remove files that are left over.
+
+    Return the names in the folder. Those of the removed files may be among them.
+    """
     names = disk.list(folder)
     swapped = False
     for name in names:
