@@ -61,6 +61,9 @@ class Cluster:
     def give_address(self, namespace: str, service: str) -> None:
         """Give a load balancer its address, where no cloud does."""
 
+    def provide_volumes(self) -> None:
+        """Make enough volumes for one more release, where no provisioner does."""
+
     def kubectl(self, *arguments, stdin: str = "") -> str:
         return run(*self.outside("kubectl", "--context", self.context, *arguments), stdin=stdin)
 

@@ -30,7 +30,7 @@ from tools import image
 STATE = programs.CACHE / "state"
 CONTROL_GROUPS = Path("/sys/fs/cgroup")
 NODES = ("node-1", "node-2", "node-3")  # the first runs the control plane too
-VOLUMES_PER_NODE = 25  # each serves one claim
+SPARE_VOLUMES_PER_NODE = 12  # more than a release claims in its life; each serves one claim
 ROUTER_IMAGE = "localhost/haproxy:test"
 PACKAGES = {
     "containerd": "containerd",
@@ -40,6 +40,13 @@ PACKAGES = {
     "nftables": "nft",
     "iproute2": "ip",
     "haproxy": "haproxy",
+}
+STORAGE_CLASS = {
+    "apiVersion": "storage.k8s.io/v1",
+    "kind": "StorageClass",
+    "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+    "provisioner": "kubernetes.io/no-provisioner",
+    "volumeBindingMode": "WaitForFirstConsumer",
 }
 
 
@@ -75,6 +82,7 @@ class LocalCluster(Cluster):
         self.values["externalAccess"] = {"router": {"image": ROUTER_IMAGE}}
         self._processes: dict[str, subprocess.Popen] = {}
         self._addresses = (f"10.203.0.{number}" for number in itertools.count(1))
+        self._volume_numbers = itertools.count()
 
     def start(self) -> None:
         shutil.rmtree(STATE, ignore_errors=True)
@@ -97,7 +105,8 @@ class LocalCluster(Cluster):
         for node in NODES:
             self.boot(node)
         eventually(f"the nodes (logs: {STATE}/logs)", self._is_ready)
-        self.apply(*storage())
+        self.apply(STORAGE_CLASS)
+        self.provide_volumes()
         self.kubectl("create", "--filename", programs.BUILT / "definitions")
         self.kubectl("wait", "--for=condition=Established", "crd", "--all")
 
@@ -136,6 +145,18 @@ class LocalCluster(Cluster):
         ingress = [{"ip": reserved or next(self._addresses)}]
         status = json.dumps({"status": {"loadBalancer": {"ingress": ingress}}})
         self.kubectl("-n", namespace, "patch", "service", service, "--subresource=status", "--patch", status)
+
+    def provide_volumes(self) -> None:
+        spare = [
+            each["metadata"]["name"] for each in self.get("pv")["items"] if "claimRef" not in each["spec"]
+        ]
+        made = [
+            new_volume(node, next(self._volume_numbers))
+            for node in NODES
+            for _ in range(SPARE_VOLUMES_PER_NODE - sum(name.startswith(f"{node}-") for name in spare))
+        ]
+        if made:
+            self.apply(*made)
 
     def route(self, address: str, node: str) -> None:
         """Send a load balancer's traffic to a node, as a cloud does for externalTrafficPolicy: Local."""
@@ -231,31 +252,23 @@ def write_corefile(*, cache_s: int) -> None:
     (STATE / "Corefile").write_text(". {\n" + "\n".join(plugins) + "\n}\n")
 
 
-def storage() -> Iterator[dict]:
-    """Make folders that look like fresh ext4 disks, and yield them as volumes of the default class."""
-    yield {
-        "apiVersion": "storage.k8s.io/v1",
-        "kind": "StorageClass",
-        "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
-        "provisioner": "kubernetes.io/no-provisioner",
-        "volumeBindingMode": "WaitForFirstConsumer",
+def new_volume(node: str, number: int) -> dict:
+    """Make a folder that looks like a fresh ext4 disk, and return it as a volume of the default class."""
+    folder = STATE / node / f"volume-{number}"
+    (folder / "lost+found").mkdir(mode=0o700, parents=True)
+    on_node = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
+    return {
+        "apiVersion": "v1",
+        "kind": "PersistentVolume",
+        "metadata": {"name": f"{node}-{number}"},
+        "spec": {
+            "storageClassName": "local",
+            "capacity": {"storage": "100Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "local": {"path": str(folder)},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
+        },
     }
-    for node, number in itertools.product(NODES, range(VOLUMES_PER_NODE)):
-        folder = STATE / node / f"volume-{number}"
-        (folder / "lost+found").mkdir(mode=0o700, parents=True)
-        on_node = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
-        yield {
-            "apiVersion": "v1",
-            "kind": "PersistentVolume",
-            "metadata": {"name": f"{node}-{number}"},
-            "spec": {
-                "storageClassName": "local",
-                "capacity": {"storage": "100Gi"},
-                "accessModes": ["ReadWriteOnce"],
-                "local": {"path": str(folder)},
-                "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
-            },
-        }
 
 
 def image_is_stale() -> bool:

@@ -24,6 +24,7 @@ def in_new_namespace(cluster: Cluster, folder: Path) -> Iterator[Release]:
     namespace = f"kbroker-test-{secrets.token_hex(4)}"
     metadata = {"name": namespace, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
     cluster.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+    cluster.provide_volumes()
     release = Release(cluster, namespace, folder)
     try:
         yield release
