@@ -317,7 +317,7 @@ class LogDirectory:
 
     def adopt(self) -> None:
         """Take note that Apache Kafka wrote the logs. Call it before any of them is opened."""
-        self._last_run.adopting = True
+        self._last_run.adopt()
 
     def join(self, cluster_id: str) -> None:
         """Write down the cluster that the broker has formed or joined."""

@@ -35,8 +35,7 @@ class LastRun:
         self._alone = alone
         self.clean = True  # it ended with a clean stop
         self.fsync_failed = False  # the page cache may have bytes that the disk lacks
-        # The logs are taken for Kafka's. It compacts segments before a checkpoint says so: gaps may be anywhere.
-        self.adopting = False
+        self._adopting = False
         # the logs' ends as the journal had them, until each log is opened
         self._replayed_ends: dict[TopicPartition, int] = {}
 
@@ -44,6 +43,10 @@ class LastRun:
         """Look for the files that tell how the run ended."""
         self.clean = self._disk.exists(f"{self._context.path}/{CLEAN_FILE}")
         self.fsync_failed = self._disk.exists(f"{self._context.path}/{FSYNC_FAILED_FILE}")
+
+    def adopt(self) -> None:
+        """Take the logs for Kafka's. It compacts segments before a checkpoint says so: gaps may be anywhere."""
+        self._adopting = True
 
     def replay(
         self, marked_id: int, partitions: Mapping[TopicPartition, UUID], deleted: Collection[tuple[UUID, int]]
@@ -78,7 +81,7 @@ class LastRun:
         """Open a log from its folder. `replaceable`: other replicas can repair it, so each loss is looked for."""
         point = self._checkpoints.recovery.get(opened.tp, 0)
         start = self._checkpoints.starts.get(opened.tp, 0)
-        if self.adopting:
+        if self._adopting:
             if _shows_compaction(self._disk.list(opened.folder)):  # now, since recovery removes those files
                 self._note_gaps(opened)
             fill_first_segment(self._disk, opened.folder, opened.config, self._context.health.reserve)
@@ -98,10 +101,10 @@ class LastRun:
             start=start,
             fsync=self._context.fsync,
             rewrite=self.fsync_failed,
-            gaps=opened.may_have_gaps or self.adopting,
-            compacted_to=OFFSET_MAX if self.adopting else self._compacted_to(opened),
+            gaps=opened.may_have_gaps or self._adopting,
+            compacted_to=OFFSET_MAX if self._adopting else self._compacted_to(opened),
         )
-        if self.adopting and found.gap_seen:
+        if self._adopting and found.gap_seen:
             self._note_gaps(opened)
         # A clean stop leaves no torn tail: what was cut had been flushed, even if the recovery point is lost.
         if replaceable and found.end < stopped_at:
