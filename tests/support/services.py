@@ -29,6 +29,7 @@ from kbroker.replication.partition import WRITTEN
 from kbroker.replication.replicas import Replicas
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.call import Call
+from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.large_requests import Large
 from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
@@ -107,6 +108,7 @@ class House:
             "propose": self.propose,
             "producer_ids": ProducerIds(NODE),
             "quotas": self.quotas,
+            "sessions": FetchSessions(0, clock=self.clock, random=self.random),
             "share_sessions": ShareSessions(0, None),
             "metadata_cache": MetadataCache(),
             "unsupported_clients": UnsupportedClients(self.clock),

@@ -14,7 +14,7 @@ from kbroker.storage.checkpoints import read_properties
 from kbroker.storage.journal import files, format
 from tests.support.compacting import compact, records
 from tests.support.journalled import JOURNAL_BYTES, JOURNAL_FILES, LARGE, Logs, segment, tp
-from tests.support.memory_disk import MemoryDisk
+from tests.support.memory_disk import MemoryDisk, MemoryFile
 from tests.support.storage import TOPIC_ID
 
 
@@ -70,7 +70,13 @@ def test_a_large_batch_is_written_once(logs):
 
 
 def test_batches_that_a_thread_has_written_go_through_the_journal_too(logs, monkeypatch):
-    monkeypatch.setattr(unwritten, "SLOW_WRITE_SECONDS", 0)
+    append = MemoryFile.append
+
+    def append_slowly(file, parts):
+        logs.broker.clock.now_ms += round(2000 * unwritten.SLOW_WRITE_SECONDS)
+        append(file, parts)
+
+    monkeypatch.setattr(MemoryFile, "append", append_slowly)
     logs.write()
     before = logs.disk.operations
 
