@@ -60,6 +60,8 @@ UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faul
 	--ignore=tests/browser
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
 SPREAD := -n auto --dist worksteal
+# Many unit tests wait for a broker, so one more process fills the idle time.
+UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1) --dist worksteal
 # Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
@@ -108,7 +110,7 @@ types: $(DEV_STAMP)  ## mypy --strict, for Linux and for macOS
 	$(BIN)/mypy --platform darwin
 
 unit: $(DEV_STAMP) $(BUILT)  ## the tests that need nothing but Python (ON=compiled: of that build)
-	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) $(UNIT_TESTS) $(SPREAD) $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) $(UNIT_TESTS) $(UNIT_SPREAD) $(PYTEST_ARGS)
 
 sim: aimed seeds  ## simulated clusters under aimed and random faults (SEEDS=200; tests/sim/README.md)
 
