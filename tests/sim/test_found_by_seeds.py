@@ -262,3 +262,20 @@ def test_the_check_of_a_damaged_leader_finds_records_that_its_crashed_follower_h
     sim.wait(producing)
 
     assert b"acknowledged" == check.histories["t", 0].records[-1].value
+
+
+def test_the_check_of_a_damaged_leader_passes_over_a_follower_whose_replica_is_gone(sim):
+    check = ReplicaCheck(sim)
+    damaged.fill(sim)
+    damaged.flip(sim[0], 5)
+    sim[0].damaged.append(damaged.segment(0))
+    sim[0].threads.pools["sync"].work.hold()
+    producing = sim.spawn(sim.client.produce("t", 0, b"acknowledged"))
+    sim.run(0.1)
+    sim[1].kill()
+    sim[1].wipe()
+
+    sim[0].threads.pools["sync"].work.release()
+    sim.wait(producing)
+
+    assert b"acknowledged" == check.histories["t", 0].records[-1].value

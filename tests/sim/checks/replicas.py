@@ -113,7 +113,12 @@ class ReplicaCheck:
             members = set(topic.partitions[partition.tp.partition].isr) - {broker.id}
             history.require(members, "not on a majority of disks", f"{broker} commits {end} alone")
             start = history.end
-            files = replayed_segment_files(self._sim[min(members)], _key(partition), topic.id.bytes)
+            # a member may have learned before its leader that its replica has moved away
+            copies = (
+                replayed_segment_files(self._sim[each], _key(partition), topic.id.bytes)
+                for each in sorted(members)
+            )
+            files = next(filter(None, copies), [])
         records: list[Record] = []
         first = max(start, partition.log.start)
         self._note_pruning(partition)
