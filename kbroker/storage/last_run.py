@@ -16,7 +16,7 @@ from kbroker.storage.health import FSYNC_FAILED_FILE
 from kbroker.storage.identity import CLEAN_FILE
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.missing_segments import gaps_between, not_of_compaction
-from kbroker.storage.segment import CLEANED, DELETED, OFFSET_MAX
+from kbroker.storage.segment import CLEANED, DELETED, OFFSET_MAX, SWAP
 
 if TYPE_CHECKING:
     from kbroker.storage.context import LogContext
@@ -178,4 +178,4 @@ class LastRun:
 def _shows_compaction(names: list[str]) -> bool:
     """Tell whether a folder has the files of a compaction that was in progress, or had just replaced a segment."""
     replaced = {name.removesuffix(DELETED) for name in names if name.endswith(f".log{DELETED}")}
-    return not replaced.isdisjoint(names) or any(name.endswith((CLEANED, ".swap")) for name in names)
+    return not replaced.isdisjoint(names) or any(name.endswith((CLEANED, SWAP)) for name in names)

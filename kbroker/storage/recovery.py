@@ -24,6 +24,7 @@ from kbroker.storage.segment import (
     INT32_MAX,
     OFFSET_MAX,
     SNAPSHOT,
+    SWAP,
     Segment,
 )
 
@@ -192,10 +193,10 @@ def tidy_up(disk: Disk, folder: str, config: TopicConfig) -> list[str]:
         if name.endswith(_LEFT_OVER):
             if disk.exists(path):  # it may have been of use to a swap
                 disk.remove(path)
-        elif name.endswith(".log.swap"):
+        elif name.endswith(f".log{SWAP}"):
             _complete_swap(disk, folder, name, config)
             swapped = True
-        elif name.endswith(".swap"):
+        elif name.endswith(SWAP):
             disk.remove(path)  # indexes: made anew
     return disk.list(folder) if swapped else names
 
@@ -327,7 +328,7 @@ def _keep_damaged(
 
 def _complete_swap(disk: Disk, folder: str, name: str, config: TopicConfig) -> None:
     """Complete an interrupted swap: put a compacted segment in the place of those it replaces."""
-    base = int(name.removesuffix(".log.swap"))
+    base = int(name.removesuffix(f".log{SWAP}"))
     swap = disk.open(f"{folder}/{name}")
     last = base
     for batch in scan.walk_readable(swap, 0, swap.size):

@@ -24,6 +24,7 @@ GAP_IN_SEGMENT_MAX: Final = INT32_MAX // 2
 OFFSET_MAX: Final = 2**63 - 1
 DELETED: Final = ".deleted"
 CLEANED: Final = ".cleaned"
+SWAP: Final = ".swap"
 STRAY: Final = "-stray"
 ABORTED: Final = ".txnindex"
 ABORTED_CHECKSUMS: Final = "aborted-checksums"  # one file in a partition's folder, for all of these

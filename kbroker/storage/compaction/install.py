@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Protocol
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
-from kbroker.storage.segment import ABORTED, CLEANED, Segment, segment_name
+from kbroker.storage.segment import ABORTED, CLEANED, SWAP, Segment, segment_name
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from kbroker.storage.segments import Segments
 
 logger = logs.get_logger("storage")
-
-SWAP = ".swap"
 
 # How long a step waits whose folder could not be opened to be synced: something of the process ran out.
 AGAIN_SECONDS = 1.0
