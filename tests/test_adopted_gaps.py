@@ -12,14 +12,14 @@ from tests.support.inside import Broker
 from tests.test_adoption import ARCHIVE
 
 FIRST, SECOND = (f"plain-0/{base:020}" for base in (0, 1121))
-NAMES_PLAIN = "0\n1\nplain 0 0\n"
+CHECKPOINT_AT_0 = "0\n1\nplain 0 0\n"
 
 
 @pytest.fixture
 def directory(tmp_path):
     with tarfile.open(ARCHIVE) as archive:
         archive.extractall(tmp_path)
-    (tmp_path / "running/recovery-point-offset-checkpoint").write_text(NAMES_PLAIN)
+    (tmp_path / "running/recovery-point-offset-checkpoint").write_text(CHECKPOINT_AT_0)
     return tmp_path / "running"
 
 
@@ -41,7 +41,7 @@ def assert_whole_also_after_a_crash(directory, offsets, config=None):
             assert offsets == [each.offset for each in broker.start().records("plain", 0)]
             assert (0, False) == broker.call(start_and_loss)
             broker.kill()
-    assert NAMES_PLAIN == (directory / "cleaner-offset-checkpoint").read_text()
+    assert CHECKPOINT_AT_0 == (directory / "cleaner-offset-checkpoint").read_text()
 
 
 @pytest.mark.parametrize("suffix", [".log", ".log.swap"])
@@ -50,7 +50,7 @@ def assert_whole_also_after_a_crash(directory, offsets, config=None):
     [slice(0, None, 2), slice(0, 3), slice(-3, None), slice(0)],
     ids=["every second batch", "the first batches", "the last batches", "no batch"],
 )
-def test_a_gap_behind_the_recovery_point_costs_no_record(directory, kept, suffix):
+def test_a_gap_above_the_recovery_point_costs_no_record(directory, kept, suffix):
     assert_whole_also_after_a_crash(directory, compact(directory, kept, suffix))
 
 
@@ -66,7 +66,7 @@ def test_a_gap_below_the_recovery_point_is_known_by_the_files_of_the_compaction(
     assert_whole_also_after_a_crash(directory, compact(directory))
 
 
-def test_a_log_whose_first_segment_retention_has_deleted_is_not_taken_for_compacted(directory):
+def test_a_log_whose_first_segment_retention_has_deleted_is_not_treated_as_compacted(directory):
     (directory / f"{FIRST}.log").rename(directory / f"{FIRST}.log.deleted")
 
     Broker({"node.id": "1"}, data_dir=directory).start().stop()

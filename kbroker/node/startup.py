@@ -179,7 +179,7 @@ async def skip_producer_ids(services: Services) -> None:
 
 
 async def checkpoint_adopted(directory: LogDirectory) -> None:
-    """Save the recovery points of the adopted logs: a later start cuts a log at a gap behind its point."""
+    """Save the recovery points of the adopted logs: a later start cuts a log at a gap above its point."""
     # A round that is in progress may have begun before the logs were flushed.
     await waiting.until(directory.clock, lambda: directory.idle)
     directory.checkpoint()

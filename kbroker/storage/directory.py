@@ -195,7 +195,7 @@ class LogDirectory:
 
     @property
     def gaps_are_checkpointed(self) -> bool:
-        """Whether each log that may have gaps has a saved recovery point behind its closed segments."""
+        """Whether each log that may have gaps has a saved recovery point that covers its closed segments."""
         points = self.checkpoints.recovery
         return all(
             points.get(tp, 0) >= each.segments[-1].base and not self.checkpoints.recovery_behind

@@ -45,7 +45,7 @@ class LastRun:
         self.fsync_failed = self._disk.exists(f"{self._context.path}/{FSYNC_FAILED_FILE}")
 
     def adopt(self) -> None:
-        """Take the logs for Kafka's. It compacts segments before a checkpoint says so: gaps may be anywhere."""
+        """Accept gaps in each log: Kafka replaces compacted segments before it writes its cleaner's checkpoint."""
         self._adopting = True
 
     def replay(
@@ -120,7 +120,7 @@ class LastRun:
         if not log.may_have_gaps:
             self._checkpoints.compacted.note_gaps(log.tp, durable=True)
             logger.warning(
-                "log taken for compacted, although Kafka's cleaner-offset-checkpoint does not name it",
+                "log treated as compacted, although Kafka's cleaner-offset-checkpoint does not name it",
                 partition=str(log.tp),
                 cure="none is needed if its topic is compacted. Otherwise records are missing between its offsets",
             )
