@@ -1,7 +1,7 @@
 """Run these tests on a released version, which must pass all of them; or let it make the tables of what it offers.
 
-python -m tests.released.against c7b9579
-python -m tests.released.against c7b9579 --tables
+python -m tests.released.against b8c787d
+python -m tests.released.against b8c787d --tables
 """
 
 from __future__ import annotations

@@ -20,8 +20,9 @@ FOLDER = Path(__file__).parent / "data"
 
 
 def names() -> list[str]:
-    """All that are kept, such as "1/clean"."""
-    return sorted(str(path.relative_to(FOLDER)).removesuffix(".tar.xz") for path in FOLDER.glob("*/*.tar.xz"))
+    """All that `written.py` has kept, such as "1/clean"."""
+    found = (str(path.relative_to(FOLDER)).removesuffix(".tar.xz") for path in FOLDER.glob("*/*.tar.xz"))
+    return sorted(name for name in found if _expected_beside(name) is None)
 
 
 def unpack(name: str, folder: Path) -> tuple[Path, dict[str, Any]]:
@@ -29,7 +30,14 @@ def unpack(name: str, folder: Path) -> tuple[Path, dict[str, Any]]:
     with tarfile.open(FOLDER / f"{name}.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 brought it
         archive.extractall(folder)
+    if beside := _expected_beside(name):
+        return folder / "data", json.loads(beside.read_text("utf-8"))[Path(name).name]
     return folder / "data", json.loads((folder / "expected.json").read_text("utf-8"))
+
+
+def _expected_beside(name: str) -> Path | None:
+    """Return the file with the expectations of all archives in this archive's folder, if there is one."""
+    return next((FOLDER / name).parent.glob("expected-*.json"), None)
 
 
 def keep(data: Path, to: Path) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import ChainMap
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from tests.released import contents as read
@@ -17,10 +17,15 @@ ANY = 1  # in a filter of ACLs
 
 def cluster_contents(wires: Sequence[Wire]) -> dict[str, Any]:
     """Read all of it, with one connection to each broker. An error code of a cluster that has just started is retried."""
+    return retried(lambda: _contents(wires))
+
+
+def retried(read_once: Callable[[], Any]) -> Any:
+    """Return the first result that comes without a failed assertion."""
     deadline = time.monotonic() + LIMIT_S
     while True:
         try:
-            return _contents(wires)
+            return read_once()
         except AssertionError:
             if time.monotonic() > deadline:
                 raise

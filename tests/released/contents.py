@@ -121,7 +121,7 @@ def records_of(found: list[DefaultRecordBatch], start: int) -> list[list[Any]]:
         ]
         for batch in found
         for each in batch
-        if each.offset >= start
+        if each.offset >= start and not batch.is_control_batch
     ]
 
 

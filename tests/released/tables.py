@@ -2,7 +2,7 @@
 
 The released version makes them:
 
-    python -m tests.released.against c7b9579 --tables
+    python -m tests.released.against b8c787d --tables
 """
 
 from __future__ import annotations

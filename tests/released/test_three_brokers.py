@@ -39,8 +39,9 @@ class Leaders:
 
 
 @contextmanager
-def opened(data, **options):
-    with testing.Cluster(3, OPTIONS | MECHANISMS, data_dir=data, **options) as cluster, ExitStack() as stack:
+def opened(data, brokers=3, **options):
+    cluster = testing.Cluster(brokers, OPTIONS | MECHANISMS, data_dir=data, **options)
+    with cluster, ExitStack() as stack:
         yield cluster, [stack.enter_context(Wire(each.bootstrap_servers)) for each in cluster.brokers]
 
 
