@@ -21,10 +21,12 @@ from tests.support.broker_certificates import BrokerCertificates
 FIRST_CLUSTER = "7894063"
 FIRST_REPLICATED = "062f96f"
 FIRST_RELEASE = "12eea7e"
-LAST_RELEASE = "c7b9579"
+LAST_WITHOUT_JOURNAL = "c7b9579"
+LAST_RELEASE = "b8c787d"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
     LAST_RELEASE,
     FIRST_CLUSTER,
+    pytest.param(LAST_WITHOUT_JOURNAL, marks=pytest.mark.long),
     pytest.param(FIRST_REPLICATED, marks=pytest.mark.long),
 ]
 
@@ -80,7 +82,7 @@ def test_a_rolling_upgrade_shows_no_error_and_ends_with_replicas(new_cluster, lo
     assert new.check() > 0
 
 
-@pytest.mark.parametrize("commit", [FIRST_RELEASE, LAST_RELEASE])
+@pytest.mark.parametrize("commit", [FIRST_RELEASE, LAST_WITHOUT_JOURNAL])
 def test_an_earlier_release_refuses_a_directory_with_a_journal(tmp_path, commit):
     data, _ = archives.unpack("5/journal/power-cut", tmp_path)
     try:
