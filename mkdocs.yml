@@ -1,0 +1,83 @@
+# The manual's site. `make docs` builds it with Zensical, from the copy of docs/ that tools/manual.py makes.
+site_name: kbroker
+site_description: A log broker that existing Kafka clients use unchanged
+docs_dir: .cache/manual/source
+site_dir: .cache/manual/site
+copyright: Apache-2.0. Apache Kafka is a trademark of The Apache Software Foundation, which neither made nor endorses this software.
+
+validation:
+  invalid_links: true
+  invalid_link_anchors: true
+
+theme:
+  font: false  # the site loads nothing from other hosts
+  features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, search.highlight]
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate}
+
+# Only what GitHub's Markdown has too, so that a page reads the same in the repository.
+markdown_extensions:
+  - tables
+  - sane_lists
+  - toc: {permalink: true}
+  - pymdownx.highlight
+  - pymdownx.superfences
+
+nav:
+  - Start:
+      - Overview: README.md
+      - Tutorial: tutorial.md
+      - Install and start: installing.md
+      - Connect a client: clients.md
+  - How-to:
+      - Test:
+          - Brokers in your tests: testing.md
+          - Faults on command: faults.md
+          - Recipes for six bugs: recipes.md
+      - Deploy:
+          - Container image: container.md
+          - Replace Kafka's images: kafka-images.md
+          - Cluster: cluster.md
+          - Kubernetes: kubernetes.md
+          - Google Kubernetes Engine: repository/helm/gke/README.md
+          - Sizing: sizing.md
+          - Move from Kafka: moving.md
+      - Secure:
+          - Listeners and users: security.md
+          - Certificates: certificates.md
+          - ACLs and audit: authorization.md
+          - Quotas: quotas.md
+      - Operate:
+          - Web console: console.md
+          - Monitoring: monitoring.md
+          - Alerts and log lines: operating.md
+          - Disks: disks.md
+          - Add and remove brokers: resizing.md
+          - Upgrade: upgrading.md
+          - Back up and restore: backup.md
+          - Change a Helm release: kubernetes-changes.md
+  - Reference:
+      - Command line: cli.md
+      - Kafka's tools: kafka-tools.md
+      - Configuration: configuration.md
+      - Metrics: metrics.md
+      - Consumer groups: groups.md
+      - Share groups: share-groups.md
+      - Differences from Kafka: differences.md
+      - Not supported: not-supported.md
+      - Known bugs of clients: client-bugs.md
+      - Glossary: glossary.md
+  - Explanation:
+      - Guarantees: guarantees.md
+      - Failures in a cluster: failures.md
+      - Damage and repair: damage.md
+      - Performance: performance.md
+      - Architecture: architecture.md
+      - Decisions: decisions/README.md
+  - Project:
+      - Changes: repository/CHANGELOG.md
+      - Contributing: repository/CONTRIBUTING.md
+      - Tested clients: repository/tests/compat/README.md
+      - Releasing: releasing.md
+      - Report a vulnerability: repository/SECURITY.md

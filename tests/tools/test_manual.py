@@ -1,0 +1,63 @@
+"""The site's source has a page for all that the manual links to, and its navigation has every page."""
+
+import pytest
+import yaml
+
+from tools import manual
+
+
+def site_of(root, files):
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+    return {place: content.decode() for place, content in manual.site_files(root.resolve())}
+
+
+def test_a_page_outside_the_manual_joins_the_site_and_links_back(tmp_path):
+    site = site_of(
+        tmp_path, {"docs/a.md": "[news](../NEWS.md#new)", "NEWS.md": "[a](docs/a.md)", "OTHER.md": ""}
+    )
+
+    assert {"a.md": "[news](repository/NEWS.md#new)", "repository/NEWS.md": "[a](../a.md)"} == site
+
+
+def test_a_linked_file_is_shown_as_code_whatever_it_holds(tmp_path):
+    site = site_of(tmp_path, {"docs/a.md": "[ci](../.ci/x.yaml)", ".ci/x.yaml": "```\n[no link](gone)\n"})
+
+    assert "[ci](repository/ci/x.yaml.md)" == site["a.md"]
+    assert site["repository/ci/x.yaml.md"].endswith("``````yaml\n```\n[no link](gone)\n``````\n")
+
+
+def test_a_linked_folder_is_a_list_of_its_titles(tmp_path):
+    site = site_of(tmp_path, {"docs/a.md": "[why](why)", "docs/why/1.md": "# 1: one\n"})
+
+    assert "[why](why/README.md)" == site["a.md"]
+    assert site["why/README.md"].endswith("\n- [1: one](1.md)\n")
+
+
+def test_code_and_other_hosts_stay_as_they_are(tmp_path):
+    text = "`f[0](x)` [a](https://example.com/a) [b](#b)\n\n    ```python\n    f[0](x)\n    ```\n"
+
+    assert {"a.md": text} == site_of(tmp_path, {"docs/a.md": text})
+
+
+@pytest.mark.parametrize("link", ["gone.md", "../.."])
+def test_a_link_to_what_the_repository_lacks_names_its_page(link, tmp_path):
+    with pytest.raises(manual.BrokenLink, match=f"docs/a.md links to {link},"):
+        site_of(tmp_path, {"docs/a.md": f"[x]({link})"})
+
+
+def pages_in(entry):
+    if isinstance(entry, str):
+        return {entry}
+    return set().union(*map(pages_in, entry.values() if isinstance(entry, dict) else entry))
+
+
+def test_the_navigation_and_the_first_page_name_every_page_and_no_other():
+    pages = {path.name for path in (manual.ROOT / "docs").glob("*.md")}
+    navigation = pages_in(yaml.safe_load((manual.ROOT / "mkdocs.yml").read_text())["nav"])
+    first = (manual.ROOT / "docs/README.md").read_text()
+
+    assert set() == pages - navigation, "add these to mkdocs.yml"
+    assert set() == navigation - set(dict(manual.site_files(manual.ROOT)))
+    assert {"README.md"} == {page for page in pages if f"]({page})" not in first}
