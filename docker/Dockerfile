@@ -24,7 +24,7 @@ RUN touch README.md && HATCH_BUILD_HOOK_ENABLE_CUSTOM=$COMPILE /venv/bin/python 
 FROM wheel AS files
 ARG EXTRAS=
 RUN /venv/bin/pip install --constraint constraints.txt --no-compile --target /packages \
-    "$(echo /wheel/*.whl)[patterns${EXTRAS:+,$EXTRAS}]"
+    "$(echo /wheel/*.whl)${EXTRAS:+[$EXTRAS]}"
 COPY docker docker
 RUN PYTHONPATH=/packages python3 -B docker/assemble.py /packages docker/root /image
 

@@ -1,7 +1,6 @@
 """Consumer groups in a coordinator: epochs, timers, patterns, commits, and writes that are slow or fail."""
 
 import errno
-import sys
 
 import pytest
 
@@ -9,10 +8,9 @@ from kbroker.cluster.commands import AlterConfigs, ConfigChange, CreatePartition
 from kbroker.config.alter import ConfigOp
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode as E
-from kbroker.errors import KafkaError
-from kbroker.groups.consumer import patterns
 from kbroker.groups.consumer.group import REMOVALS_PER_TICK
 from kbroker.groups.consumer.heartbeats import WAITING_INTERVAL_MS
+from kbroker.groups.consumer.regex import classes
 from kbroker.groups.events import Now, Tick
 from tests.support.consumer_groups import (
     REBALANCE_MS,
@@ -252,7 +250,7 @@ def test_a_pattern_leaves_out_topics_that_its_member_may_not_describe(house):
 def test_a_slow_pattern_does_not_stop_the_loop(house):
     for number in range(20):
         house.create(f"{'a' * 240}{number}")
-    a = Consumer(house, "a", pattern="(a*)*(.?){900}7")
+    a = Consumer(house, "a", pattern="((.?){30}){30}7")
 
     a.send(**a.join_fields())
     assert frozenset() == house.groups.group("g").subscribed()
@@ -262,27 +260,27 @@ def test_a_slow_pattern_does_not_stop_the_loop(house):
     assert 2 == len(a.assignment)
 
 
-@pytest.mark.parametrize(
-    "pattern", ["(", "(?=a)", r"(a)\1", "a++", "a{1001}", "a" * 9000, r"\pL" * 40, r"\pL{999}"]
-)
-def test_a_pattern_that_re2_refuses_or_that_is_too_large_is_invalid(pattern):
-    with pytest.raises(KafkaError) as refused:
-        patterns.compiled(pattern)
+def test_a_stored_pattern_finds_new_topics_after_a_restart(house):
+    a = Consumer(house, "a", pattern=r"(?i)T|\pL{3}").join()
+    a.house = house.again()
+    a.house.create("new")
+    wait(a.house, 2000)
 
-    assert E.INVALID_REGULAR_EXPRESSION == refused.value.code
+    converge(a)
+
+    assert {"t", "new"} == a.house.groups.group("g").subscribed()
 
 
-def test_a_broker_without_re2_names_the_extra_and_keeps_the_topics_of_a_stored_pattern(house, monkeypatch):
-    a = Consumer(house, "a", pattern="t").join()
-    monkeypatch.setitem(sys.modules, "re2", None)
+def test_a_stored_pattern_in_the_syntax_of_a_later_version_keeps_its_topics(house, monkeypatch):
+    with monkeypatch.context() as later:
+        later.setitem(classes.UNICODE, "Later", classes.ANY)
+        a = Consumer(house, "a", pattern=r"\p{Later}").join()
     a.house = house.again()
     wait(a.house, 2000)
 
     converge(a)
 
     assert 6 == len(a.partitions)
-    with pytest.raises(KafkaError, match="the extra patterns"):
-        patterns.compiled("t")
 
 
 # -- offsets

@@ -1,22 +1,24 @@
-"""Subscriptions by regular expression, in RE2's syntax. RE2 matches in linear time, which Python's `re` does not."""
+"""Subscriptions by regular expression: the limits of a pattern, and the topics that it matches.
+
+`regex` is imported at the first pattern, so that a start does not pay for it.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from kbroker.cooperative import Pace, Work
 from kbroker.errors import ErrorCode, KafkaError
 
-# A pattern is compiled on the loop, and one match cannot pause. These keep both within some ten milliseconds. A pattern
-# beyond one of them gets INVALID_REGULAR_EXPRESSION.
+# A pattern beyond one of these limits gets INVALID_REGULAR_EXPRESSION.
+# A pattern is read without a pause: some tens of milliseconds at this length.
 LENGTH_MAX = 8192
-UNICODE_CLASSES_MAX = 32
-MEMORY_BYTES_MAX = 1 << 20
+# Instructions, with counted repetitions written out. They bound the time and the memory of matching.
+# Up to 0.5.0 the limit was 1 MiB of RE2's instructions, which are up to 175,000 of ours.
+SIZE_MAX = 200_000
 
-# Items of a `Pace` for one match: a fixed part, and one for so many instructions times characters of the name.
-_MATCH_ITEMS = 4
-_STEPS_PER_ITEM = 500
+_SHOWN_MAX = 80  # characters of a pattern in a message: the reason behind it must fit into a line of the log
 
 
 class Matches(NamedTuple):
@@ -27,27 +29,20 @@ class Matches(NamedTuple):
     names_version: int = -1  # of the `TopicCatalog`; -1: the matches are from the log
 
 
-def compiled(pattern: str) -> Any:
-    """Return a pattern as RE2 has compiled it. KafkaError if it is invalid or too large, or without RE2."""
-    try:
-        import re2  # type: ignore[import-untyped]
-    except ImportError:  # an extra: it has no wheels for musl
-        raise KafkaError(
-            ErrorCode.INVALID_REGULAR_EXPRESSION,
-            "This broker cannot match patterns: subscribe by name, or install kbroker with the extra patterns "
-            "(in a clone: pip install '.[patterns]').",
-        ) from None
+def check(pattern: str) -> None:
+    """Raise KafkaError if a member may not subscribe to a pattern."""
+    from kbroker.groups.consumer.regex.syntax import InvalidPattern, parse
+
     if len(pattern) > LENGTH_MAX:
-        raise _invalid(f"{pattern[:50]}...", f"it is longer than {LENGTH_MAX} characters")
-    if pattern.lower().count("\\p") > UNICODE_CLASSES_MAX:
-        raise _invalid(pattern, f"it has more than {UNICODE_CLASSES_MAX} Unicode classes")
-    options = re2.Options()
-    options.max_mem, options.log_errors, options.never_capture = MEMORY_BYTES_MAX, False, True
+        raise _invalid(pattern, f"it is longer than {LENGTH_MAX} characters")
     try:
-        return re2.compile(pattern.encode(errors="replace"), options)
-    except re2.error as error:
-        [why] = error.args
-        raise _invalid(pattern, why.decode(errors="replace") if isinstance(why, bytes) else why) from None
+        code = parse(pattern)
+    except InvalidPattern as error:
+        raise _invalid(pattern, str(error)) from None
+    if code.size > SIZE_MAX:
+        raise _invalid(
+            pattern, "it is too large with its repetitions written out; use smaller counts, * or +"
+        )
 
 
 def matching(
@@ -55,23 +50,29 @@ def matching(
 ) -> Work[frozenset[str] | None]:
     """Return the names that a pattern matches as a whole, without topics that the member may not describe.
 
-    None if the pattern cannot be compiled here.
+    A broker has accepted the pattern, so the limits do not apply again. None if its syntax is that of a later version.
     """
+    from kbroker.groups.consumer.regex.matcher import full_matches
+    from kbroker.groups.consumer.regex.syntax import InvalidPattern, parse
+
     try:
-        regex = compiled(pattern)
-    except KafkaError:  # another broker has accepted it
+        code = parse(pattern)
+    except InvalidPattern:
         return None
-    found, pace, size = [], Pace(), regex.programsize
-    for name in names:
-        if regex.fullmatch(name.encode()) and (may_describe is None or may_describe(name)):
+    found, pace = [], Pace()
+    if pace.over(len(pattern)):
+        yield
+    for name in (yield from full_matches(code, names, pace)):
+        if may_describe is None or may_describe(name):
             found.append(name)
-        if pace.over(_MATCH_ITEMS + size * len(name) // _STEPS_PER_ITEM):
+        if pace.over():
             yield
     return frozenset(found)
 
 
 def _invalid(pattern: str, why: str) -> KafkaError:
+    shown = pattern if len(pattern) <= _SHOWN_MAX else f"{pattern[:_SHOWN_MAX]}..."
     return KafkaError(
         ErrorCode.INVALID_REGULAR_EXPRESSION,
-        f"SubscribedTopicRegex `{pattern}` is not a valid regular expression: {why}.",
+        f"SubscribedTopicRegex `{shown}` is not a valid regular expression: {why}.",
     )

@@ -136,7 +136,7 @@ def _check(services: Services, call: Call, request: ConsumerGroupHeartbeatReques
                 f"Supported assignors: {', '.join(enabled)}.",
             )
     if request.subscribed_topic_regex:
-        patterns.compiled(request.subscribed_topic_regex)
+        patterns.check(request.subscribed_topic_regex)
 
 
 def _why_invalid(request: ConsumerGroupHeartbeatRequest, version: int) -> str | None:

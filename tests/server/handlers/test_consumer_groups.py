@@ -1,7 +1,5 @@
 """ConsumerGroupHeartbeat and ConsumerGroupDescribe where they differ from Kafka's: limits and options."""
 
-import sys
-
 import pytest
 
 from kbroker.errors import ErrorCode as E
@@ -37,7 +35,11 @@ def scene():
         ({"server_assignor": "uniform"}, E.UNSUPPORTED_ASSIGNOR, "Supported assignors: range."),
         ({"server_assignor": LONGEST}, E.UNSUPPORTED_ASSIGNOR, "Supported assignors: range."),
         ({"subscribed_topic_regex": LONGEST}, E.INVALID_REGULAR_EXPRESSION, "longer than 8192"),
-        ({"subscribed_topic_regex": "zwölf("}, E.INVALID_REGULAR_EXPRESSION, "missing ): zwölf("),
+        (
+            {"subscribed_topic_regex": "zwölf("},
+            E.INVALID_REGULAR_EXPRESSION,
+            "`zwölf(` is not a valid regular expression: missing closing )",
+        ),
         ({"group_id": LONGEST, "member_epoch": 1}, E.GROUP_ID_NOT_FOUND, "not found"),
     ],
 )
@@ -63,12 +65,11 @@ def test_a_broker_without_the_consumer_protocol_answers_35_and_names_the_option(
     assert "group.coordinator.rebalance.protocols" in answer.error_message
 
 
-def test_the_log_names_the_extra_that_a_pattern_needs(caplog, monkeypatch):
-    monkeypatch.setitem(sys.modules, "re2", None)
+def test_the_log_names_the_fault_of_a_pattern(caplog):
     with InsideBroker() as broker, Scene(Endpoint(broker.bootstrap_servers), "g") as scene:
-        assert E.INVALID_REGULAR_EXPRESSION == join(scene, subscribed_topic_regex="g.*").error_code
+        assert E.INVALID_REGULAR_EXPRESSION == join(scene, subscribed_topic_regex="*.g").error_code
 
-    assert "install kbroker with the extra patterns" in caplog.text
+    assert "* has nothing to repeat; any text is .*" in caplog.text
 
 
 def test_the_log_names_a_group_id_that_is_taken_by_the_other_kind_of_group(caplog):

@@ -1,0 +1,158 @@
+"""The run of a program on many names at once, without backtracking.
+
+The names of a batch stand in one text, each with a line feed behind it. A set of positions is an integer: bit N is the
+position before character N. One instruction moves all positions of all names by a few operations on such integers.
+
+A sweep runs each instruction at most once, in their order, and a jump back waits for the next sweep. A position needs
+at most one jump back for each character before it. So the time of a batch is at most proportional to the number of
+instructions times the length of its longest name, and most patterns take one sweep.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from heapq import heappop, heappush
+
+from kbroker.cooperative import Pace, Work
+from kbroker.groups.consumer.regex import classes
+from kbroker.groups.consumer.regex.program import Code, Op, instructions
+
+# Characters of a batch: an instruction takes some microseconds for them.
+BATCH_LENGTH_MAX = 16 << 10
+# Bits in all sets of positions of a batch, 2 MiB. A pattern with many loops or alternatives gets smaller batches.
+POSITIONS_MAX = 16 << 20
+# Characters that count as an item of a `Pace` when the positions of a class are looked for.
+_CHARACTERS_PER_ITEM = 500
+
+
+def full_matches(code: Code, names: list[str], pace: Pace) -> Work[list[str]]:
+    """Return the topic names that a code matches from their start to their end."""
+    program = yield from instructions(code, pace)
+    sets = yield from _sets_kept(program, pace)
+    found: list[str] = []
+    for batch in _batches(names, min(BATCH_LENGTH_MAX, POSITIONS_MAX // sets)):
+        text = _Text(batch)
+        ends = yield from _run(program, text, pace)
+        found += text.names_that_end_at(ends)
+        if pace.over(len(batch) + text.items):
+            yield
+    return found
+
+
+def _sets_kept(program: list[Code], pace: Pace) -> Work[int]:
+    """Return the most sets of positions that a run keeps: two for each loop, one for each class and open jump.
+
+    The jumps that are open at a time lie within each other, so their lengths differ.
+    """
+    loops, arguments = 0, set()
+    for instruction in program:
+        loops += instruction.op is Op.LOOP
+        arguments.add(instruction.argument)
+        if pace.over():
+            yield
+    return 1 + 2 * loops + len(arguments)
+
+
+def _batches(names: list[str], length_max: int) -> Iterator[list[str]]:
+    start = length = 0
+    for end, name in enumerate(names, 1):
+        length += len(name) + 1
+        if length >= length_max or end == len(names):
+            yield names[start:end]
+            start, length = end, 0
+
+
+class _Text:
+    """A batch of names, and the positions before the characters of each class."""
+
+    def __init__(self, names: list[str]) -> None:
+        self._names = names
+        self._backwards = ("\n".join(names) + "\n").encode("ascii", "replace")[::-1]
+        self._all = (1 << len(self._backwards)) - 1
+        self.items = 1 + len(self._backwards) // _CHARACTERS_PER_ITEM
+        self.known: dict[int, int] = {}
+        self.ends = self._find(1 << ord("\n"))
+        self.starts = (self.ends << 1 | 1) & self._all
+
+    def before(self, members: int) -> int:
+        """Return the positions before the characters of a class. No class has the line feed."""
+        if members not in self.known:
+            self.known[members] = self._find(members & ~(1 << ord("\n")))
+        return self.known[members]
+
+    def where(self, assertion: Op | None) -> int:
+        """Return the positions at which an assertion holds."""
+        if assertion is Op.START:
+            return self.starts
+        if assertion is Op.END:
+            return self.ends
+        boundaries = self.before(classes.WORD) ^ self.before(classes.WORD) << 1
+        return boundaries if assertion is Op.BOUNDARY else boundaries ^ self._all
+
+    def names_that_end_at(self, positions: int) -> Iterator[str]:
+        """Yield the names whose ends are among the positions."""
+        bits, at = f"{positions:0{len(self._backwards)}b}", len(self._backwards)
+        for name in self._names:
+            at -= len(name) + 1
+            if bits[at] == "1":
+                yield name
+
+    def _find(self, members: int) -> int:
+        return int(self._backwards.translate(f"{members:0256b}"[::-1].encode()), 2)
+
+
+class _Sweep:
+    """The positions that wait at each instruction."""
+
+    def __init__(self) -> None:
+        self._positions: dict[int, int] = {}
+        self._order: list[int] = []
+
+    def __bool__(self) -> bool:
+        return bool(self._order)
+
+    def add(self, at: int, positions: int) -> None:
+        if at in self._positions:
+            self._positions[at] |= positions
+        elif positions:
+            self._positions[at] = positions
+            heappush(self._order, at)
+
+    def take_first(self) -> tuple[int, int]:
+        at = heappop(self._order)
+        return at, self._positions.pop(at)
+
+
+def _run(program: list[Code], text: _Text, pace: Pace) -> Work[int]:
+    """Return the positions that reach the end of the program from the starts of the names."""
+    sweep, next_sweep = _Sweep(), _Sweep()
+    seen: dict[int, int] = {}  # by each loop
+    reached = 0
+    sweep.add(0, text.starts)
+    while sweep or next_sweep:
+        if not sweep:
+            sweep, next_sweep = next_sweep, sweep
+        at, positions = sweep.take_first()
+        if at == len(program):
+            reached |= positions
+            continue
+        op, argument, known = program[at].op, program[at].argument, len(text.known)
+        if op is Op.ONE:
+            positions = (positions & text.before(argument)) << 1
+        elif op is Op.RUN:  # the carry of an addition runs from each position to the end of its run
+            members = text.before(argument)
+            positions |= ((positions & members) + members) ^ members
+        elif op is Op.FORK:
+            sweep.add(at + argument, positions)
+        elif op is Op.JUMP:
+            at += argument - 1
+        elif op is Op.LOOP:
+            positions ^= positions & seen.get(at, 0)
+            seen[at] = positions | seen.get(at, 0)
+            next_sweep.add(at - argument, positions)
+        else:
+            positions &= text.where(op)
+        sweep.add(at + 1, positions)
+        if pace.over(1 + (len(text.known) - known) * text.items):
+            yield
+    return reached
