@@ -30,6 +30,7 @@ MAY_OPEN = {
     "kbroker/client/tokens.py": "the file of a token",
     "kbroker/security": "certificates and keys",
     "kbroker/config": "server.properties",
+    "kbroker/console/static_files.py": "the console's own style sheet, script and icon",
 }
 
 

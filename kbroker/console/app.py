@@ -11,8 +11,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
-from starlette.routing import Mount, Route
-from starlette.staticfiles import StaticFiles
+from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from kbroker import __version__
@@ -21,6 +20,7 @@ from kbroker.console import display
 from kbroker.console.guard import Guard
 from kbroker.console.page import Console, Missing, Page, status_of
 from kbroker.console.pages import group_changes, groups, login, overview, producing, records, security, topics
+from kbroker.console.static_files import static_routes
 from kbroker.console.visitors import same
 from kbroker.errors import KafkaError
 
@@ -76,8 +76,8 @@ def build_app(console: Console) -> ASGIApp:
 
         return Route(path, endpoint, methods=["GET"] if use is Use.READ else ["GET", "POST"])
 
-    static = Mount("/static", StaticFiles(directory=HERE / "static"))
-    routes = [static, *(route(*row) for row in PAGES), route("/{rest:path}", _unknown, Use.READ)]
+    static = static_routes(HERE / "static")
+    routes = [*static, *(route(*row) for row in PAGES), route("/{rest:path}", _unknown, Use.READ)]
     return Guard(Starlette(routes=routes), console.site)
 
 

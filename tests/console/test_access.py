@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from kbroker.cli import main
 from kbroker.client.sasl import Credentials
 from kbroker.console import visitors
-from kbroker.console.app import PAGES, Use
+from kbroker.console.app import HERE, PAGES, Use
 from kbroker.testing import Broker
 from tests.support.acls import PASSWORD
 from tests.support.console import Visitor, console
@@ -197,3 +197,23 @@ def test_a_short_token_and_a_taken_port_are_refused(running):
 
     assert "fewer than 16" in CliRunner().invoke(main, ["console"], env={"KBROKER_CONSOLE_TOKEN": "x"}).stderr
     assert "is taken" in CliRunner().invoke(main, ["console", "--port", port]).stderr
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [("console.css", "text/css"), ("console.js", "text/javascript"), ("icon.svg", "image/svg+xml")],
+)
+def test_a_static_file_is_sent_whole_to_a_stranger_and_not_again_while_it_is_unchanged(running, name, kind):
+    stranger, content = Visitor(running.origin), (HERE / "static" / name).read_bytes()
+
+    first = stranger.get(f"/static/{name}", {"Range": "bytes=0-1,3-4"})
+    again = stranger.get(f"/static/{name}", {"If-None-Match": first.headers["etag"]})
+    changed = stranger.get(f"/static/{name}", {"If-None-Match": '"older"'})
+
+    assert (200, kind, content) == (first.status, first.headers.get_content_type(), first.body)
+    assert [(304, b""), (200, content)] == [(each.status, each.body) for each in (again, changed)]
+
+
+@pytest.mark.parametrize("name", ["none.css", "../app.py", "%2e%2e/app.py", "%00"])
+def test_no_other_file_is_served(visitor, name):
+    assert 404 == visitor.get(f"/static/{name}").status
