@@ -132,7 +132,7 @@ class LazyVerbs(click.Group):
         """Verbs from the table: importing each of them to complete one would be slow."""
         from click.shell_completion import CompletionItem
 
-        options = super(click.Group, self).shell_complete(ctx, incomplete)
+        options = click.Command.shell_complete(self, ctx, incomplete)
         verbs = [
             CompletionItem(name, help=verb.help)
             for name, verb in VERBS.items()
