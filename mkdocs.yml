@@ -5,13 +5,15 @@ docs_dir: .cache/manual/source
 site_dir: .cache/manual/site
 copyright: Apache-2.0. Apache Kafka is a trademark of The Apache Software Foundation, which neither made nor endorses this software.
 
+extra_css: [site.css]
+
 validation:
   invalid_links: true
   invalid_link_anchors: true
 
 theme:
   font: false  # the site loads nothing from other hosts
-  features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, search.highlight]
+  features: [navigation.footer, navigation.sections, navigation.tabs, search.highlight]
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
