@@ -50,8 +50,9 @@ def page() -> str:
     """Return the whole page."""
     acting = [row for row in BROKER_OPTIONS.values() if not row.inert and not row.internal]
     own = [row for row in acting if row.name.startswith("kbroker.")]
-    kafkas = [row for row in acting if not row.name.startswith("kbroker.")]
     topics = [row for row in TOPIC_OPTIONS.values() if not row.inert and not row.internal]
+    told = {row.falls_back_to[0][0] for row in topics if _tells_its_broker_option(row)}
+    kafkas = [row for row in acting if not row.name.startswith("kbroker.") and row.name not in told]
     return "\n".join(
         [
             HEAD,
@@ -60,6 +61,9 @@ def page() -> str:
             *_table(own),
             "",
             "## Broker options of Kafka",
+            "",
+            "Further ones are the defaults of [topic options](#topic-options), and stand beside those. If they act here,",
+            "they change at run time.",
             "",
             *_table(kafkas),
             "",
@@ -72,6 +76,14 @@ def page() -> str:
             "",
         ]
     )
+
+
+def _tells_its_broker_option(topic: Option) -> bool:
+    """Return whether a topic option's row says all about the one broker option that is its default."""
+    if len(topic.falls_back_to) != 1:
+        return False
+    broker = BROKER_OPTIONS[topic.falls_back_to[0][0]]
+    return broker.dynamic != READ_ONLY and _default(broker) == _default(topic)
 
 
 def _table(rows: Iterable[Option]) -> list[str]:
