@@ -5,6 +5,7 @@ It learns what runs from the API, because Helm renders nothing anew for a rollba
 """
 
 import json
+import re
 import sys
 import time
 from pathlib import Path
@@ -38,7 +39,7 @@ def main() -> None:
     wanted = json.loads(WANTED.read_text())
     config = find(own(f"configmaps/{wanted['name']}"))
     installed = json.loads(config["data"].get("cluster.json", "{}")) if config else {}
-    steps = [check_name]
+    steps = [check_name, check_older_volumes]
     if installed.get("links") and has_formed(wanted):
         steps += [check_voters, check_links, empty_leaving_brokers, check_rollout]
     for step in steps:
@@ -77,6 +78,34 @@ def check_name(wanted: Json, installed: Json) -> None:
                 f"the brokers are named {name}, and as {wanted['name']} they would start on empty volumes: "
                 f"set fullnameOverride={name}"
             )
+
+
+def check_older_volumes(wanted: Json, installed: Json) -> None:
+    """Refuse to leave volumes behind that an earlier chart named. Only `helm template` misses them: it looks nothing up."""
+    if not (older := wanted["olderName"]):
+        return
+    names = names_with_volumes(wanted)
+    # A release that already has volumes of today's name holds its data there.
+    if older in names and wanted["name"] not in names:
+        raise Refusal(
+            f"the volumes are named data-{older}-N, and as {wanted['name']} the brokers would start on empty ones: "
+            f"set fullnameOverride={older}"
+        )
+
+
+def names_with_volumes(wanted: Json) -> set[str]:
+    """Return the full names in the claims of brokers, but for those that are labelled as another release's.
+
+    A cut name may be that of two releases. A claim that was restored from a snapshot may have no labels.
+    """
+    own_labels = dict(each.split("=") for each in wanted["selector"].split(","))
+    names = set()
+    for claim in request(own("persistentvolumeclaims"))["items"]:
+        labels = claim["metadata"].get("labels", {})
+        found = re.fullmatch(r"data-(.+)-\d+", claim["metadata"]["name"])
+        if found and all(labels.get(label, value) == value for label, value in own_labels.items()):
+            names.add(found[1])
+    return names
 
 
 def check_voters(wanted: Json, installed: Json) -> None:

@@ -30,6 +30,14 @@ Where the cut would drop what tells two releases or two aliases apart, the name 
 {{- $short }}
 {{- end }}
 
+{{/* The name that earlier charts gave this release's objects. Empty if it is today's, or one that Kubernetes refuses. */}}
+{{- define "kbroker.olderFullname" -}}
+{{- $name := include "kbroker.name" . }}
+{{- $full := contains $name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $name) }}
+{{- $older := .Values.fullnameOverride | default $full | replace "." "-" | trunc 48 | trimSuffix "-" }}
+{{- if and (ne $older (include "kbroker.fullname" .)) (regexMatch "^[a-z][a-z0-9-]*$" $older) }}{{ $older }}{{ end }}
+{{- end }}
+
 {{- define "kbroker.serviceHost" -}}
 {{ include "kbroker.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}

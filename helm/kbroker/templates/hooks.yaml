@@ -13,8 +13,9 @@ annotations:
 {{- $plan := include "kbroker.plan" . | fromYaml }}
 {{- $own := print $name "-hooks" }}
 {{- $secrets := list $plan.secrets.authority $plan.secrets.client $plan.secrets.users | compact }}
+{{- $olderName := .Values.persistence.enabled | ternary (include "kbroker.olderFullname" .) "" }}
 
-{{- $jobs := dict "preflight" (list "pre-upgrade" "pre-rollback" (and $secrets "pre-install") | compact) }}
+{{- $jobs := dict "preflight" (list "pre-upgrade" "pre-rollback" (and (or $secrets $olderName) "pre-install") | compact) }}
 {{- if and $plan.links (not $plan.maintenance) }}
   {{- /* Where Helm sees that the number stays, the upgrade needs no second job. */}}
   {{- $stays := and (eq (int $plan.installed.brokers) (int $plan.brokers)) (not $plan.unbalanced) }}
@@ -39,6 +40,7 @@ data:
   {{- include "kbroker.scripts" (list . "preflight.py" "rollout.py" "credentials.py" "signing.py" "balance.py") | nindent 2 }}
   wanted.json: {{ dict
     "name" $name
+    "olderName" $olderName
     "release" .Release.Name
     "namespace" .Release.Namespace
     "bootstrap" (print (include "kbroker.serviceHost" .) ":9092")
@@ -67,6 +69,9 @@ metadata:
 rules:
   - {apiGroups: [""], resources: [pods], verbs: [list]}
   - {apiGroups: [""], resources: [configmaps], verbs: [get, patch], resourceNames: [{{ quote $name }}]}
+  {{- if $olderName }}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
+  {{- end }}
   {{- with $secrets }}
   - {apiGroups: [""], resources: [secrets], verbs: [get, patch], resourceNames: {{ toJson . }}}
   - {apiGroups: [""], resources: [secrets], verbs: [create]}
