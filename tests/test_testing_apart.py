@@ -70,6 +70,10 @@ def use(broker):
     assert ErrorCode.TOPIC_ALREADY_EXISTS == refused.value.code
     assert name in broker.topics()
     assert [] == broker.records(name)
+    with pytest.raises(TimeoutError):
+        broker.wait_for_records(name, timeout=0.02)
+    assert broker.produce(name, b"one", headers={"h": "v"}) == broker.wait_for_records(name)
+    assert ({}, 1) == (broker.committed_offsets("nobody"), broker.lag("nobody", name))
     broker.delete_topic(name)
 
 

@@ -10,7 +10,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from kbroker.errors import ErrorCode, KafkaError, StartError
-from kbroker.protocol.record import Record
+from kbroker.testing.record import Record
 
 if TYPE_CHECKING:
     from kbroker.testing.broker import Broker

@@ -18,10 +18,11 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
-from kbroker.protocol.record import Record
+from kbroker.testing.contents import Contents, Stored
 from kbroker.testing.folders import absolute, make_folder, remove_folder
 from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
 from kbroker.testing.provided_topics import ProvidedTopics
+from kbroker.testing.record import Record, in_partition
 from kbroker.testing.remote_broker import RemoteBroker
 from kbroker.testing.text import NOT_RUNNING, config_name, config_text
 
@@ -46,7 +47,7 @@ TEST_CONFIG = {
 _numbers = itertools.count(1)
 
 
-class Broker:
+class Broker(Contents):
     """A broker for this process. Use it with `with` or `async with`, or call `start` and `stop`.
 
     `config` holds options by Kafka's names, dots or underscores: Broker({"num.partitions": 3}) or
@@ -243,10 +244,21 @@ class Broker:
         """
         if topic in self.provided_topics.expected and topic not in self.topics():
             return []
-        return [record for page in self._serving().records(topic, partition, isolation) for record in page]
+        pages = self._serving().records(topic, partition, isolation)
+        return [record for index, page in pages for record in in_partition(index, page)]
+
+    def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
+        return self._serving().append(topic, records, partition, partitioner)
+
+    def _committed(self, group: str) -> list[tuple[str, int, int]]:
+        return self._serving().committed(group)
+
+    def _lag(self, group: str, topic: str, partition: int | None) -> int:
+        self.provided_topics.create_if_expected(self, topic)
+        return self._serving().lag(group, topic, partition)
 
     def reset(self) -> None:
-        """Delete every topic and all committed offsets, for the next test on the same broker."""
+        """Delete every topic, the internal ones too, and with them all groups and transactions."""
         self._serving().delete_topics(None)
 
     @overload

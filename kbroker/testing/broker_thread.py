@@ -40,7 +40,9 @@ from kbroker.testing.text import NOT_RUNNING, raise_if_refused
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
+    from kbroker.testing.contents import Stored
     from kbroker.testing.faults.script import Script
+    from kbroker.testing.inside_client import InsideClient
 
 logger = logs.get_logger("testing")
 
@@ -207,8 +209,10 @@ class BrokerThread:
         """Return the names of all topics but the internal ones."""
         return self.call(lambda node: sorted(node.cluster.state.topics.keys() - INTERNAL_TOPICS))  # type: ignore[no-any-return]
 
-    def records(self, topic: str, partition: int | None, isolation: str) -> Iterator[list[Record]]:
-        """Yield all records that consumers may read now, in pages. KeyError for an unknown topic or partition."""
+    def records(
+        self, topic: str, partition: int | None, isolation: str
+    ) -> Iterator[tuple[int, list[Record]]]:
+        """Yield what consumers may read now, in pages with their partition. KeyError for an unknown topic or partition."""
         decided = level_of(isolation) == READ_COMMITTED
         spans = self.call(lambda node: _readable(node, topic, partition, decided=decided))
         for there, offset, end in spans:
@@ -225,7 +229,24 @@ class BrokerThread:
                         page += [record for record in decode_records(batch) if offset <= record.offset < end]
                     following = batch.next_offset
                 offset = following
-                yield page
+                yield there.tp.partition, page
+
+    def append(self, topic: str, records: list[Any], partition: int | None, partitioner: str) -> Stored:
+        """Produce records with one key. KeyError for an unknown topic or partition."""
+        return self._client()._append(topic, records, partition, partitioner)
+
+    def committed(self, group: str) -> list[tuple[str, int, int]]:
+        """Return topic, partition and offset of all that a group has committed."""
+        return self._client()._committed(group)
+
+    def lag(self, group: str, topic: str, partition: int | None) -> int:
+        """Return a group's lag in a topic, or in one partition."""
+        return self._client()._lag(group, topic, partition)
+
+    def _client(self) -> InsideClient:
+        from kbroker.testing.inside_client import InsideClient
+
+        return InsideClient(self.address()[0], self.call, _Test(self._node.endpoints[0].listener))
 
 
 def _readable(node: Node, topic: str, only: int | None, *, decided: bool) -> list[tuple[Partition, int, int]]:
@@ -266,10 +287,12 @@ def _call(version: int) -> Call:
 class _Test:
     """The connection that requests of the test itself seem to come from."""
 
-    listener = "PLAINTEXT"
     principal = "User:ANONYMOUS"
     client_id: str | None = "kbroker.testing"
     ip = "127.0.0.1"
+
+    def __init__(self, listener: str = "PLAINTEXT") -> None:
+        self.listener = listener
 
 
 _TEST = _Test()

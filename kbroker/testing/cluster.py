@@ -19,14 +19,15 @@ from kbroker.children.spawning import BROKERS_MAX, cluster_options, start_comman
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from kbroker.protocol.record import Record
 from kbroker.protocol.wire import Message
 from kbroker.testing import external, leaders
 from kbroker.testing.broker import TEST_CONFIG
 from kbroker.testing.cluster_broker import ClusterBroker
+from kbroker.testing.contents import Contents, Stored
 from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
 from kbroker.testing.folders import make_folder, remove_folder
 from kbroker.testing.provided_topics import ProvidedTopics
+from kbroker.testing.record import Record
 from kbroker.testing.text import config_name, raise_if_refused
 
 # A start is waited for in steps, which are counted: a test may have frozen the time.
@@ -36,7 +37,7 @@ START_STEPS_MAX = 1200
 _PLAIN_LISTENER = "PLAINTEXT://127.0.0.1:{port}"
 
 
-class Cluster:
+class Cluster(Contents):
     """Brokers with the ids 0, 1, 2 and so on, on 127.0.0.1. Use it with `with`, or call `start` and `stop`.
 
     `config` and `options` hold options of all brokers, as for `Broker`, and `per_broker` those of single ones by id. In a
@@ -315,6 +316,31 @@ class Cluster:
             with ExternalBroker(self[self.leader_of(topic, index)].bootstrap_servers) as client:
                 found += client.records(topic, index, isolation=isolation)
         return found
+
+    def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
+        with self._client_for(topic, partition) as client:
+            return client._append(topic, records, partition, partitioner)
+
+    def _committed(self, group: str) -> list[tuple[str, int, int]]:
+        with ExternalBroker(self[self.coordinator_of(group)].bootstrap_servers) as client:
+            return client._committed(group)
+
+    def _lag(self, group: str, topic: str, partition: int | None) -> int:
+        self.provided_topics.create_if_expected(self, topic)
+        self.coordinator_of(group)
+        with self._client_for(topic, partition) as client:
+            return client._lag(group, topic, partition)
+
+    def _client_for(self, topic: str, partition: int | None) -> ExternalBroker:
+        """Return a client, once running brokers lead this partition of a topic, or all."""
+        awake = {broker.id for broker in self._awake()}
+
+        def is_led(view: MetadataResponse) -> bool:
+            parts = view.topics[0].partitions
+            return all(part.leader_id in awake for part in parts if partition in (None, part.partition_index))
+
+        self._wait_for([topic], f"know running leaders of {topic}", is_led)
+        return ExternalBroker(self[min(awake)].bootstrap_servers)
 
     def _awake(self) -> list[ClusterBroker]:
         awake = [broker for broker in self.brokers if broker.serves() and not broker.paused]

@@ -1,7 +1,8 @@
 """`ExternalBroker`: a Kafka that is already running, with the embedded broker's methods. Blocking, no event loop.
 
-Requests have versions that every Kafka since 2.4 and kbroker serve, so ApiVersions is not asked. On a cluster each
-partition's leader is asked. `reset` deletes only topics that were created here: others may use the same Kafka.
+Requests have versions that every Kafka since 2.4 and kbroker serve, so ApiVersions is asked only about share
+groups. On a cluster each partition's leader is asked.
+`reset` deletes only topics that were created here: others may use the same Kafka.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
 from kbroker.bootstrap import parse_servers
 from kbroker.client.isolation import aborted_batches, aborted_in, level_of
@@ -21,6 +22,7 @@ from kbroker.model import host_port
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import RESPONSES
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from kbroker.protocol.messages.topics import (
@@ -29,9 +31,14 @@ from kbroker.protocol.messages.topics import (
     CreateTopicsRequest,
     DeleteTopicsRequest,
 )
-from kbroker.protocol.records import Record, decode_records, split_batches
+from kbroker.protocol.records import decode_records, split_batches
 from kbroker.protocol.wire import Message
+from kbroker.testing.contents import NOW, Contents, Stored
+from kbroker.testing.record import Record, in_partition
 from kbroker.testing.text import config_text, raise_if_refused
+
+if TYPE_CHECKING:
+    from kbroker.testing.group_offsets import Position
 
 # Every request, and every wait for the cluster to agree on a topic, ends within this time, or raises.
 ANSWER_SECONDS_MAX = 30.0
@@ -45,6 +52,7 @@ CLIENT_ID = "kbroker.testing"
 
 # From Kafka 2.4 on; the newest without topic ids, which would need one more look-up.
 METADATA, CREATE_TOPICS, DELETE_TOPICS, LIST_OFFSETS, FETCH = 8, 5, 3, 5, 11
+PRODUCE, FIND_COORDINATOR = 8, 3
 
 # Metadata names a leader before that broker has heard of it, and goes on naming the one that it was.
 NOT_THERE = frozenset(
@@ -56,6 +64,9 @@ NOT_THERE = frozenset(
 )
 # What passes: the last one is of a leader that has not heard yet how far its followers are (KIP-207).
 PASSING = NOT_THERE | {ErrorCode.OFFSET_NOT_AVAILABLE}
+NO_COORDINATOR_YET = frozenset(
+    {ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR}
+)
 
 Address = tuple[str, int]
 Leaders = dict[int, Address]  # of one topic, by partition; empty: to be asked for
@@ -66,7 +77,7 @@ class NotYet(TimeoutError):
     """The cluster has not done yet what is waited for: look again, until the time is over."""
 
 
-class ExternalBroker:
+class ExternalBroker(Contents):
     """The Kafka at `bootstrap_servers` (host:port or PLAINTEXT://host:port, several with commas; plain text)."""
 
     def __init__(self, bootstrap_servers: str) -> None:
@@ -149,12 +160,61 @@ class ExternalBroker:
         """
         level = level_of(isolation)
         leaders = self._leaders(topic, partition)
-        if partition is not None and partition not in leaders:
-            raise KeyError(f"topic {topic!r} has no partition {partition}")
         found: list[Record] = []
-        for index in sorted(leaders) if partition is None else (partition,):
+        for index in _chosen(topic, partition, leaders):
             found += self._read(topic, index, leaders, level)
         return found
+
+    def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
+        from kbroker.testing import seeding  # with asyncio
+
+        leaders = until(partial(self._leaders, topic, partition))
+        if partition is None:
+            partition = seeding.partition_of(records[0].key, len(leaders), partitioner)
+        (index,) = _chosen(topic, partition, leaders)
+        if records[0].timestamp == NOW:
+            now_ms = time.time_ns() // 1_000_000
+            records = [Record(each.offset, now_ms, *each[2:]) for each in records]
+
+        def send(request: Message) -> Any:
+            return self._ask_leader(
+                topic,
+                index,
+                leaders,
+                request,
+                PRODUCE,
+                lambda answer: answer.responses[0].partition_responses[0],
+            )
+
+        return index, seeding.append(send, topic, index, records)
+
+    def _committed(self, group: str) -> list[tuple[str, int, int]]:
+        return sorted((*place, at.offset) for place, at in self._positions(group).items())
+
+    def _lag(self, group: str, topic: str, partition: int | None) -> int:
+        leaders, positions = until(partial(self._leaders, topic, partition)), self._positions(group)
+
+        def behind(index: int) -> int:
+            at = positions.get((topic, index))
+            if at is not None and at.lag >= 0:
+                return at.lag
+            offset = self._offset(topic, index, EARLIEST, leaders, 0) if at is None else at.offset
+            return max(self._offset(topic, index, LATEST, leaders, 0) - offset, 0)
+
+        return sum(map(behind, _chosen(topic, partition, leaders)))
+
+    def _positions(self, group: str) -> dict[tuple[str, int], Position]:
+        from kbroker.testing.group_offsets import positions
+
+        if not isinstance(group, str):
+            raise ValueError(f"group={group!r}: give the group's id as text")
+
+        def look() -> dict[tuple[str, int], Position]:
+            found = self._any_wire().ask(FindCoordinatorRequest(key=group), FIND_COORDINATOR)
+            raise_if_refused(found)
+            return positions(self._wire((found.host, found.port)).ask, group)
+
+        return until(look)
 
     def reset(self) -> None:
         """Delete every topic that was created through this object; others stay."""
@@ -192,7 +252,9 @@ class ExternalBroker:
             aborted = aborted_batches(batches, aborted_in(part))
             for batch in batches:
                 if not batch.is_control and batch.base_offset not in aborted:
-                    found += [each for each in decode_records(batch) if offset <= each.offset < end]
+                    found += in_partition(
+                        index, (each for each in decode_records(batch) if offset <= each.offset < end)
+                    )
                 offset = batch.next_offset
         return found
 
@@ -216,10 +278,10 @@ class ExternalBroker:
         return answer
 
     def _see_led(self, name: str, partitions: int) -> None:
-        """Raise NotYet until so many of the topic's partitions have a leader."""
+        """Raise NotYet until so many of the topic's partitions have a leader; below 0: all that it has."""
         topic = self._metadata([name]).topics[0]
         led = sum(part.leader_id >= 0 and not part.error_code for part in topic.partitions)
-        if led != partitions:
+        if not led or led != (partitions if partitions >= 0 else len(topic.partitions)):
             raise NotYet(f"topic {name} has no leaders after {ANSWER_SECONDS_MAX:.0f} s")
 
     def _see_gone(self, names: list[str]) -> None:
@@ -343,6 +405,13 @@ class Wire:
         self._sock.close()
 
 
+def _chosen(topic: str, partition: int | None, leaders: Leaders) -> list[int]:
+    """Return this partition, or all. KeyError where the topic does not have it."""
+    if partition is not None and partition not in leaders:
+        raise KeyError(f"topic {topic!r} has no partition {partition}")
+    return sorted(leaders) if partition is None else [partition]
+
+
 def creation_of(
     name: str, partitions: int, config: Mapping[str, Any] | None, replication_factor: int
 ) -> CreateTopicsRequest:
@@ -363,7 +432,7 @@ def until(look: Callable[[], T]) -> T:
         try:
             return look()
         except (NotYet, KafkaError) as error:
-            passes = isinstance(error, NotYet) or error.code in PASSING
+            passes = isinstance(error, NotYet) or error.code in PASSING | NO_COORDINATOR_YET
             if not passes or time.monotonic() > deadline:
                 raise
         time.sleep(LOOK_SECONDS)

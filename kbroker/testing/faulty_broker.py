@@ -19,6 +19,7 @@ from msgspec import msgpack, to_builtins
 
 from kbroker.errors import ErrorCode
 from kbroker.testing.broker import Broker
+from kbroker.testing.contents import WAIT_SECONDS
 from kbroker.testing.faults import misses
 from kbroker.testing.faults.chaos import RATE, Chaos
 from kbroker.testing.faults.notes import Page
@@ -47,7 +48,6 @@ if TYPE_CHECKING:
 
 __tracebackhide__ = True  # pytest shows a wrong argument at the line of the test
 
-WAIT_SECONDS = 10.0
 # Without fetch sessions every Fetch names its partitions, which filters and errors need. Clients ask for a session again
 # with each request, as they do where Kafka's cache is full.
 FAULTS_CONFIG = {"max.incremental.fetch.session.cache.slots": "0"}

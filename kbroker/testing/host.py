@@ -38,6 +38,7 @@ from kbroker.testing.messages import (
     pack_records,
     receive,
     send,
+    unpack_records,
 )
 from kbroker.testing.text import NOT_RUNNING
 
@@ -166,9 +167,9 @@ class Host:
         try:
             send(connection, None)
             while (message := receive(connection)) is not None:
-                (what, name, *arguments), _ = message
+                (what, name, *arguments), given = message
                 try:
-                    for value, blob in self._handle(what, name, arguments):
+                    for value, blob in self._handle(what, name, arguments, given):
                         send(connection, [PART, value, []], blob)
                     answer: list[Any] = [DONE, None]
                 except BaseException as error:  # noqa: BLE001 - a door: raised where it was asked for
@@ -179,7 +180,9 @@ class Host:
         finally:
             connection.close()
 
-    def _handle(self, what: str, name: str, arguments: list[Any]) -> Iterator[tuple[Any, bytes]]:
+    def _handle(
+        self, what: str, name: str, arguments: list[Any], given: memoryview
+    ) -> Iterator[tuple[Any, bytes]]:
         """Do what a request asks for, and yield the parts of the answer."""
         if what == LINES:
             for each in list(self._brokers.values()):
@@ -191,8 +194,12 @@ class Host:
         if what in ACTS:
             getattr(broker, what)(*arguments)
         elif what == "records":
-            for page in broker.running().records(*arguments):
-                yield pack_records(page)
+            for partition, page in broker.running().records(*arguments):
+                rows, blob = pack_records(page)
+                yield [partition, rows], blob
+        elif what == "append":
+            topic, rows, *placement = arguments
+            yield broker.running().append(topic, unpack_records(rows, given), *placement), b""
         elif what == FAULTS:
             yield None, broker.perform(*arguments)
         elif what in CALLS:
@@ -208,7 +215,7 @@ class Host:
 
 # Methods of a `HostedBroker`, and those of a `BrokerThread` whose result is a value.
 ACTS = frozenset({"start", "cancel_start", "end", "make_script", "drop_script"})
-CALLS = frozenset({"address", "create_topic", "delete_topics", "topics"})
+CALLS = frozenset({"address", "create_topic", "delete_topics", "topics", "committed", "lag"})
 
 
 class HostedBroker:

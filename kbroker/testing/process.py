@@ -80,8 +80,14 @@ class BrokerProcess:
         self._idle: dict[int, list[_socket.socket]] = {}  # connections, by the process that opened them
         self._control, self.pid = _start()
 
-    def ask(self, what: str, *arguments: Any, part: Callable[[Any, memoryview], None] | None = None) -> Any:
-        """Send a request and return the last part of its answer. `part` is called with each part.
+    def ask(
+        self,
+        what: str,
+        *arguments: Any,
+        blob: bytes = b"",
+        part: Callable[[Any, memoryview], None] | None = None,
+    ) -> Any:
+        """Send a request, with `blob` beside it, and return the last part of its answer. `part` is called with each part.
 
         Raises what the request raised in the process, and Gone when the process has ended.
         """
@@ -95,7 +101,7 @@ class BrokerProcess:
             except IndexError:  # other threads may have taken all of them
                 connection = self._connect()
             try:
-                send(connection, [what, *arguments])
+                send(connection, [what, *arguments], blob)
                 while True:
                     message = receive(connection)
                     if message is None:

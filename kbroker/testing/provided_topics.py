@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.protocol.record import Record
+from kbroker.testing.record import Record
 
 # As a number of partitions: the broker's `num.partitions`, as for a topic that is created automatically (KIP-464).
 AS_CONFIGURED = -1

@@ -8,7 +8,8 @@ from itertools import count
 
 from kbroker.errors import DiskFailed
 from kbroker.protocol.record import Record
-from kbroker.testing.messages import unpack_records
+from kbroker.testing.contents import Stored
+from kbroker.testing.messages import pack_records, unpack_records
 from kbroker.testing.process import BrokerProcess, Gone
 
 _starts = count(1)
@@ -66,15 +67,35 @@ class RemoteBroker:
         found: list[str] = self._process.ask("topics", self._name)
         return found
 
-    def records(self, topic: str, partition: int | None, isolation: str) -> list[list[Record]]:
-        """Return all records that consumers may read now, in pages. KeyError for an unknown topic or partition."""
-        pages: list[list[Record]] = []
+    def records(self, topic: str, partition: int | None, isolation: str) -> list[tuple[int, list[Record]]]:
+        """Return what consumers may read now, in pages with their partition. KeyError for an unknown topic or partition."""
+        pages: list[tuple[int, list[Record]]] = []
         self._process.ask(
             "records",
             self._name,
             topic,
             partition,
             isolation,
-            part=lambda *page: pages.append(unpack_records(*page)),
+            part=lambda page, blob: pages.append((page[0], unpack_records(page[1], blob))),
         )
         return pages
+
+    def append(
+        self, topic: str, records: Iterable[Record], partition: int | None, partitioner: str
+    ) -> Stored:
+        """Produce records with one key. KeyError for an unknown topic or partition."""
+        rows, blob = pack_records(records)
+        stored: Stored = self._process.ask(
+            "append", self._name, topic, rows, partition, partitioner, blob=blob
+        )
+        return stored
+
+    def committed(self, group: str) -> list[tuple[str, int, int]]:
+        """Return topic, partition and offset of all that a group has committed."""
+        found: list[tuple[str, int, int]] = self._process.ask("committed", self._name, group)
+        return found
+
+    def lag(self, group: str, topic: str, partition: int | None) -> int:
+        """Return a group's lag in a topic, or in one partition."""
+        found: int = self._process.ask("lag", self._name, group, topic, partition)
+        return found

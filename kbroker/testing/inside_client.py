@@ -1,0 +1,64 @@
+"""`InsideClient`: the client of `ExternalBroker`, with the handlers of a broker in this process in place of a socket.
+
+Its requests need no login, certificate or ACL. Faults do not hit them, and the timeline does not show them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from kbroker.net.responses import Slot
+from kbroker.node.node import Node
+from kbroker.protocol.frames import decode_response, encode_response
+from kbroker.protocol.wire import Message
+from kbroker.server.apis import APIS
+from kbroker.server.call import Call, Caller
+from kbroker.server.large_requests import Awaited, Large
+from kbroker.testing.external import Address, ExternalBroker
+
+# Runs a function in the broker's thread, and returns its result, awaited if it is a coroutine.
+InBroker = Callable[[Callable[[Node], Any]], Any]
+SIZE_BYTES = 4  # before each frame
+
+
+class InsideClient(ExternalBroker):
+    """A client of the one broker that `call` reaches."""
+
+    def __init__(self, bootstrap_servers: str, call: InBroker, caller: Caller) -> None:
+        super().__init__(bootstrap_servers)
+        self._call = call
+        self._caller = caller
+
+    def _wire(self, at: Address) -> Any:
+        return self
+
+    def ask(self, request: Message, version: int) -> Any:
+        """Have a request handled, and return its response."""
+        handler, _ = APIS[request.API_KEY].load()
+
+        async def handle(node: Node) -> Any:
+            response = await _response_of(handler(node.services, Call(version, self._caller), request))
+            frame = encode_response(response, version, 0)  # parts of a response may be encoded already
+            assert isinstance(frame, bytes), "only Fetch has parts"
+            return decode_response(type(response), version, memoryview(frame)[SIZE_BYTES:])[1]
+
+        return self._call(handle)
+
+
+async def _response_of(answer: Any) -> Message:
+    """Wait for the response in whatever a handler has returned."""
+    if isinstance(answer, Coroutine):
+        answer = await answer
+    if isinstance(answer, Large):
+        answer.end()
+        answer = answer.response
+    if isinstance(answer, Slot):
+        relayed: Awaited[Message | BaseException] = Awaited()
+        answer.relay_to(relayed)
+        await relayed
+        answer = relayed.value
+    if isinstance(answer, BaseException):
+        raise answer
+    response: Message = answer
+    return response

@@ -1,0 +1,64 @@
+"""The requests by which a test's records are produced. Knows no broker: the caller sends them."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable, Iterator
+
+from kbroker.client.producer import ACKS_ALL, BATCH_BYTES, TOO_LARGE, murmur2
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages.produce import (
+    PartitionProduceData,
+    PartitionProduceResponse,
+    ProduceRequest,
+    TopicProduceData,
+)
+from kbroker.protocol.records import build_batch
+from kbroker.testing.record import Record
+
+# Less than a call of a test may take, so that the broker's own error arrives.
+TIMEOUT_MS = 25_000
+RECORD_OVERHEAD_BYTES = 16  # about
+
+# Sends a request to the partition's leader, and returns the partition's response. KafkaError where refused.
+Send = Callable[[ProduceRequest], PartitionProduceResponse]
+
+
+def partition_of(key: bytes | None, partitions: int, partitioner: str) -> int:
+    """Return the partition that stock clients choose for a key, and 0 without a key."""
+    if key is None:
+        return 0
+    return (zlib.crc32(key) if partitioner == "crc32" else murmur2(key) & 0x7FFFFFFF) % partitions
+
+
+def append(send: Send, topic: str, partition: int, records: list[Record]) -> list[tuple[int, int]]:
+    """Produce records in their order, and return the offset and timestamp of each."""
+    return [place for batch in _batches(records) for place in _append_batch(send, topic, partition, batch)]
+
+
+def _batches(records: list[Record]) -> Iterator[list[Record]]:
+    first = size = 0
+    for index, each in enumerate(records):
+        own = RECORD_OVERHEAD_BYTES + len(each.key or b"") + len(each.value or b"")
+        if size and size + own > BATCH_BYTES:
+            yield records[first:index]
+            first, size = index, 0
+        size += own
+    yield records[first:]
+
+
+def _append_batch(send: Send, topic: str, partition: int, records: list[Record]) -> list[tuple[int, int]]:
+    """Produce one batch, or its halves where the topic takes less."""
+    data = PartitionProduceData(index=partition, records=memoryview(bytearray(build_batch(records))))
+    topics = [TopicProduceData(name=topic, partition_data=[data])]
+    try:
+        answer = send(ProduceRequest(acks=ACKS_ALL, timeout_ms=TIMEOUT_MS, topic_data=topics))
+    except KafkaError as error:
+        if error.code not in TOO_LARGE or len(records) == 1:
+            raise
+        halves = records[: len(records) // 2], records[len(records) // 2 :]
+        return [place for half in halves for place in _append_batch(send, topic, partition, half)]
+    stamp = answer.log_append_time_ms
+    return [
+        (answer.base_offset + at, each.timestamp if stamp < 0 else stamp) for at, each in enumerate(records)
+    ]
