@@ -1,7 +1,8 @@
 """Fixtures: `kafka_broker` (or `kbroker`), `kafka_topic`, `kafka_broker_factory`, `kafka_faults`, `kafka_cluster`.
 
 pytest loads this module in every run, by its entry point. So it imports nothing of kbroker before a test asks for a
-broker. KBROKER_TEST_BOOTSTRAP=host:port points the same tests at another Kafka.
+broker. KBROKER_TEST_BOOTSTRAP=host:port points the same tests at another Kafka. It uses only what pytest 7 and
+its oldest pluggy have.
 """
 
 from __future__ import annotations
@@ -20,11 +21,80 @@ BOOTSTRAP_VARIABLE = "KBROKER_TEST_BOOTSTRAP"
 REPORTED_LOG_CHARS = 8000
 _BROKERS_ATTRIBUTE = "kbroker_cluster_brokers"
 _OWN_ATTRIBUTE = "kbroker_own_brokers"
+_EARLY_ATTRIBUTE = "kbroker_early_broker"
 CHAOS_MARKER = "kafka_chaos"
+PORT_MAX = 65535
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Declare the options. They begin with kbroker: a project may have its own --kafka-port."""
+    port = "port of kafka_broker on 127.0.0.1; 0, the default, is any free one"
+    variables = "environment variable that gets the address of kafka_broker before conftest.py is imported"
+    group = parser.getgroup("kbroker")
+    group.addoption("--kbroker-port", metavar="PORT", help=port)
+    group.addoption("--kbroker-env", metavar="NAME", action="append", help=variables)
+    parser.addini("kbroker_port", port)
+    parser.addini("kbroker_env", variables, type="args")
+
+
+@pytest.hookimpl(tryfirst=True)  # pytest-django imports the project's settings in this hook
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Start `kafka_broker` now if code reads its address at import."""
+    _start_early(early_config, early_config.known_args_namespace)
+
+
+def _start_early(config: pytest.Config, options: Any) -> None:
+    names = [*config.getini("kbroker_env"), *(options.kbroker_env or ())]
+    if not names or hasattr(config, _EARLY_ATTRIBUTE):
+        return
+    for name in names:
+        if not re.fullmatch(r"[^\s=,\0]+", name):
+            raise pytest.UsageError(f"kbroker_env: {name!r} is no name of a variable; part several by spaces")
+    undo = ExitStack()
+    config.add_cleanup(undo.close)
+    broker = _start_broker(config, options)
+    undo.callback(broker.stop)
+    setattr(config, _EARLY_ATTRIBUTE, broker)
+    environment = undo.enter_context(pytest.MonkeyPatch.context())
+    for name in names:
+        environment.setenv(name, broker.bootstrap_servers)
+
+
+def _start_broker(config: pytest.Config, options: Any) -> Any:
+    """Start the broker of the whole run."""
+    if bootstrap := os.environ.get(BOOTSTRAP_VARIABLE):
+        from kbroker.testing import ExternalBroker
+
+        return ExternalBroker(bootstrap).start()
+    from kbroker.testing import Broker, StartError
+
+    port = _port(config, options)
+    try:
+        return Broker(port=port).start()
+    except StartError as error:
+        if not port:
+            raise
+        raise pytest.UsageError(
+            f"kbroker_port={port}: {error}; --kbroker-port=0 takes any free port"
+        ) from None
+
+
+def _port(config: pytest.Config, options: Any) -> int:
+    text = str(options.kbroker_port or config.getini("kbroker_port") or 0)
+    if not text.isdecimal() or int(text) > PORT_MAX:
+        raise pytest.UsageError(f"kbroker_port={text}: give a number from 0 to {PORT_MAX}")
+    if int(text) and (hasattr(config, "workerinput") or getattr(options, "numprocesses", None)):
+        raise pytest.UsageError(
+            f"kbroker_port={text}: each worker of xdist has a broker, and they cannot share a port; "
+            "run with -n 0, or let the code read the address from a variable that kbroker_env names"
+        )
+    return int(text)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Declare the marker."""
+    """Declare the marker, and the check of faults."""
+    config.pluginmanager.register(_FaultCheck(), "kbroker-faults")
+    _start_early(config, config.option)  # where a conftest.py loads this plug-in, there was no earlier hook
     config.addinivalue_line(
         "markers",
         f"{CHAOS_MARKER}(seed, rate=0.2): kafka_faults plays faults that a correct application survives",
@@ -48,12 +118,29 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
             raise pytest.fail.Exception(f"{error}; {usage}", pytrace=False) from None
 
 
+class _FaultCheck:
+    """A plug-in for a second `pytest_runtest_call`. Before pluggy 1.1, the wrapper below cannot fail a test."""
+
+    @pytest.hookimpl(trylast=True)  # after the test, and only if it has passed
+    def pytest_runtest_call(self, item: pytest.Item) -> None:
+        """Fail a test whose fault has hit nothing."""
+        brokers = _faulty_brokers(item)
+        seeds = [seed for broker in brokers for seed in broker.seeds_played()]
+        if misses := [miss for broker in brokers for miss in _misses(broker)]:
+            failure = pytest.fail.Exception("\n".join(misses), pytrace=False)
+            _add_notes(failure, seeds)
+            raise failure
+
+
 @pytest.hookimpl(hookwrapper=True, trylast=True)  # while the test's log is still captured
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
-    """Fail a test whose fault has hit nothing, and put the brokers' timelines and logs into its report."""
+    """Put the brokers' logs into a test's report, and tell a failed test of its faults."""
     outcome = yield
-    for broker in _faulty_brokers(item):
-        _check_faults(item, broker, outcome)
+    for broker in _faulty_brokers(item) if outcome.excinfo is not None else ():
+        notes = [*broker.seeds_played(), *_misses(broker)]
+        if not isinstance(outcome.excinfo[1], pytest.skip.Exception):
+            _add_notes(outcome.excinfo[1], notes)
+            item.add_report_section("call", "timeline of kafka_faults", broker.timeline())
     process = sys.modules.get("kbroker.testing.process")
     if process is not None:
         process.hand_over_lines()
@@ -73,36 +160,34 @@ def _faulty_brokers(item: pytest.Item) -> list[Any]:
     return list(dict.fromkeys(value for value in values if issubclass(type(value), module.FaultyBroker)))
 
 
-def _check_faults(item: pytest.Item, broker: Any, outcome: Any) -> None:
-    """End the broker's faults. Fail the test for one that has hit nothing, and tell a failed test what happened."""
-    notes = broker.seeds_played()
+def _misses(broker: Any) -> list[str]:
+    """End the broker's faults, and return the report of those that have hit nothing."""
     try:
         broker.check_faults()
     except (AssertionError, RuntimeError) as missed:  # RuntimeError: the process of brokers is gone
-        if outcome.excinfo is None:
-            outcome.force_exception(pytest.fail.Exception(str(missed), pytrace=False))
-        else:
-            notes.append(str(missed))
-    if outcome.excinfo is not None and not isinstance(outcome.excinfo[1], pytest.skip.Exception):
-        for note in notes:
-            outcome.excinfo[1].add_note(f"kafka_faults: {note}")
-        item.add_report_section("call", "timeline of kafka_faults", broker.timeline())
+        return [str(missed)]
+    return []
+
+
+def _add_notes(failure: BaseException, notes: list[str]) -> None:
+    for note in notes:
+        failure.add_note(f"kafka_faults: {note}")
 
 
 @pytest.fixture(scope="session")
-def kafka_broker() -> Iterator[Any]:
+def kafka_broker(pytestconfig: pytest.Config) -> Iterator[Any]:
     """A broker for the whole run (one per xdist worker), usable from sync and async tests: `.bootstrap_servers`."""
-    bootstrap = os.environ.get(BOOTSTRAP_VARIABLE)
-    if bootstrap:
-        from kbroker.testing import ExternalBroker
-
-        with ExternalBroker(bootstrap) as broker:
-            yield broker
+    if hasattr(pytestconfig, _EARLY_ATTRIBUTE):
+        yield getattr(pytestconfig, _EARLY_ATTRIBUTE)
         return
-    from kbroker.testing import Broker
-
-    with Broker() as broker:
+    try:
+        broker = _start_broker(pytestconfig, pytestconfig.option)
+    except pytest.UsageError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+    try:
         yield broker
+    finally:
+        broker.stop()
 
 
 @pytest.fixture(scope="session")

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
 from kbroker.testing import Broker, KafkaError
 from tests.support.orders import write
@@ -99,7 +100,7 @@ def run(tmp_path, tests, *options, plugins=WITHOUT_ASYNCIO, status=0, **environm
         check=False,
     )
     assert status == done.returncode, done.stdout + done.stderr
-    return done.stdout
+    return done.stdout + done.stderr
 
 
 def said(tmp_path):
@@ -183,6 +184,84 @@ def test_one_broker_per_xdist_worker(tmp_path):
     assert len(lines) == len({topic for _, _, topic in lines})
 
 
+AT_IMPORT = """
+import os
+
+ADDRESSES = {os.environ["ONE"], os.environ["TWO"]}
+
+def test_it(kafka_broker):
+    assert {kafka_broker.bootstrap_servers} == ADDRESSES == {os.environ["SEEN_BY_CONFTEST"]}
+
+test_again = test_it
+"""
+
+
+@pytest.mark.parametrize("options", [(), ("-n", "2")], ids=["alone", "xdist"])
+def test_code_that_reads_the_address_at_import_gets_that_of_its_own_broker(tmp_path, options):
+    (tmp_path / "conftest.py").write_text('import os\nos.environ["SEEN_BY_CONFTEST"] = os.environ["ONE"]\n')
+
+    named = ("-o", "kbroker_env=ONE", "--kbroker-env=TWO")
+    assert "2 passed" in run(tmp_path, AT_IMPORT, *named, *options, ONE="127.0.0.1:1")
+
+
+def test_the_variable_names_the_other_kafka_where_there_is_one(tmp_path):
+    with Broker() as other:
+        addresses = dict.fromkeys(("KBROKER_TEST_BOOTSTRAP", "SEEN_BY_CONFTEST"), other.bootstrap_servers)
+        assert "2 passed" in run(tmp_path, AT_IMPORT, "-o", "kbroker_env=ONE TWO", plugins=ALONE, **addresses)
+
+
+def test_the_port_is_fixed_by_an_option_which_stands_above_the_file(tmp_path):
+    (port,) = free_ports(1)
+
+    run(tmp_path, TESTS, "-o", "kbroker_port=none", f"--kbroker-port={port}", plugins=ALONE)
+
+    assert {f"127.0.0.1:{port}"} == {at for _, at, _ in said(tmp_path)}
+
+
+def test_a_port_that_is_taken_fails_the_tests_that_need_the_broker(tmp_path):
+    with Broker() as other:
+        port = other.bootstrap_servers.rpartition(":")[2]
+        tests = TESTS + "def test_without_kafka(): ..."
+        out = run(tmp_path, tests, "-o", f"kbroker_port={port}", plugins=ALONE, status=1)
+
+    assert "1 passed, 4 errors" in out
+    assert re.search(rf"kbroker_port={port}: .*in use.*--kbroker-port=0 takes any free port", out)
+
+
+@pytest.mark.parametrize(
+    "options, status, words",
+    [
+        (["--kbroker-port=1", "-n", "1"], 1, "run with -n 0"),
+        (["--kbroker-port=1", "-n", "2", "--kbroker-env=ONE"], 4, "run with -n 0"),
+        (["--kbroker-port=65536", "--kbroker-env=ONE"], 4, "give a number from 0 to 65535"),
+        (["--kbroker-env=ONE,TWO"], 4, "'ONE,TWO' is no name of a variable"),
+    ],
+)
+def test_options_that_cannot_work_are_refused_with_the_cure(tmp_path, options, status, words):
+    assert words in run(tmp_path, TESTS, *options, status=status)
+
+
+def test_every_example_of_the_manual_passes(tmp_path):
+    blocks = re.findall(r"^```(python|toml)\n(.*?)^```$", (ROOT / "docs/testing.md").read_text(), re.S | re.M)
+    examples = [text for kind, text in blocks if kind == "python"]
+    (options,) = [text for kind, text in blocks if kind == "toml" and "kbroker_env" in text]
+    (tmp_path / "pyproject.toml").write_text(options)
+    tests = "\n".join(examples)
+
+    out = run(tmp_path, tests, "-c", "pyproject.toml", plugins=WITH_ASYNCIO)
+
+    assert f"{tests.count('def test_')} passed" in out
+
+
+def test_the_marker_of_the_manual_leaves_kbroker_out_where_it_does_not_run():
+    marker = Requirement(re.search(r'"(kbroker .*)",', (ROOT / "docs/testing.md").read_text())[1]).marker
+    places = [("3.11", "linux"), ("3.14", "darwin"), ("3.10", "linux"), ("3.12", "win32")]
+
+    assert [True, True, False, False] == [
+        marker.evaluate({"python_version": version, "sys_platform": system}) for version, system in places
+    ]
+
+
 def test_the_same_tests_against_another_kafka(tmp_path):
     with Broker() as other:
         out = run(tmp_path, TESTS + FACTORY_TESTS, KBROKER_TEST_BOOTSTRAP=other.bootstrap_servers)
@@ -246,6 +325,8 @@ def test_chaos_without_its_broker(kafka_broker): ...
 
 
 def test_a_fault_that_hit_nothing_fails_the_test_and_a_failure_shows_timeline_and_seed(tmp_path):
+    # as in pluggy 1.0
+    (tmp_path / "conftest.py").write_text("import pluggy\ndel pluggy.Result.force_exception\n")
     out = run(tmp_path, FAULT_TESTS + OTHER_FAULT_TESTS, "--strict-markers", plugins=ALONE, status=1)
 
     _, *parts = re.split(r"^_+ (.*) _+$", out, flags=re.MULTILINE)

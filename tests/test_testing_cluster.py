@@ -90,14 +90,6 @@ def test_underscores_stand_for_dots_but_in_a_listeners_name():
     assert ["listener.name.sasl_ssl.ssl.client.auth", "num.partitions"] == list(cluster.config)
 
 
-def test_the_example_of_the_manual_passes(kafka_cluster):
-    manual = (Path(__file__).parents[1] / "docs" / "testing.md").read_text()
-    example = {}
-    exec(re.search(r"## Three brokers.*?```python\n(.*?)```", manual, re.DOTALL)[1], example)
-
-    example["test_orders_survive_a_crash"](kafka_cluster)
-
-
 def test_brokers_and_their_data_go_when_the_test_process_is_killed():
     code = (
         "import os; from kbroker.testing import Cluster; c = Cluster(2).start(); c.pause(1);"
