@@ -74,9 +74,8 @@ def _start_broker(config: pytest.Config, options: Any) -> Any:
     except StartError as error:
         if not port:
             raise
-        raise pytest.UsageError(
-            f"kbroker_port={port}: {error}; --kbroker-port=0 takes any free port"
-        ) from None
+        why = str(error).replace("(--port)", "(--kbroker-port=0 takes any free port)")
+        raise pytest.UsageError(f"kbroker_port={port}: {why}") from None
 
 
 def _port(config: pytest.Config, options: Any) -> int:

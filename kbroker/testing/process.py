@@ -106,12 +106,12 @@ class BrokerProcess:
                     message = receive(connection)
                     if message is None:
                         raise ConnectionResetError
-                    (kind, value, lines), blob = message
+                    (kind, value, lines), received = message
                     if kind != PART:
                         break
                     last = value
                     if part is not None:
-                        part(value, blob)
+                        part(value, received)
             except BaseException as error:
                 if _is_lost(error):
                     connection.detach()

@@ -16,13 +16,13 @@ class Record(record.Record):
 
     partition: int | None = None  # None: the record was not read from a broker
 
-    def _replace(self, /, **changes: Any) -> Self:  # type: ignore[misc]  # mypy forbids what Python allows
+    def _replace(self, /, **changes: Any) -> Self:
         partition = changes.pop("partition", self.partition)
         changed = super()._replace(**changes)
         changed.partition = partition
         return changed
 
-    __replace__ = _replace  # type: ignore[misc]
+    __replace__ = _replace
 
 
 def in_partition(partition: int, records: Iterable[record.Record]) -> list[Record]:

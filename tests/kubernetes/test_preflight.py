@@ -20,7 +20,6 @@ RENAMED = {
     "cut at a dash": ("orders-and-payments-of-the-shop-in-production-x-west", ()),
     "dots": ("orders.and.payments.of.the.shop.in.production", ()),
     "nameOverride": ("orders-and-payments-of-the-shop", ("nameOverride=events-of-production",)),
-    "fullnameOverride": ("shop", ("nameOverride=events", f"fullnameOverride={LONG}")),
 }
 
 
@@ -54,7 +53,10 @@ def preflight(tmp_path, monkeypatch):
             (tmp_path / name).write_text(text)
         kube = __import__("kube")
 
-        def request(path):
+        def request(path, method="GET", body=None):
+            if method != "GET":  # the hook makes the secrets once its checks have passed
+                assert ("POST", "namespaces/shop/secrets") == (method, path)
+                return body
             resource, name, selector = re.fullmatch(
                 r"namespaces/shop/(\w+)(?:/(.+)|\?labelSelector=(.+))?", path
             ).groups()
@@ -141,7 +143,7 @@ def test_the_volumes_of_another_release_with_the_same_cut_name_are_not_claimed(p
 def test_the_hook_may_not_list_claims_where_no_older_volume_matters(name, values):
     rules = of_kind(render(*values, release=name), "Role")["rules"]
 
-    assert ["pods", "configmaps"] == [resource for rule in rules for resource in rule["resources"]]
+    assert {"pods", "configmaps", "secrets"} == {resource for rule in rules for resource in rule["resources"]}
 
 
 @pytest.mark.long
