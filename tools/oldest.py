@@ -33,12 +33,12 @@ TESTS = {
     "jinja2": "console/test_display.py",
     "jmespath": "client/test_record_filters.py",
     "joserfc": "security/sasl/test_tokens.py",
-    "msgspec": "peers/test_hello.py cli/test_cluster.py",
+    "msgspec": "peers/test_hello.py cluster/test_commands.py cluster/test_journal.py cluster/test_state.py",
     "opentelemetry-exporter-otlp-proto-http": "tracing",
     "opentelemetry-sdk": "tracing",
     "prometheus-client": "observe/test_exposition.py admin/test_metrics.py",
     "rich": "cli/test_output.py",
-    "starlette": "console/test_access.py",
+    "starlette": "console/test_access.py console/test_pages.py",
     "uvicorn": "console/test_access.py",
 }
 # Older releases of rich make a table's outer columns one space wider.
