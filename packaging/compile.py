@@ -19,6 +19,8 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 # The types are checked by `make types`; here an error would only be one in a library that is not installed.
 MYPY_OPTIONS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent")
+# For this warning of -Wall, gcc reads the lines of the 47 MB of generated C again and again: for minutes.
+C_OPTIONS = ("-Wno-misleading-indentation",)
 
 
 class CompileHook(BuildHookInterface[Any]):
@@ -61,6 +63,8 @@ def _compile(root: Path, modules: list[str], work: Path) -> dict[str, Path]:
         target_dir=str(work / "c"),
         group_name="kbroker",
     )
+    for extension in extensions:
+        extension.extra_compile_args = [*extension.extra_compile_args, *C_OPTIONS]
     command: Any = Distribution({"name": "kbroker", "ext_modules": extensions}).get_command_obj("build_ext")
     command.build_lib, command.build_temp = str(work / "lib"), str(work / "temp")
     command.ensure_finalized()
