@@ -28,6 +28,8 @@ settings.register_profile(
 )
 # pytest --hypothesis-profile=search tries new examples in each run
 settings.register_profile("search", settings.get_profile("kbroker"), derandomize=False, max_examples=600)
+# SHORT=yes in the Makefile: `make test` and CI
+settings.register_profile("short", settings.get_profile("kbroker"), max_examples=20)
 settings.load_profile("kbroker")
 
 # Python 3.12 and 3.13 warn of an extraction without a filter, and there are none before 3.11.4.

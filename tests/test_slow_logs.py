@@ -28,6 +28,7 @@ from kbroker.protocol.records import build_batch, record
 from kbroker.storage import write_threads
 from kbroker.storage.unwritten import QUEUED_BYTES_MAX, SLOW_WRITE_SECONDS
 from kbroker.turn import Turn
+from tests.support.long import long_except
 from tests.support.memory_disk import MemoryDisk
 
 WAIT_S = 60
@@ -142,7 +143,7 @@ async def until(condition):
         await asyncio.sleep(0.001)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", long_except(range(8), 0, 1))
 @pytest.mark.parametrize("operation", ["append", "sync"])
 def test_a_hanging_write_or_sync_of_one_log_delays_no_answer_about_the_others(operation, seed):
     chance = random.Random(seed)

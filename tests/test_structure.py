@@ -7,7 +7,6 @@ import os
 import subprocess
 import sys
 import tomllib
-from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -16,6 +15,7 @@ import pytest
 from kbroker import is_compiled
 from kbroker.cli import VERBS
 from tests import structure
+from tests.structure import parsed
 
 ROOT = Path(__file__).resolve().parent.parent
 MODULES = sorted((ROOT / "kbroker").rglob("*.py"))
@@ -32,11 +32,6 @@ MAY_OPEN = {
     "kbroker/config": "server.properties",
     "kbroker/console/static_files.py": "the console's own style sheet, script and icon",
 }
-
-
-@cache
-def parsed(path):
-    return ast.parse(path.read_text())
 
 
 def name_of(path):

@@ -7,6 +7,7 @@ import pytest
 from kbroker.client import cluster as client
 from kbroker.testing import Cluster
 from tests.cli.conftest import LIMIT_S, on_terminal
+from tests.support.long import long_except
 
 
 def status_when(cli, holds):
@@ -69,7 +70,9 @@ def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli,
         cluster.kill()
 
 
-@pytest.mark.parametrize(("leave", "come_back"), [("stop", "start"), ("pause", "resume")])
+@pytest.mark.parametrize(
+    ("leave", "come_back"), long_except([("stop", "start"), ("pause", "resume")], ("pause", "resume"))
+)
 def test_consume_prints_the_other_partitions_and_reads_a_missing_one_when_it_returns(
     cli, process, leave, come_back
 ):

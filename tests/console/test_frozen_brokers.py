@@ -11,6 +11,7 @@ from confluent_kafka import Producer
 from kbroker.console.app import PAGES
 from kbroker.testing import Cluster, FaultyBroker
 from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console
+from tests.support.long import long_except
 
 NEVER_S = 10 * LIMIT_S
 ONLY_SHORT_WAITS = {
@@ -50,7 +51,7 @@ def failed_with(words, pages):
     return {path for path, page in pages.items() if page.status == 503 and words in page.text}
 
 
-@pytest.mark.parametrize("is_controller", [False, True], ids=["broker", "controller"])
+@pytest.mark.parametrize("is_controller", long_except([False, True], False), ids=["broker", "controller"])
 def test_every_page_ends_after_short_waits_for_a_frozen_leader_and_coordinator(is_controller):
     with Cluster(
         3, {"broker.session.timeout.ms": 1000 * NEVER_S, "offsets.topic.num.partitions": 3}

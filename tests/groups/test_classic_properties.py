@@ -19,6 +19,7 @@ from kbroker.groups.events import Answer, JoinResult, Leave, LeavingMember, Tick
 from kbroker.groups.limits import SESSION_GRAIN_S_MAX, GroupLimits
 from kbroker.groups.members import NOBODY
 from tests.support.group_stage import Asked, Stage
+from tests.support.long import more_examples
 
 NONE = ErrorCode.NONE
 WHO = st.sampled_from("abcd")  # c and d are static members
@@ -361,5 +362,5 @@ class Consumer:
                 self.stage.ids.pop(self.who, None)
 
 
-Groups.TestCase.settings = settings(max_examples=150, stateful_step_count=50, deadline=None)
+Groups.TestCase.settings = settings(more_examples(3), stateful_step_count=50)
 TestGroups = Groups.TestCase

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import DeleteOffsets, Join, Protocol, Sync
 from tests.support.groups import GroupHouse
+from tests.support.long import long_except
 from tests.support.memory_disk import Crashed, MemoryDisk
 
 GROUPS = ["a", "b", "c"]
@@ -117,7 +118,7 @@ def test_committed_offsets_behave_like_a_dictionary_that_survives_restarts(histo
 
 
 @pytest.mark.parametrize("keep", ["none", "all", "torn"])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", long_except(range(3), 0))
 def test_answered_commits_and_generations_survive_a_power_cut_anywhere(seed, keep):
     """A cut at each change of the disk in turn: answered commits and generations are there, and nothing that was never
     sent."""

@@ -10,7 +10,7 @@ import zlib
 import cramjam
 import lz4.frame
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.errors import ErrorCode, KafkaError
@@ -28,6 +28,7 @@ from kbroker.protocol.compression import (
     decompress,
     decompressed,
 )
+from tests.support.long import more_examples
 
 REAL_CODECS = [pytest.param(codec, id=name) for name, codec in CODECS.items() if codec]
 MIB = 1024 * 1024
@@ -149,7 +150,7 @@ def test_garbage_and_cut_data_are_invalid(codec):
 
 
 @pytest.mark.parametrize("codec", REAL_CODECS)
-@settings(max_examples=200)
+@more_examples(4)
 @given(data=st.data())
 def test_hostile_bytes_raise_nothing_but_kafka_errors(codec, data):
     packed = bytearray(compress(codec, data.draw(st.binary(max_size=300)) * 5))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
@@ -32,6 +32,7 @@ from tests.support.batches import (
     with_records,
     writable,
 )
+from tests.support.long import more_examples
 
 ALL_CODECS = [pytest.param(codec, id=name) for name, codec in compression.CODECS.items()]
 
@@ -271,7 +272,7 @@ def test_records_that_do_not_add_up_are_refused(body):
     assert ErrorCode.INVALID_RECORD == refused.value.code
 
 
-@settings(max_examples=200)
+@more_examples(4)
 @given(st.data(), record_lists(), st.sampled_from(list(compression.CODEC_NAMES)))
 def test_decoding_damaged_batches_raises_nothing_but_kafka_errors(data, records, codec):
     built = bytearray(build_batch(records, codec=codec))
@@ -338,7 +339,6 @@ OTHERS = [
 
 @pytest.mark.parametrize("module", OTHERS)
 @pytest.mark.parametrize("codec", ALL_CODECS)
-@settings(max_examples=25)
 @given(records=record_lists())
 def test_batches_built_by_other_libraries_are_decoded(module, codec, records):
     batch = view_of(theirs(module, records, codec))
@@ -349,7 +349,6 @@ def test_batches_built_by_other_libraries_are_decoded(module, codec, records):
 
 @pytest.mark.parametrize("module", OTHERS)
 @pytest.mark.parametrize("codec", ALL_CODECS)
-@settings(max_examples=25)
 @given(records=record_lists())
 def test_other_libraries_decode_our_batches(module, codec, records):
     assert records == read_by(module, build_batch(records, codec=codec))

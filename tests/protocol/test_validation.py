@@ -6,7 +6,7 @@ import struct
 
 import cramjam
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.errors import ErrorCode, KafkaError
@@ -39,6 +39,7 @@ from tests.support.batches import (
     with_records,
     writable,
 )
+from tests.support.long import more_examples
 
 CONFIG = topic_config()
 COMPACTED = topic_config(cleanup_policy=frozenset({"compact", "delete"}))
@@ -309,7 +310,7 @@ def one_by_one(body: bytes, count: int) -> bool:
     return at == len(body)
 
 
-@settings(max_examples=300)
+@more_examples(5)
 @given(
     st.lists(
         st.tuples(st.sampled_from([0, 1, 50, 51, 52, 200, 1000]), st.integers(1, 40)), min_size=1, max_size=6
@@ -331,7 +332,7 @@ def test_runs_of_equal_records_are_walked_as_if_one_by_one(runs, damage, miscoun
     assert expected == code_of(with_fields(bytes(batch), count=count, last_offset_delta=count - 1))
 
 
-@settings(max_examples=300)
+@more_examples(5)
 @given(
     st.data(), record_lists(), st.sampled_from(list(CODECS.values())), st.sampled_from([CONFIG, COMPACTED])
 )

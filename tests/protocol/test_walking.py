@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.errors import KafkaError
 from kbroker.protocol.records import build_batch, record
 from kbroker.protocol.walking import PIECE_BYTES, RUN_MIN, walk_records
 from tests.support.batches import NOW
+from tests.support.long import more_examples
 
 # one byte of time, two, three, five; before the base timestamp, and around the bounds between the widths
 TIMES = [0, 1, 5, 63, 64, 65, 127, 128, 200, 8191, 8192, 100_000, 2**33, -1, -64, -65, -9000]
@@ -29,7 +30,7 @@ def runs(values: list[int]) -> st.SearchStrategy[list[int]]:
     )
 
 
-@settings(max_examples=500, deadline=None)
+@more_examples(9)
 @given(
     runs(TIMES), runs(SIZES), st.sampled_from([-NOW - 1, -10_000, -1, 0, 5, 63, 64, 150, 8192, 99_999, None])
 )
@@ -54,7 +55,7 @@ def test_many_records_with_rising_times_are_walked_to_the_end(spread_ms, sizes):
     assert (len(data), spread_ms) == walk_records(data, 0, count, -NOW)
 
 
-@settings(max_examples=300, deadline=None)
+@more_examples(5)
 @given(st.data(), runs(TIMES), st.sampled_from([0, 50, 200]))
 def test_records_that_are_cut_off_are_noticed(data, times, size):
     whole = body(times, [size] * len(times))

@@ -8,7 +8,7 @@ import random
 from typing import Any
 from uuid import UUID
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.config import Settings
@@ -17,6 +17,7 @@ from kbroker.replication.cleaner import Cleaner
 from kbroker.storage.compaction.cleaner import BYTES_PER_KEY
 from kbroker.storage.log import PartitionLog
 from tests.support.compacting import batches, records
+from tests.support.long import more_examples
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TP, Broker, config
 
@@ -228,7 +229,7 @@ def table(of: list[tuple[int, bytes | None, bytes | None]]) -> dict[bytes, tuple
     return made
 
 
-@settings(max_examples=200, deadline=None)
+@more_examples(4)
 @given(events=st.lists(EVENTS, min_size=5, max_size=40), buffer=st.integers(2, 12), seed=st.integers(0, 1000))
 def test_a_compacted_log_gives_the_same_last_values_as_an_uncompacted_one(events, buffer, seed):
     life = Life(buffer, seed)

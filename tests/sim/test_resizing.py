@@ -11,6 +11,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import AlterMovesRequest, DescribeMovesRequest
 from tests.sim.cluster import SimCluster
 from tests.sim.runs.resizing import run_resizing
+from tests.support.long import long_except
 
 RATE = 100_000
 
@@ -33,7 +34,7 @@ def replicas(sim):
     return sim[0].state.topics["t"].partitions[0].replicas
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", long_except(range(2), 0))
 def test_three_five_and_three_brokers_lose_nothing_while_controller_source_and_target_are_killed(seed):
     counts = run_resizing(seed)
 

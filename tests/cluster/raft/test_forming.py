@@ -9,6 +9,7 @@ import pytest
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft import recovery
 from kbroker.errors import StartError
+from tests.support.long import long_except
 from tests.support.memory_disk import Crashed
 from tests.support.raft import FOLDER, PATH, Group, create
 
@@ -82,7 +83,7 @@ def test_a_broker_that_ran_alone_leads_first_and_the_others_get_its_topics():
     )
 
 
-@pytest.mark.parametrize("victim", [0, 1])
+@pytest.mark.parametrize("victim", long_except([0, 1], 0))
 @pytest.mark.parametrize("topics", [[], ["old"]], ids=["empty", "broker 0 ran alone"])
 @pytest.mark.parametrize("everybody", [False, True])
 def test_a_power_cut_at_any_step_of_forming_leaves_a_cluster_that_forms(victim, topics, everybody):

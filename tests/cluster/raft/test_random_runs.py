@@ -12,6 +12,7 @@ import pytest
 from kbroker.cluster import commands as c
 from kbroker.cluster.raft import followers, log, transfer
 from kbroker.cluster.state import Topic
+from tests.support.long import long_except
 from tests.support.raft import FOLDER, PATH, Group, create
 
 FAULTS = ("crash", "power cut in a write", "wipe", "isolate", "silence", "cut", "pause", "hand over")
@@ -101,7 +102,7 @@ def run(seed):
     return counts + Counter(acknowledged=len(acknowledged) + len(firsts))
 
 
-@pytest.mark.parametrize("first", [0, 10, 20])
+@pytest.mark.parametrize("first", long_except([0, 10, 20], 0))
 def test_no_acknowledged_command_is_lost_or_applied_twice_and_no_broker_is_stuck(first):
     counts = sum((run(seed) for seed in range(first, first + 10)), Counter())
 

@@ -12,10 +12,11 @@ from kbroker.cluster.commands import DeleteTopics
 from kbroker.cluster.raft import format, machine
 from kbroker.cluster.raft import messages as m
 from kbroker.errors import ErrorCode, StartError
+from tests.support.long import long_except
 from tests.support.raft import FOLDER, PATH, Group, create
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", long_except(range(3), 0))
 def test_a_power_cut_at_any_step_of_appending_and_compacting_loses_no_acknowledged_command(
     small_journal, seed
 ):

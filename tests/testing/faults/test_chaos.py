@@ -9,6 +9,7 @@ import pytest
 
 from kbroker.testing.faults.chaos import ACTIONS, IN_A_ROW_MAX, Chaos
 from kbroker.testing.faults.rules import API_KEYS
+from tests.support.long import long_except
 from tests.support.orders import order, values
 
 CLIENTS = Path(__file__).with_name("chaos_clients.py")
@@ -51,7 +52,7 @@ def test_a_seed_hits_the_same_requests_in_every_run(kafka_faults, connect):
     }
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", long_except(SEEDS, 0))
 @pytest.mark.parametrize("client", ["aiokafka", "confluent", "kafka-python"])
 def test_a_client_loses_nothing_in_chaos(kafka_faults, client, seed):
     kafka_faults.create_topic("orders", 2)
