@@ -159,7 +159,7 @@ class Kafka:
 
     `folder` keeps data, config and log (default: a temporary one, removed at the end). `tls` is (certificate chain,
     PKCS#8 key), both PEM files: adds an SSL listener. `config` overrides anything. `features` have these levels, others
-    Kafka's own.
+    Kafka's own. `short_lived` leaves out the JVM's optimizing compiler: for a test, never for a measurement.
     """
 
     def __init__(
@@ -174,6 +174,7 @@ class Kafka:
         features: Mapping[str, int] | None = None,
         controller_port: int = 0,
         cluster_id: str | None = None,
+        short_lived: bool = False,
     ) -> None:
         self.port = port or free_port()
         self.tls_port = (tls_port or free_port()) if tls else 0
@@ -186,6 +187,7 @@ class Kafka:
         self._tls = tls
         self._listeners: dict[str, tuple[str, int]] = {}  # protocol and port of further ones, by name
         self._heap = heap
+        self._flags = CLIENT_FLAGS if short_lived else BROKER_FLAGS
         self._features = dict(features or {})
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -244,7 +246,7 @@ class Kafka:
             "kafka.Kafka",
             str(self._server_properties),
             heap=self._heap,
-            flags=(f"-Xms{self._heap}", *BROKER_FLAGS),
+            flags=(f"-Xms{self._heap}", *self._flags),
         )
         with (self.folder / "kafka.log").open("ab") as log:
             self._process = subprocess.Popen(

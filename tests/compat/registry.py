@@ -9,8 +9,11 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+
+import pytest
 
 from tests.compat.console import Console
 from tests.compat.driver import Client, DriverClient
@@ -335,3 +338,14 @@ def start(name: str, folder: Path) -> Client:
     if name == "kcat":
         return Kcat(argv[0], can=spec.can, codecs=spec.codecs)
     return DriverClient(name, argv, can=spec.can, codecs=spec.codecs, log=folder / f"{name}.log")
+
+
+def build_all() -> None:
+    """Build the driver of each client that is installed. The tests of another one say that it is missing."""
+    for spec in CLIENTS.values():
+        with suppress(pytest.skip.Exception):
+            spec.argv()
+
+
+if __name__ == "__main__":
+    build_all()

@@ -9,13 +9,16 @@ import pytest
 
 from tests.compat import registry
 from tests.compat.driver import Client, Record
+from tests.support.long import long_except
 
 Headers = tuple[tuple[str, bytes | None], ...]
 
 
-def each_client(*abilities: str) -> pytest.MarkDecorator:
-    """Run the test once for each client that can do all of this."""
-    return pytest.mark.parametrize("client", registry.names(*abilities), indirect=True)
+def each_client(*abilities: str, long: tuple[str, ...] = ()) -> pytest.MarkDecorator:
+    """Run the test once for each client that can do all of this. CI leaves out the clients in `long`."""
+    names = registry.names(*abilities)
+    kept = [name for name in names if name not in long]
+    return pytest.mark.parametrize("client", long_except(names, *kept), indirect=True)
 
 
 def each_client_and_codec(*abilities: str) -> pytest.MarkDecorator:

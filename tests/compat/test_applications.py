@@ -15,6 +15,7 @@ import pytest
 from tests.compat import registry
 from tests.compat.application import PROGRAMS, Application, Looker
 from tests.compat.driver import Client, Record
+from tests.support.long import long_except
 from tests.support.peers import Peer
 
 PARTITIONS = 4
@@ -57,7 +58,7 @@ COMMANDS: dict[str, Callable[[], list[str]]] = {
 }
 
 
-@pytest.fixture(scope="session", params=COMMANDS)
+@pytest.fixture(scope="session", params=long_except(COMMANDS, "franz-go"))
 def command(request: pytest.FixtureRequest) -> list[str]:
     """The command line of a copier, what it needs built or downloaded."""
     return COMMANDS[request.param]()

@@ -45,7 +45,11 @@ def members(clients: _Clients, helper: Client, peer: Peer, topic: str) -> dict[s
 
 
 @pytest.mark.timeout(360)
-@pytest.mark.parametrize("end", [methodcaller("stop"), methodcaller("kill")], ids=["stop", "kill"])
+@pytest.mark.parametrize(
+    "end",
+    [pytest.param(methodcaller("stop"), marks=pytest.mark.long), methodcaller("kill")],
+    ids=["stop", "kill"],
+)
 def test_members_go_on_when_the_broker_comes_back(
     end: Callable[[Peer], None], members: dict[str, Member], helper: Client, peer: Peer
 ) -> None:

@@ -77,7 +77,7 @@ def test_a_commit_keeps_its_metadata(
     assert (3, words) == (found["offset"], found["metadata"].rstrip("\0"))
 
 
-@each_client("groups")
+@each_client("groups", long=("console",))
 def test_partitions_are_divided_and_taken_over(
     client: Client, helper: Client, at: Endpoint, topic: str
 ) -> None:
@@ -124,7 +124,7 @@ def test_a_member_of_a_cooperative_group_goes_on_while_another_joins(
     one.leave()
 
 
-@each_client("groups")
+@each_client("groups", long=("console",))
 def test_two_groups_read_a_topic_each_for_itself(
     client: Client, helper: Client, at: Endpoint, topic: str
 ) -> None:

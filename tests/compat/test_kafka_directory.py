@@ -19,6 +19,7 @@ from tests.compat.registry import ALL_CODECS
 from tests.compat.scenario import eventually, sample
 from tests.support import raw_groups
 from tests.support.clients import require
+from tests.support.long import long_except
 from tests.support.peers import Certificates, KbrokerPeer, free_ports
 from tests.support.peers import Endpoint as At
 from tests.support.raw_client import RawClient, address_of, fetch_request, stored
@@ -58,7 +59,7 @@ def kafka_and_successor(
     """A running Kafka, its address, and a kbroker for its directory and port that is not started yet."""
     why = kafka.missing()
     require("Apache Kafka", (why or "").partition(": ")[2], found=why is None)
-    broker = Kafka(port=free_ports(1)[0], folder=folder / "kafka", config=config)
+    broker = Kafka(port=free_ports(1)[0], folder=folder / "kafka", config=config, short_lived=True)
     broker.start()
     successor = Successor(folder / "kbroker", certificates, broker.data_dir, broker.port)
     successor.settings |= config or {}
@@ -136,7 +137,7 @@ def fill(client: Client, at: At) -> None:
     client.call("delete_records", at, topic=MANY, partition=1, offset=DELETED_BEFORE)
 
 
-@pytest.mark.parametrize("end", [Kafka.stop, Kafka.kill], ids=["stopped", "killed"])
+@pytest.mark.parametrize("end", long_except([Kafka.stop, Kafka.kill], Kafka.kill), ids=["stopped", "killed"])
 def test_a_directory_of_kafkas_is_served_and_written_on(
     end: Callable[[Kafka], None], helper: Client, certificates: Certificates, tmp_path: Path
 ) -> None:
@@ -226,7 +227,7 @@ def found(raw: RawClient, *groups: str) -> None:
         Group(lambda: raw, name)
 
 
-@pytest.mark.parametrize("end", [Kafka.stop, Kafka.kill], ids=["stopped", "killed"])
+@pytest.mark.parametrize("end", long_except([Kafka.stop, Kafka.kill], Kafka.stop), ids=["stopped", "killed"])
 def test_groups_of_a_kafka_directory_resume_at_their_offsets(
     end: Callable[[Kafka], None], helper: Client, certificates: Certificates, tmp_path: Path
 ) -> None:

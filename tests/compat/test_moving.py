@@ -103,7 +103,9 @@ def old(operator, peer_kind):
         "ssl.truststore.location": f"{folder}/certs/ca.pem",
     }
     properties(folder / "old.properties", client)
-    broker = kafka.Kafka(port=plain, controller_port=controller, folder=folder, config=options)
+    broker = kafka.Kafka(
+        port=plain, controller_port=controller, folder=folder, config=options, short_lived=True
+    )
     broker.add_listener("APPS", "SASL_SSL", secured)
     with broker:
         fill(operator, broker.bootstrap_servers)

@@ -11,6 +11,7 @@ import pytest
 from tests.compat import registry
 from tests.compat.application import PROGRAMS
 from tests.support.clients import require
+from tests.support.long import long_except
 from tests.support.peers import Peer
 
 POM = PROGRAMS / "old-client-pom.xml"
@@ -53,7 +54,7 @@ def class_path(version: str) -> str:
     return f"{classes}:{jars}/*"
 
 
-@pytest.fixture(scope="module", params=["2.1.1", "3.0.2"])
+@pytest.fixture(scope="module", params=long_except(["2.1.1", "3.0.2"], "2.1.1"))
 def command(request: pytest.FixtureRequest) -> list[str]:
     """What runs the program with one version of the client."""
     return ["java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp", class_path(request.param), "OldClient"]

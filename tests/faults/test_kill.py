@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.broker_process import CLEAN_MARKER, BrokerProcess
 from tests.support.histories import Load, end_of
+from tests.support.long import long_except
 
 KILLS = int(os.environ.get("KBROKER_FAULT_KILLS", "100"))
 KILLS_PER_HISTORY = 20
@@ -34,7 +35,7 @@ def broker(tmp_path):
     one.close()
 
 
-@pytest.mark.parametrize("seed", range(SEED, SEED + HISTORIES))
+@pytest.mark.parametrize("seed", long_except(range(SEED, SEED + HISTORIES), SEED))
 def test_kills_lose_nothing_that_was_acknowledged(broker, seed):
     moments = random.Random(seed)
     broker.start()

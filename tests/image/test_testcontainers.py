@@ -9,6 +9,7 @@ import pytest
 
 from tests.compat.registry import BUILD_S_MAX, built, require_go
 from tests.support.clients import require
+from tests.support.long import long_except
 from tools.image import IMAGE
 
 MODULES = Path(__file__).parent / "modules"
@@ -37,6 +38,7 @@ def test_python_writes_and_reads_a_record(run, mode):
     assert "read: order 1\n" in run(sys.executable, MODULES / "python" / "round_trip.py", mode)
 
 
+@pytest.mark.long
 def test_go_writes_and_reads_a_record(run):
     require_go()
     folder = built(
@@ -50,6 +52,7 @@ def test_go_writes_and_reads_a_record(run):
 
 
 @pytest.mark.parametrize("mode", ["zookeeper", "kraft"])
+@pytest.mark.long
 def test_node_writes_and_reads_a_record(run, mode):
     npm = require("npm", "apt-get install nodejs npm")
     sources = sorted((MODULES / "node").glob("*.js*"))
@@ -73,7 +76,9 @@ def test_node_writes_and_reads_a_record(run, mode):
     assert "read: order 1\n" in run(node, folder / "round_trip.js", mode)
 
 
-@pytest.mark.parametrize("name, tests", [("ContainersTest", 5), ("SpringTest", 1)])
+@pytest.mark.parametrize(
+    "name, tests", long_except([("ContainersTest", 5), ("SpringTest", 1)], ("ContainersTest", 5))
+)
 def test_java_writes_and_reads_a_record(run, name, tests):
     maven = require("mvn", "apt-get install maven")
     javac = require("javac", "apt-get install default-jdk-headless")

@@ -3,8 +3,9 @@
 The nodes (node.sh) hang on a bridge in one more network namespace, "outside". kubectl, Helm and the clients run there: they
 reach nodes and load balancers, but no pod, cluster address or cluster name. The host's network has no part in it.
 
-python -m tests.kubernetes.local            installs what is missing, where this machine can run the cluster
-python -m tests.kubernetes.local COMMAND    starts the cluster, runs COMMAND outside of it (try bash), and stops it
+python -m tests.kubernetes.local               installs what is missing, where this machine can run the cluster
+python -m tests.kubernetes.local --programs    does so without building kbroker's image
+python -m tests.kubernetes.local COMMAND       starts the cluster, runs COMMAND outside of it (try bash), and stops it
 """
 
 from __future__ import annotations
@@ -282,13 +283,14 @@ def image_is_stale() -> bool:
 
 
 def main(command: list[str]) -> int:
+    only_install = command in ([], ["--programs"])
     if cure := unfit_machine():
         print(f"no local cluster on this machine: {cure}", file=sys.stderr)
-        return 1 if command else 0  # the tests that need none still run
+        return 0 if only_install else 1  # the tests that need none still run
     programs.install()
-    if image_is_stale():
+    if command != ["--programs"] and image_is_stale():
         image.build()
-    if not command:
+    if only_install:
         return 0
     with running() as cluster:
         return subprocess.call(cluster.outside(*command))
