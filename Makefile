@@ -9,6 +9,7 @@ BIN := $(VENV)/bin
 RUN_STAMP := $(VENV)/.installed-run
 DEV_STAMP := $(VENV)/.installed-dev
 BROWSER_STAMP := $(VENV)/.installed-browser
+DOCS_STAMP := $(VENV)/.installed-docs
 
 # The system's Python first: it is built with profile-guided optimisation, many others are not (25 % slower).
 PYTHON ?= $(shell for python in /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11; do \
@@ -32,6 +33,16 @@ CONTAINERS_LIMIT ?= 1800
 # ON=compiled runs the broker, unit, faults and compat on the build of `make compiled`, not on the sources.
 ON ?= source
 
+# SHORT=yes leaves repetitions to `make everything`: the tests with the marker `long`, two thirds of a property's examples,
+# and the types for macOS. `make test` and `make integration` set it.
+SHORT ?= no
+ifeq ($(SHORT),yes)
+SELECTED := -m 'not long' --hypothesis-profile=short
+endif
+
+# Without bytecode, each of the hundreds of processes that the tests start would compile its modules anew.
+unexport PYTHONDONTWRITEBYTECODE
+
 # Exact versions of every dependency; /dev/null takes the newest.
 CONSTRAINTS ?= constraints.txt
 
@@ -49,13 +60,13 @@ KBROKER := $(BIN)/kbroker
 PYTEST := $(BIN)/python -m pytest
 endif
 # The unit tests that `make integration` runs on the build too: the tenth that drives compiled modules hardest,
-# and those of the pytest plug-in, of which one needs Kafka's jars.
-TENTH := tests/test_pytest_plugin.py tests/testing/faults/test_requests.py tests/testing/faults/test_events.py \
+# and the one of the pytest plug-in that needs Kafka's jars.
+TENTH := tests/test_pytest_plugin.py::test_the_same_tests_against_apache_kafka \
+	tests/testing/faults/test_requests.py tests/testing/faults/test_events.py \
 	tests/test_slow_logs.py tests/test_cold_reads.py tests/net tests/replication tests/coordination tests/transactions tests/server/test_large_requests.py
 # The tenth of the compat scenarios that `make integration` runs on three brokers too: those that meet several brokers.
 CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
 COMPAT_TESTS ?= tests/compat
-KUBERNETES_TESTS ?= tests/kubernetes
 UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes \
 	--ignore=tests/browser
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
@@ -65,6 +76,9 @@ UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 # Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
+WITH_CLIENTS := compiled-tenth compiled-compat compiled-cluster-tenth browser
+WITH_FAULTS := compiled-faults+more-seeds
+WITH_CONTAINERS := kubernetes+containers
 # The Python of Debian 13, which docker/Dockerfile builds on.
 IMAGE_PYTHON := 3.13
 # macOS has no timeout(1); there each test's own limit must do.
@@ -74,7 +88,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
 .NOTPARALLEL:
 
 .PHONY: help run test integration everything style format types unit sim fuzz compiled faults failover compat \
-	browser screenshot image containers kubernetes dist bench clean
+	integration-clients integration-faults integration-containers browser screenshot docs image containers kubernetes dist bench clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -85,14 +99,23 @@ run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127
 	@exec env KBROKER_PORT_OPTION='make run ARGS="--port 9093"' $(KBROKER) start $(ARGS)
 
 test: $(DEV_STAMP)  ## style, types, unit tests, the simulation and the Python clients: needs only Python and make
-	@$(STAGES) style+types unit aimed python-clients+few-seeds
+	@SHORT=yes $(STAGES) style+types+collected unit+few-seeds python-clients+aimed
 
 integration: $(DEV_STAMP)  ## the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
-	@$(STAGES) --keep-going compiled+jars+image compiled-tenth compiled-compat compiled-cluster-tenth browser compiled-faults+seeds \
-		kubernetes-short+containers
+	@SHORT=yes $(STAGES) --keep-going image+compiled+drivers+kubernetes-programs $(WITH_CLIENTS) $(WITH_FAULTS) $(WITH_CONTAINERS)
+
+# The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
+integration-clients: $(DEV_STAMP)
+	@SHORT=yes $(STAGES) --keep-going compiled+drivers $(WITH_CLIENTS)
+
+integration-faults: $(DEV_STAMP)
+	@SHORT=yes $(STAGES) --keep-going compiled+jars $(WITH_FAULTS)
+
+integration-containers: $(DEV_STAMP)
+	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs $(WITH_CONTAINERS)
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
-	@$(STAGES) --keep-going style+types jars unit unit-image-python aimed many-seeds spec fuzz recipes-and-chaos faults failover \
+	@$(STAGES) --keep-going style+types docs jars unit unit-image-python aimed many-seeds spec fuzz recipes-and-chaos faults failover \
 		compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
 		image containers kubernetes dist
 
@@ -105,19 +128,19 @@ format: $(DEV_STAMP)  ## lay the code out as `make style` wants it
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-types: $(DEV_STAMP)  ## mypy --strict, for Linux and for macOS
+types: $(DEV_STAMP)  ## mypy --strict, for this system and (unless SHORT=yes) for macOS
 	$(BIN)/mypy
-	$(BIN)/mypy --platform darwin
+	$(if $(SELECTED),,$(BIN)/mypy --platform darwin)
 
 unit: $(DEV_STAMP) $(BUILT)  ## the tests that need nothing but Python (ON=compiled: of that build)
-	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) $(UNIT_TESTS) $(UNIT_SPREAD) $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) $(UNIT_TESTS) $(SELECTED) $(UNIT_SPREAD) $(PYTEST_ARGS)
 
 sim: aimed seeds  ## simulated clusters under aimed and random faults (SEEDS=200; tests/sim/README.md)
 
 # Always on the sources: tests plant defects by patching, which compiled modules do not allow.
 aimed seeds: export PYTHONHASHSEED = 0
 aimed: $(DEV_STAMP)
-	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) $(BIN)/python -m pytest tests/sim $(SPREAD) $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) nice -n 5 $(BIN)/python -m pytest tests/sim $(SELECTED) $(SPREAD) $(PYTEST_ARGS)
 
 # Their clock is virtual, so these runs can take the CPU time that other stages leave.
 seeds: $(DEV_STAMP)
@@ -137,23 +160,26 @@ failover: $(DEV_STAMP) $(BUILT)  ## the long faults of a cluster: 50 kills, paus
 	$(PYTEST) tests/faults -m long -rs $(PYTEST_ARGS)
 
 compat: $(DEV_STAMP) $(BUILT)  ## stock clients against the broker; one that is not installed is a visible skip (PEER=kafka)
-	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) $(COMPAT_TESTS) -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
+	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) $(COMPAT_TESTS) $(SELECTED) -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
 
 browser: $(BROWSER_STAMP)  ## the console's pages in headless Chromium (PEER=kafka)
-	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) tests/browser -rfEs -n 2 --dist loadfile $(PYTEST_ARGS)
+	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(PYTEST) tests/browser $(SELECTED) -rfEs -n 2 --dist loadfile $(PYTEST_ARGS)
 
 screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every page, in light, dark and narrow)
 	$(BIN)/python -m tests.browser.screenshots $(ARGS)
+
+docs: $(DOCS_STAMP)  ## the manual as a site in .cache/manual/site; a broken link fails (ARGS=--serve: show it on 127.0.0.1:8000)
+	$(BIN)/python -m tools.manual $(ARGS)
 
 image: $(RUN_STAMP)  ## the container image, as kbroker:test (needs Docker; ARGS=--source: not compiled)
 	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(BIN)/python -m tools.image build $(ARGS)
 
 containers: $(DEV_STAMP)  ## what `make image` built, under docker run, compose and testcontainers (ports 9088 to 9094 must be free)
-	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(PYTEST) tests/image -rfEs $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(PYTEST) tests/image $(SELECTED) -rfEs $(PYTEST_ARGS)
 
 kubernetes: $(DEV_STAMP)  ## the Helm chart on a real Kubernetes (tests/kubernetes/README.md)
 	$(if $(KBROKER_KUBERNETES_CONTEXT),,$(BIN)/python -m tests.kubernetes.local)
-	$(PYTEST) $(KUBERNETES_TESTS) -rfEs $(PYTEST_ARGS)
+	$(PYTEST) tests/kubernetes $(SELECTED) $(if $(SELECTED),--maxfail=2) -rfEs $(PYTEST_ARGS)
 
 dist: $(DEV_STAMP)  ## sdist, wheels and the chart's package in dist/, each tried outside the clone
 	$(BIN)/python -m tools.dist $(ARGS)
@@ -173,11 +199,22 @@ compiled-%:
 jars: $(RUN_STAMP)
 	$(BIN)/python -m tools.kafka install
 
+# The programs that embed the stock clients. Else the first test of each builds it, while other tests wait for a broker.
+drivers: jars $(DEV_STAMP)
+	$(BIN)/python -m tests.compat.registry
+
+# Writes the bytecode of the tests once, beside mypy. Each of pytest's workers would do it for itself.
+collected: $(DEV_STAMP)
+	$(PYTEST) tests --ignore=tests/browser --collect-only -qqqq
+
 python-clients:
 	@$(MAKE) compat COMPAT_TESTS="tests/compat --python-clients"
 
 few-seeds:
-	@$(MAKE) seeds SEEDS=20
+	@$(MAKE) seeds SEEDS=5
+
+more-seeds:
+	@$(MAKE) seeds SEEDS=40
 
 many-seeds:
 	@$(MAKE) seeds SEEDS=2000 SIM_LIMIT=7200
@@ -205,8 +242,8 @@ compat-kafka: jars
 browser-kafka: jars
 	@$(MAKE) browser PEER=kafka
 
-kubernetes-short:
-	@$(MAKE) kubernetes KUBERNETES_TESTS="tests/kubernetes --maxfail=2 -m 'not long'"
+kubernetes-programs: $(DEV_STAMP)
+	$(if $(KBROKER_KUBERNETES_CONTEXT),,$(BIN)/python -m tests.kubernetes.local --programs)
 
 unit-image-python: $(RUN_STAMP)
 	programs=$$($(BIN)/python -m tools.conda python=$(IMAGE_PYTHON)) && \
@@ -239,6 +276,10 @@ $(DEV_STAMP): $(RUN_STAMP)
 
 $(BROWSER_STAMP): $(DEV_STAMP)
 	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --group browser
+	@touch $@
+
+$(DOCS_STAMP): $(RUN_STAMP)
+	$(BIN)/python -m pip install --quiet --constraint $(CONSTRAINTS) --group docs
 	@touch $@
 
 $(COMPILED_STAMP): $(DEV_STAMP) packaging/compile.py $(shell find kbroker -name '*.py')
