@@ -68,6 +68,7 @@ def test_one_value_gives_each_broker_a_load_balancer_whose_address_is_advertised
     assert [f"{host}:9094" for host in hosts] == release.follow_notes().split(",")
 
 
+@pytest.mark.long
 def test_a_shared_load_balancer_routes_by_server_name(cluster, release):
     require(cluster, "LoadBalancer")
     release.install(SHARED, "tls.extraNames={broker-7.kafka.test}", wait=False)
@@ -88,6 +89,7 @@ def test_a_shared_load_balancer_routes_by_server_name(cluster, release):
         doctor("broker-7.kafka.test")  # the certificate has this name, the router does not
 
 
+@pytest.mark.long
 def test_provisioning_and_helm_test_work_over_mutual_tls_with_acls_and_mapped_principals(release):
     rules = r"RULE:^CN=(\w+).*$/$1/U,DEFAULT"
     values = release.folder / "values.json"
