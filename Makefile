@@ -88,7 +88,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
 .NOTPARALLEL:
 
 .PHONY: help run test integration everything style format types unit sim fuzz compiled faults failover compat \
-	integration-clients integration-faults integration-containers browser screenshot docs image containers kubernetes dist bench clean
+	integration-clients integration-faults integration-containers browser screenshot oldest docs image containers kubernetes dist bench clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -102,11 +102,11 @@ test: $(DEV_STAMP)  ## style, types, unit tests, the simulation and the Python c
 	@SHORT=yes $(STAGES) style+types+collected unit+few-seeds python-clients+aimed
 
 integration: $(DEV_STAMP)  ## the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
-	@SHORT=yes $(STAGES) --keep-going image+compiled+drivers+kubernetes-programs $(WITH_CLIENTS) $(WITH_FAULTS) $(WITH_CONTAINERS)
+	@SHORT=yes $(STAGES) --keep-going beside-image+image $(WITH_CLIENTS) $(WITH_FAULTS) $(WITH_CONTAINERS)
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+drivers $(WITH_CLIENTS)
+	@SHORT=yes $(STAGES) --keep-going compiled+drivers $(WITH_CLIENTS) oldest
 
 integration-faults: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going compiled+jars $(WITH_FAULTS)
@@ -115,7 +115,7 @@ integration-containers: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs $(WITH_CONTAINERS)
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
-	@$(STAGES) --keep-going style+types docs jars unit unit-image-python aimed many-seeds spec fuzz recipes-and-chaos faults failover \
+	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest aimed many-seeds spec fuzz recipes-and-chaos faults failover \
 		compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
 		image containers kubernetes dist
 
@@ -146,10 +146,11 @@ aimed: $(DEV_STAMP)
 seeds: $(DEV_STAMP)
 	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) nice -n 19 $(BIN)/python -m tests.sim --seeds $(SEEDS)
 
-fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication (ROUNDS=200000; SEED=N repeats a run)
+fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, and patterns beside RE2 (ROUNDS=200000; SEED=N repeats a run)
 	KBROKER_FUZZ_SEED=$(or $(SEED),$(shell date +%s)) KBROKER_FUZZ_ROUNDS=$(or $(ROUNDS),200000) \
 		KBROKER_FUZZ_EXAMPLES=$$(($(or $(ROUNDS),200000) / 10)) \
-		$(PYTEST) tests/security/test_fuzz.py tests/peers/test_hello.py tests/peers/test_calls.py --timeout 0 --show-capture=no $(PYTEST_ARGS)
+		$(PYTEST) tests/security/test_fuzz.py tests/peers/test_hello.py tests/peers/test_calls.py tests/groups/test_patterns.py \
+		--timeout 0 --show-capture=no $(PYTEST_ARGS)
 
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
 
@@ -167,6 +168,9 @@ browser: $(BROWSER_STAMP)  ## the console's pages in headless Chromium (PEER=kaf
 
 screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every page, in light, dark and narrow)
 	$(BIN)/python -m tests.browser.screenshots $(ARGS)
+
+oldest: $(DEV_STAMP)  ## the lower bounds of pyproject.toml in an environment of their own, and the wheel beside an old FastAPI
+	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(BIN)/python -m tools.oldest $(PYTEST_ARGS)
 
 docs: $(DOCS_STAMP)  ## the manual as a site in .cache/manual/site; a broken link fails (ARGS=--serve: show it on 127.0.0.1:8000)
 	$(BIN)/python -m tools.manual $(ARGS)
@@ -195,6 +199,10 @@ clean:  ## remove the environment, caches and build results
 # Further stages of test, integration and everything. Each runs alone too.
 compiled-%:
 	@$(MAKE) ON=compiled $*
+
+# The image's build keeps one core busy for minutes. This is the work of the other one.
+beside-image:
+	@$(STAGES) --keep-going compiled+drivers+kubernetes-programs oldest
 
 jars: $(RUN_STAMP)
 	$(BIN)/python -m tools.kafka install
