@@ -18,7 +18,7 @@ from kbroker.protocol.records import RecordBatch, decode_records, split_batches
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
 from kbroker.storage.region import Region
-from kbroker.storage.scan import Damaged
+from kbroker.storage.scan import Damaged, check_place
 from kbroker.storage.spot_checks import check_edges
 
 logger = logs.get_logger("replication")
@@ -162,20 +162,17 @@ class Loading:
 
     def _waits_for_whole_replica(self, region: Region, data: memoryview) -> bool:
         """Report damage in a region. Return whether there is some that another replica may not have."""
-        offset, end = self._next_offset, 0
+        log, offset, expected = self._partition.log, self._next_offset, 0
         try:
             for batch in split_batches(data):
-                if (
-                    not batch.crc_ok
-                    or batch.base_offset < end
-                    or not offset < batch.next_offset <= self._partition.log.end
-                ):
-                    raise ProtocolError("a batch has a wrong CRC or offset")
-                offset = end = batch.next_offset
-        except ProtocolError as error:
-            self._partition.log.damaged(
-                Damaged(region.at, f"{region.file.path}, from offset {offset}: {error}")
-            )
+                base, last = batch.base_offset, batch.last_offset
+                if not batch.crc_ok or last < offset:
+                    raise Damaged(region.at, "a batch has a wrong CRC or offset")
+                check_place(region.at, base, last, batch.epoch, expected=expected, end=log.end)
+                offset = expected = last + 1
+        except (Damaged, ProtocolError) as error:
+            why = error.why if isinstance(error, Damaged) else error
+            log.damaged(Damaged(region.at, f"{region.file.path}, from offset {offset}: {why}"))
             return self._may_be_whole_elsewhere(min(offset, self._end_offset - 1))
         return False
 

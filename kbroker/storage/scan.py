@@ -236,6 +236,34 @@ def check(file: File, at: int, end: int) -> Iterator[tuple[int, int, int, int, i
         at += size
 
 
+def check_place(
+    at: int,
+    base: int,
+    last: int,
+    epoch: int,
+    *,
+    expected: int = 0,
+    end: int = 1 << 63,
+    gaps: bool = True,
+    epoch_before: int | None = None,
+    epoch_noted: int | None = None,
+) -> None:
+    """Check the fields that no CRC covers, of the batch at file position `at`. Raises Damaged.
+
+    A batch begins at offset `expected`, or above it in a log with `gaps`, and ends below `end`. Its leader epoch is at
+    least that of the batch before, and is the one that the log has noted for its offsets.
+    """
+    if base < expected or (base > expected and not gaps):
+        raise Damaged(at, f"a batch has offset {base} where {expected} is next")
+    if not base <= last < end:
+        raise Damaged(at, f"a batch has offsets {base} to {last}, and must end below {end}")
+    if epoch_before is not None and epoch < epoch_before:
+        raise Damaged(at, f"epoch {epoch} after epoch {epoch_before}")
+    if epoch_noted is not None and epoch != epoch_noted:
+        why = f"offset {base} has leader epoch {epoch}, and leader-epoch-checkpoint says {epoch_noted}"
+        raise Damaged(at, why)
+
+
 def read_batch(file: File, batch: BatchHeader) -> memoryview:
     """Read the whole batch."""
     view = memoryview(bytearray(batch.size))

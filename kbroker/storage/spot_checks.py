@@ -8,7 +8,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import islice, pairwise
+from itertools import islice
 
 from kbroker.storage import scan
 from kbroker.storage.log import PartitionLog
@@ -29,8 +29,9 @@ def check_edges(log: PartitionLog, region: Region, offset: int, *, gaps: bool) -
             number += 1
         behind = list(islice(_headers(log.segments[number], region.at + region.size), 2))
         end = log.segments[number + 1].base if number + 1 < len(log.segments) else log.end
-        if behind and behind[0].last >= (behind[1].base if behind[1:] else end):
-            raise scan.Damaged(behind[0].position, f"the batch at offset {behind[0].base} overlaps the next")
+        if behind:
+            batch, end = behind[0], behind[1].base if behind[1:] else end
+            scan.check_place(batch.position, batch.base, batch.last, batch.epoch, end=end)
 
 
 def check_epochs(log: PartitionLog, *offsets: int) -> None:
@@ -59,18 +60,18 @@ def check_last_batch(log: PartitionLog, leader_epoch: int) -> int | None:
 
 def _check_epoch(log: PartitionLog, batch: scan.BatchHeader) -> None:
     for offset in (max(batch.base, log.start), batch.last):
-        if (noted := log.epochs.epoch_at(offset)) != batch.epoch:
-            why = f"offset {offset} has leader epoch {batch.epoch}, and leader-epoch-checkpoint says {noted}"
-            raise scan.Damaged(batch.position, why)
+        noted = log.epochs.epoch_at(offset)
+        scan.check_place(batch.position, offset, batch.last, batch.epoch, epoch_noted=noted)
 
 
 def _check_gap(segment: Segment, offset: int) -> None:
     """Check that the batches before a gap at `offset` rise: one with too low an offset would look like a gap."""
-    for batch, following in pairwise(_headers(segment, segment.indexed_position(offset - 1))):
-        if following.base <= batch.last or batch.base < segment.base:
-            raise scan.Damaged(following.position, f"offset {following.base} comes after {batch.last}")
-        if following.last >= offset:
+    expected = segment.base
+    for number, batch in enumerate(_headers(segment, segment.indexed_position(offset - 1))):
+        scan.check_place(batch.position, batch.base, batch.last, batch.epoch, expected=expected)
+        if number and batch.last >= offset:
             return
+        expected = batch.last + 1
 
 
 def _headers(segment: Segment, position: int) -> Iterator[scan.BatchHeader]:

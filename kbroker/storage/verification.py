@@ -11,7 +11,7 @@ from kbroker.seams import Disk
 from kbroker.storage.derived.epochs import EpochCache
 from kbroker.storage.failures import passes
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.scan import HEADER_SIZE, Damaged
+from kbroker.storage.scan import HEADER_SIZE, Damaged, check_place
 from kbroker.storage.segment import Segment
 
 # Bytes read at once. Their check holds the interpreter for about a millisecond where batches are smallest.
@@ -138,11 +138,17 @@ class _Check:
     def _check_uncovered(self, base: int, last: int, epoch: int) -> None:
         """Check the fields that the CRC does not cover."""
         stretch = self._stretch
-        if base < self.offset or last >= stretch.end or (base > self.offset and not stretch.gaps):
-            raise Damaged(self.position, f"a batch has offset {base} where {self.offset} is next")
-        expected = stretch.epochs.epoch_at(base)
-        if epoch != expected and -1 not in (epoch, expected):
-            raise Damaged(self.position, f"a batch has leader epoch {epoch} instead of {expected}")
+        noted = stretch.epochs.epoch_at(base)
+        check_place(
+            self.position,
+            base,
+            last,
+            epoch,
+            expected=self.offset,
+            end=stretch.end,
+            gaps=stretch.gaps,
+            epoch_noted=None if -1 in (epoch, noted) else noted,
+        )
 
     def _read(self, at: int, end: int) -> memoryview:
         data = self._disk.read_uncached(self._stretch.path, at, min(READ_BYTES, end - at))
