@@ -1,7 +1,7 @@
 """Cooperative work: generators that pause, so that the event loop serves others between their steps.
 
 A step lasts some milliseconds. The caller of the work decides what a pause is: another iteration of the loop, or nothing
-where nobody else waits. Knows nothing of ours, and nothing of what the work is.
+where nobody else waits. A `Job` pauses for threads and callbacks. Knows nothing of ours, and nothing of what the work is.
 """
 
 from __future__ import annotations
@@ -10,14 +10,23 @@ from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Generator, Hashable, Iterable, Iterator
 from functools import partial
 from itertools import islice
-from typing import Any, Protocol, TypeVar
+from typing import Any, ParamSpec, Protocol, TypeVar, TypeVarTuple
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
+P = ParamSpec("P")
+Ts = TypeVarTuple("Ts")
 
 # Work in steps: each `yield` is a pause, `return` is the result. Some work yields how much it has done since the last
 # pause; that of a request may yield an awaitable, which has to end before the next step.
 Work = Generator[Any, None, T]
+
+Done = Callable[[BaseException | None], None]
+Resume = Callable[[Any, BaseException | None], None]  # takes a result, or an error
+# Begins something, and calls its argument once that has ended: later, or at once.
+Wait = Callable[[Resume], None]
+# The steps of a `Job`. Each `yield` of a wait returns the wait's result, or raises its error.
+Steps = Generator[Wait, Any, T]
 
 # Items (groups, names, partitions, offsets) in one step: one to five milliseconds. Read in this module alone.
 SLICE = 1000
@@ -126,6 +135,15 @@ class RoundRobin:
         """Take the first step, too, when it is its turn: for work that nobody waits for."""
         self.take_turn(partial(self._step, work))
 
+    def next_turn(self, resume: Resume) -> None:
+        """A `Wait` for a turn in a later iteration of the loop. The turn lasts until the job waits again."""
+
+        def step() -> Iterator[None]:
+            yield
+            resume(None, None)
+
+        self.add(step())
+
     def take_turn(self, call: Callable[[], None]) -> None:
         """Call `call` when nobody else has the turn, at once if nobody has it now; it lasts until `end_turn`."""
         if self._busy:
@@ -157,3 +175,112 @@ class RoundRobin:
         except Exception as error:  # noqa: BLE001 - a door: the others are worked on
             self._broken(error)
         return False
+
+
+class Threads(Protocol):
+    """Threads for blocking work."""
+
+    def run(self, work: Callable[[], Any], done: Resume) -> None: ...
+
+
+def in_thread(threads: Threads, work: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> Wait:
+    """Return a wait for `work`, which a thread does."""
+    return partial(threads.run, partial(work, *args, **kwargs))
+
+
+def wait(begin: Callable[[*Ts, Done], None], *args: *Ts) -> Wait:
+    """Return a wait for `begin(*args, done)`, which calls `done` with its error or None."""
+    return lambda resume: begin(*args, partial(resume, None))
+
+
+class Job:
+    """Steps that wait for threads and callbacks, written from top to bottom.
+
+    `done` gets None at the end, or the error that ended the steps. An error of their own that is not `expected` is a
+    bug: it is also raised to whoever resumed the job. A BaseException is only raised.
+    """
+
+    __slots__ = ("_done", "_expected", "_outcome", "_stepping", "_steps", "ended")
+
+    def __init__(
+        self,
+        steps: Steps[None],
+        done: Done = lambda error: None,
+        *,
+        expected: tuple[type[Exception], ...] = (OSError,),
+    ) -> None:
+        self._steps = steps
+        self._done = done
+        self._expected = expected
+        self._stepping = False
+        self._outcome: tuple[Any, BaseException | None] | None = None  # of a wait, for the next step
+        self.ended = False  # or cancelled
+
+    def start(self) -> None:
+        """Take the steps up to the first wait that does not end at once. Call it once."""
+        self._resume(None, None)
+
+    def cancel(self) -> None:
+        """Close the steps at their present wait, or at their next one if they are running. `done` is not called."""
+        self.ended = True
+        if not self._stepping:
+            self._steps.close()
+
+    def _resume(self, result: Any, error: BaseException | None) -> None:
+        self._outcome = result, error
+        if self._stepping or self.ended:
+            return  # the loop below takes a wait that ends at once, so that the stack does not grow
+        self._stepping = True
+        try:
+            while self._outcome is not None and not self.ended:
+                (result, error), self._outcome = self._outcome, None
+                begin = self._steps.send(result) if error is None else self._steps.throw(error)
+                if not self.ended:
+                    self._begin(begin)
+        except StopIteration:
+            self._end(None)
+        except BaseException as raised:
+            if raised is error or isinstance(raised, self._expected):
+                return self._end(raised)
+            if isinstance(raised, Exception):
+                self._end(raised)
+            self.ended = True
+            raise
+        finally:
+            self._stepping = False
+            if self.ended:
+                self._steps.close()
+
+    def _begin(self, begin: Wait) -> None:
+        try:
+            begin(self._resume)
+        except self._expected as error:  # the steps may catch it, as if the wait had ended with it
+            self._outcome = None, error
+
+    def _end(self, error: BaseException | None) -> None:
+        if not self.ended:
+            self.ended = True
+            self._done(error)
+
+
+def fan_out(jobs: Iterator[Steps[None]], at_most: int) -> Wait:
+    """Return a wait for all `jobs`, of which `at_most` run at a time. The next one is taken when one has ended.
+
+    After an error none is begun. The wait ends with the first error once those in progress have ended.
+    """
+    outcomes: list[BaseException | None] = []  # of the lanes that have ended
+
+    def lane() -> Steps[None]:
+        while not any(outcomes) and (steps := next(jobs, None)) is not None:
+            yield from steps
+
+    def lane_ended(resume: Resume, error: BaseException | None) -> None:
+        outcomes.append(error)
+        if len(outcomes) == at_most:
+            resume(None, next(filter(None, outcomes), None))
+
+    def begin(resume: Resume) -> None:
+        for _ in range(at_most):
+            Job(lane(), partial(lane_ended, resume)).start()
+
+    return begin

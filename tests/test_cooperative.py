@@ -1,12 +1,13 @@
-"""Cooperative work: pauses by the number of items, and a round robin of several works."""
+"""Cooperative work: pauses by the number of items, a round robin of several works, and jobs that wait."""
 
 from __future__ import annotations
 
 import pytest
 
 from kbroker import cooperative
-from kbroker.cooperative import Pace, RoundRobin, run_now, slices
-from tests.support.storage import ManualClock
+from kbroker.cooperative import Job, Pace, RoundRobin, fan_out, in_thread, run_now, slices, wait
+from tests.support.memory_disk import Crashed
+from tests.support.storage import ManualClock, ManualThreads
 
 
 class Stand(RoundRobin):
@@ -94,3 +95,170 @@ def test_a_step_ends_after_a_slice_of_items(monkeypatch):
 
     assert [False, False, True, False, True] == [pace.over(worked) for worked in (1, 1, 1, 2, 5)]
     assert [[1, 2, 3], [4]] == list(slices([1, 2, 3, 4]))
+
+
+# -- jobs
+
+
+def fail(error):
+    raise error
+
+
+def started(steps):
+    """Start a job. Return it, and the list of the calls of its `done`."""
+    ended = []
+    job = Job(steps, ended.append)
+    job.start()
+    return job, ended
+
+
+def test_a_job_gets_results_and_errors_at_its_yields():
+    threads, callbacks, seen = ManualThreads(), [], []
+
+    def steps():
+        seen.append((yield in_thread(threads, divmod, 7, 2)))
+        try:
+            yield wait(lambda name, done: callbacks.append(done), "name")
+        except KeyError as error:
+            seen.append(error.args)
+
+    job, ended = started(steps())
+    threads.step()
+    assert ([(3, 1)], [], False) == (seen, ended, job.ended)
+
+    callbacks.pop()(KeyError("lost"))
+    assert ([(3, 1), ("lost",)], [None], True) == (seen, ended, job.ended)
+
+
+def test_any_error_of_a_wait_that_the_steps_do_not_catch_goes_to_done():
+    threads, error = ManualThreads(), MemoryError()
+    _, ended = started(each for each in [in_thread(threads, fail, error), in_thread(threads, int)])
+
+    threads.step()
+
+    assert ([error], []) == (ended, threads.waiting)
+
+
+def test_an_expected_error_of_a_wait_that_cannot_begin_is_raised_at_the_yield():
+    error = OSError("full")
+
+    def steps():
+        with pytest.raises(OSError, match="full"):
+            yield wait(lambda done: fail(error))
+        raise error
+
+    assert [error] == started(steps())[1]
+
+
+@pytest.mark.parametrize("error, told", [(AssertionError(), True), (Crashed(), False)])
+@pytest.mark.parametrize("in_wait", [False, True])
+def test_a_bug_or_a_crash_ends_a_job_and_is_raised_to_the_caller(error, told, in_wait):
+    closed, ended = [], []
+
+    def steps():
+        try:
+            yield wait(lambda done: fail(error)) if in_wait else fail(error)
+        finally:
+            closed.append(True)
+
+    job = Job(steps(), ended.append)
+    with pytest.raises(type(error)):
+        job.start()
+
+    assert ([True], [error] if told else [], True) == (closed, ended, job.ended)
+
+
+def test_waits_that_end_at_once_do_not_grow_the_stack():
+    assert [None] == started(wait(lambda done: done(None)) for _ in range(10_000))[1]
+
+
+def test_a_cancelled_job_is_closed_at_its_wait_and_ignores_the_result():
+    threads, seen = ManualThreads(), []
+
+    def steps():
+        try:
+            yield in_thread(threads, int)
+            seen.append("went on")
+        finally:
+            seen.append("closed")
+
+    job, ended = started(steps())
+    job.cancel()
+    assert ["closed"] == seen
+
+    threads.step()
+    assert (["closed"], []) == (seen, ended)
+
+
+@pytest.mark.parametrize("waits", [0, 1])
+def test_a_job_that_is_cancelled_by_its_own_step_begins_no_further_wait(waits):
+    threads, ended = ManualThreads(), []
+
+    def steps():
+        job.cancel()
+        for _ in range(waits):
+            yield in_thread(threads, int)
+
+    job = Job(steps(), ended.append)
+    job.start()
+
+    assert ([], []) == (threads.waiting, ended)
+
+
+def test_jobs_take_turns_in_later_iterations_of_the_loop(work):
+    def steps(name):
+        for number in range(2):
+            yield work.next_turn
+            work.done.append(f"{name}{number}")
+
+    for name in "ab":
+        started(steps(name))
+    assert [] == work.done
+
+    work.run()
+    assert ["a0", "b0", "a1", "b1"] == work.done
+
+
+def fanned_out(threads, works, at_most):
+    def one(each):
+        yield in_thread(threads, each)
+
+    return started(each for each in [fan_out(map(one, works), at_most)])[1]
+
+
+@pytest.mark.parametrize("count", [0, 2, 7])
+def test_a_fan_out_does_all_jobs_and_no_more_at_a_time_than_its_limit(count):
+    threads, done = ManualThreads(), []
+    ended = fanned_out(threads, [lambda number=number: done.append(number) for number in range(count)], 3)
+
+    for left in range(count, 0, -1):
+        assert (min(left, 3), []) == (len(threads.waiting), ended)
+        threads.step()
+
+    assert (list(range(count)), [None]) == (done, ended)
+
+
+def test_a_fan_out_begins_no_job_after_an_error_and_waits_for_those_in_progress():
+    threads, first = ManualThreads(), ValueError()
+    ended = fanned_out(threads, [lambda: fail(first), int, lambda: fail(OSError()), int, int], 3)
+
+    threads.step()
+    threads.step()
+    assert (1, []) == (len(threads.waiting), ended)
+
+    threads.step()
+    assert ([], [first]) == (threads.waiting, ended)
+
+
+def test_a_bug_in_one_job_of_a_fan_out_ends_the_job_that_waits():
+    threads, error = ManualThreads(), AssertionError()
+
+    def broken():
+        yield in_thread(threads, int)
+        raise error
+
+    _, ended = started(each for each in [fan_out(iter([broken()]), 2)])
+    with pytest.raises(AssertionError):
+        threads.step()
+
+    assert [error] == ended
