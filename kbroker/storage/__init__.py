@@ -8,7 +8,7 @@
 - `unwritten` has the batches that are not in the file yet; `write_threads` write the large ones; `write_back` follows
 - `unsynced` knows which files the next fsync must cover; `flusher` has threads do it
 - the `journal` makes the small writes of all logs durable with one fsync
-- `checkpointer` saves logs now and then, `saver` at a stop; `offset_checkpoints` are four files, each a `checkpoint_file`
+- `checkpointer` saves logs now and then, and at a stop; `offset_checkpoints` are four files, each a `checkpoint_file`
 - `removal` removes deleted files after their delay; the `reserve` has the space that freeing a full disk needs
 - `scrubber` looks for damage in the background, by `verification` of one stretch after another
 - `disk` opens all data files

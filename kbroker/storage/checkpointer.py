@@ -1,15 +1,17 @@
-"""Saves the logs of a directory now and then, so that recovery has little to check: a round through all that moved.
+"""Saves the logs of a directory: now and then, so that recovery has little to check, and before a clean stop.
 
-The journal is retired first. Logs write their indexes and epochs on the loop; threads sync them;
-then the recovery points rise.
+The journal is retired first. Logs write their indexes and epochs on the loop, some at a time, and threads sync them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from contextlib import ExitStack, closing
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Protocol
 
+from kbroker.cooperative import Job, Steps, Wait, fan_out, in_thread, wait
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, File, NotOpened, Threads
 from kbroker.storage.health import DirectoryHealth
@@ -17,33 +19,51 @@ from kbroker.storage.journal.journal import Journal
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.unsynced import sync_and_close
 
-if TYPE_CHECKING:
-    from kbroker.storage.log import PartitionLog
-
 # Logs saved on the loop before their files are handed to a thread: 200 take about 10 ms when all have something new.
 LOGS_PER_STEP = 200
+# A stop costs some three fsyncs per log that moved, and parallel ones share the disk's own group commit.
+STOP_THREADS_MAX = 6
+STOP_LOGS_PER_STEP = 16  # few, so that all threads end at about the same time
+
+_Syncs = list[Callable[[], object]]
+# The saving of one log: writes, yields the calls that make this durable, and goes on once a thread has done them.
+_Saving = Generator[_Syncs, None, None]
+
+
+class SavedState(Protocol):
+    """The part of a `DerivedState` that the checkpointer uses."""
+
+    def saved(self) -> bool: ...
+    def not_saved(self) -> None: ...
+
+
+class SavedLog(Protocol):
+    """The part of a `PartitionLog` that the checkpointer uses."""
+
+    tp: TopicPartition
+    truncations: int
+
+    @property
+    def folder(self) -> str: ...
+    @property
+    def deleted(self) -> bool: ...
+    @property
+    def unsaved(self) -> bool: ...
+    @property
+    def derived(self) -> SavedState: ...
+
+    def save(self) -> tuple[int, list[File]]: ...
+    def point_saved(self, point: int) -> None: ...
+    def closing(self) -> _Syncs: ...
+    def closed(self) -> None: ...
 
 
 class Checkpointer:
     """Saves the logs that changed and raises their recovery points, one round at a time."""
 
-    __slots__ = (
-        "_checkpoints",
-        "_disk",
-        "_folders",
-        "_fsync",
-        "_health",
-        "_journal",
-        "_logs",
-        "_running",
-        "_saved",
-        "_threads",
-        "_todo",
-    )
-
     def __init__(
         self,
-        logs: Mapping[TopicPartition, PartitionLog],
+        logs: Mapping[TopicPartition, SavedLog],
         checkpoints: OffsetCheckpoints,
         journal: Journal,
         *,
@@ -59,114 +79,120 @@ class Checkpointer:
         self._threads = threads
         self._health = health
         self._fsync = fsync
-        self._running = False
-        self._todo: list[PartitionLog] = []
-        self._saved: list[tuple[PartitionLog, int, int]] = []  # their recovery points are not on the disk yet
+        self._round: Job | None = None
         self._folders: set[str] = set()  # their names are to be synced before the recovery points count
 
     @property
     def idle(self) -> bool:
         """Whether no round is in progress."""
-        return not self._running
+        return self._round is None or self._round.ended
 
     def begin(self) -> None:
         """Save what moved, sync it, then write the recovery points. Does nothing while a round is in progress."""
-        if self._running or self._health.failed is not None:
-            return
-        self._running = True
-        self._journal.checkpoint(self._journal_retired)
+        if self.idle and self._health.failed is None:
+            self._round = Job(self._checkpoint())
+            self._round.start()
 
-    def _journal_retired(self, error: BaseException | None) -> None:
-        if error is not None:
-            self._running = False
-            return
-        self._todo = [each for each in self._logs.values() if each.unsaved]
-        self._step()
+    def save_for_stop(self, done: Callable[[], None]) -> None:
+        """Save all logs, so that a clean stop finds little left to sync; then call `done`. An error fails the directory.
 
-    def _step(self) -> None:
-        """Let some logs write their indexes and epochs into files, and a thread sync these."""
-        group, self._todo = self._todo[:LOGS_PER_STEP], self._todo[LOGS_PER_STEP:]
-        if not group:
-            self._sync_folders()
-            return
-        files: list[File] = []
-        points: list[tuple[PartitionLog, int, int]] = []
-        for each in group:
-            if each.deleted:
-                continue
-            try:
-                point, written = each.save()
-            except BaseException as error:
-                self._give_up([each, *(saved for saved, _, _ in points)])
-                if not isinstance(error, OSError):
-                    raise
-                self._health.write_failed(each.tp, error)
-                return
-            files += written
-            points.append((each, point, each.truncations))
-        self._threads.run(partial(_sync_files, files), partial(self._step_done, points))
+        Nobody appends meanwhile, and no round is in progress.
+        """
+        Job(self._close_all(), lambda error: done()).start()
 
-    def _step_done(
-        self, points: list[tuple[PartitionLog, int, int]], _: None, error: BaseException | None
-    ) -> None:
-        if error is not None:
-            self._give_up([each for each, _, _ in points])
-            # a file that was removed meanwhile, or no descriptor for it: the next round tries again
-            if not isinstance(error, FileNotFoundError | NotOpened):
-                self._health.fsync_failed(error)
-            return
-        for number, (each, point, truncations) in enumerate(points):
-            if each.deleted:
-                continue
-            if each.truncations != truncations:
-                each.derived.not_saved()  # cut meanwhile: what was synced says nothing of what is there now
-                continue
-            try:
-                if each.derived.saved():
-                    self._folders.add(each.folder)
-            except BaseException as failed:
-                self._give_up([later for later, _, _ in points[number:]])
-                if not isinstance(failed, OSError):
-                    raise
-                self._health.write_failed(each.tp, failed)
-                return
-            self._checkpoints.raise_point(each.tp, point)
-            self._saved.append((each, point, truncations))
-        self._step()
-
-    def _give_up(self, logs: list[PartitionLog]) -> None:
-        """End the round; the next one saves these logs."""
-        self._running = False
-        self._saved = []
-        for each in logs:
-            each.derived.not_saved()
-
-    def _sync_folders(self) -> None:
+    def _checkpoint(self) -> Steps[None]:
+        yield wait(self._journal.checkpoint)
+        saved: list[tuple[SavedLog, int, int]] = []  # with their recovery points and truncations
+        savings = (self._save(log, saved) for log in self._logs.values() if log.unsaved)
+        # a file that was removed meanwhile, or no descriptor for it: the next round tries again
+        yield self._in_groups(savings, LOGS_PER_STEP, 1, harmless=(FileNotFoundError, NotOpened))
         if self._folders and self._fsync:
-            work = partial(_sync_folders, self._disk, sorted(self._folders))
-            self._threads.run(work, self._folders_synced)
-        else:
-            self._folders_synced(None, None)
+            try:
+                yield in_thread(self._threads, _sync_folders, self._disk, sorted(self._folders))
+            except Exception as error:
+                self._health.not_written("checkpoint", error)
+                raise
+        self._folders.clear()
+        yield wait(self._checkpoints.save)
+        for log, point, truncations in saved:
+            if log.truncations == truncations:
+                log.point_saved(point)
 
-    def _folders_synced(self, _: None, error: BaseException | None) -> None:
-        if error is None:
-            self._folders.clear()
-            self._checkpoints.save(self._end)
-        else:
-            self._health.not_written("checkpoint", error)
-            self._end(error)
+    def _save(self, log: SavedLog, saved: list[tuple[SavedLog, int, int]]) -> _Saving:
+        if log.deleted:
+            return
+        try:
+            (point, files), truncations = log.save(), log.truncations
+            yield [partial(sync_and_close, file) for file in files]
+            # after a truncation, what was synced says nothing of what is there now
+            if not log.deleted and log.truncations == truncations:
+                if log.derived.saved():
+                    self._folders.add(log.folder)
+                self._checkpoints.raise_point(log.tp, point)
+                saved.append((log, point, truncations))
+        except OSError as error:
+            self._health.write_failed(log.tp, error)
+            raise
+        finally:
+            log.derived.not_saved()  # the next round writes what is not in place by now
 
-    def _end(self, error: BaseException | None) -> None:
-        self._running = False
-        saved, self._saved = self._saved, []
-        for each, point, truncations in saved if error is None else ():
-            if each.truncations == truncations:
-                each.point_saved(point)
+    def _close_all(self) -> Steps[None]:
+        yield wait(self._journal.retire)
+        yield self._in_groups(map(self._close, self._logs.values()), STOP_LOGS_PER_STEP, STOP_THREADS_MAX)
+
+    def _close(self, log: SavedLog) -> _Saving:
+        if self._health.failed is not None:
+            return
+        try:
+            syncs = log.closing()
+        except OSError as error:
+            self._health.stop_failed(error)
+            raise
+        if syncs:
+            yield syncs
+        log.closed()
+
+    def _in_groups(
+        self,
+        savings: Iterable[_Saving],
+        size: int,
+        threads_max: int,
+        harmless: tuple[type[OSError], ...] = (),
+    ) -> Wait:
+        """Return a wait for all savings. A thread syncs `size` logs at a time; its error fails the directory."""
+        left = deque(savings)
+
+        def groups() -> Iterator[Steps[None]]:
+            while left:
+                yield self._save_group(left, size, harmless)
+
+        return fan_out(groups(), threads_max)
+
+    def _save_group(
+        self, left: deque[_Saving], size: int, harmless: tuple[type[OSError], ...]
+    ) -> Steps[None]:
+        group: list[_Saving] = []
+        work: _Syncs = []
+        with ExitStack() as unfinished:
+            while left and len(group) < size:
+                saving = unfinished.enter_context(closing(left.popleft()))
+                if (syncs := next(saving, None)) is not None:
+                    group.append(saving)
+                    work += syncs
+            try:
+                if group:
+                    yield in_thread(self._threads, _call_all, work)
+            except Exception as error:
+                if not isinstance(error, harmless):
+                    self._health.fsync_failed(error)
+                raise
+            for saving in group:
+                next(saving, None)
 
 
-def _sync_files(files: list[File]) -> None:
-    for file in files:
-        sync_and_close(file)
+def _call_all(syncs: _Syncs) -> None:
+    for sync in syncs:
+        sync()
 
 
 def _sync_folders(disk: Disk, folders: list[str]) -> None:

@@ -45,7 +45,6 @@ from kbroker.storage.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.recovery_progress import RecoveryProgress
 from kbroker.storage.removal import Removals
 from kbroker.storage.roster import Roster
-from kbroker.storage.saver import Saver
 from kbroker.storage.write_back import WriteBack
 from kbroker.storage.write_threads import WriteThreads
 from kbroker.turn import Turn
@@ -489,8 +488,7 @@ class LogDirectory:
         Nothing may be appended any more.
         """
         if self.health.failed is None and self._lock is not None and self.idle and self.flusher.error is None:
-            saver = Saver(self.logs.values(), done, threads=self.threads, health=self.health)
-            self.journal.retire(lambda error: saver.start() if error is None else done())
+            self._checkpointer.save_for_stop(done)
         else:
             done()
 
