@@ -7,10 +7,10 @@ The next flush syncs the cut.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import partial
 
-from kbroker.cooperative import RoundRobin, Work
+from kbroker.cooperative import Done, Job, Resume, RoundRobin, Steps, wait
 from kbroker.errors import KafkaError
 from kbroker.seams import NotOpened
 from kbroker.storage import scan
@@ -25,85 +25,58 @@ class Truncation:
     """
 
     def __init__(
-        self,
-        log: PartitionLog,
-        offset: int,
-        *,
-        restart: bool,
-        steps: RoundRobin,
-        done: Callable[[BaseException | None], None],
+        self, log: PartitionLog, offset: int, *, restart: bool, steps: RoundRobin, done: Done
     ) -> None:
         self._log = log
         self._offset = offset
-        self._restart = restart or offset < log.start
-        self._steps = steps
-        self._done = done
-        self._cancelled = False
+        self._turns = steps
+        self._job = Job(
+            self._cut(restart=restart or offset < log.start),
+            done,
+            expected=(KafkaError, OSError, scan.Damaged),
+        )
 
     def begin(self) -> None:
-        """Have the log's entries in the journal retired, then lower the recovery point."""
-        log = self._log
-        log.skip_journal()
-        log.context.journal.retire_entries_of(log.topic_id, log.tp.partition, self._entries_retired)
-
-    def _entries_retired(self, error: BaseException | None) -> None:
-        if self._cancelled:
-            return
-        if error is not None:
-            return self._done(error)
-        log = self._log
-        point = min(self._offset, log.saved_start) if self._restart else self._offset
-        log.context.checkpoints.lower_in_background(log.tp, point, self._point_lowered)
+        """Begin; call it once."""
+        self._job.start()
 
     def cancel(self) -> None:
         """Leave the records as they are. `done` is not called."""
-        self._cancelled = True
+        self._job.cancel()
 
-    def _point_lowered(self, error: BaseException | None) -> None:
-        if self._cancelled:
-            return
-        if error is not None:
-            return self._done(error)
-        log = self._log
-        # if it is cancelled, the snapshots are needed: they know the producers of deleted records
-        if self._restart:
-            return self._steps.add_last(self._cut())
-        try:
-            log.derived.snapshots().remove_beyond(self._offset)
-        except OSError as failed:
-            return self._done(failed)
-        if log.context.fsync:
-            log.context.threads.run(partial(log.context.disk.sync_dir, log.folder), self._snapshots_gone)
+    def _cut(self, *, restart: bool) -> Steps[None]:
+        log, offset, context = self._log, self._offset, self._log.context
+        log.skip_journal()
+        yield wait(context.journal.retire_entries_of, log.topic_id, log.tp.partition)
+        point = min(offset, log.saved_start) if restart else offset
+        yield wait(context.checkpoints.lower_in_background, log.tp, point)
+        if (
+            not restart
+        ):  # a restart that is cancelled needs the snapshots: they know the producers of deleted records
+            log.derived.snapshots().remove_beyond(offset)
+            if context.fsync:
+                yield self._sync_folder
+                log.derived.snapshots().removals_synced()
+        yield self._turns.next_turn  # behind the cuts of other logs, one in each turn of the loop
+        if restart:
+            log.restart_at(offset)
         else:
-            self._steps.add_last(self._cut())
-
-    def _snapshots_gone(self, _: None, error: BaseException | None) -> None:
-        if error is not None and not isinstance(error, FileNotFoundError | NotOpened):
-            self._log.health.fsync_failed(error)
-        if self._cancelled:
-            return
-        if error is not None:
-            return self._done(error)
-        self._log.derived.snapshots().removals_synced()
-        self._steps.add_last(self._cut())
-
-    def _cut(self) -> Iterator[None]:
-        yield  # behind the cuts of other logs, one in each turn of the loop
-        log = self._log
-        try:
-            producers = None if self._restart or self._cancelled else (yield from self._producers())
-            if self._cancelled:
-                return
-            if self._restart:
-                log.restart_at(self._offset)
-            else:
-                log.truncate_to(self._offset, producers=producers, sync=False)
-        except (KafkaError, OSError, scan.Damaged) as error:
-            return self._done(error)
+            producers = yield from self._producers()
+            log.truncate_to(offset, producers=producers, sync=False)
         log.flush_cut()
-        self._done(None)
 
-    def _producers(self) -> Work[ProducerStates | None]:
+    def _sync_folder(self, resume: Resume) -> None:
+        """Sync the log's folder in a thread. A failed fsync counts even if the truncation was cancelled meanwhile."""
+        log = self._log
+
+        def synced(_: None, error: BaseException | None) -> None:
+            if error is not None and not isinstance(error, FileNotFoundError | NotOpened):
+                log.health.fsync_failed(error)
+            resume(None, error)
+
+        log.context.threads.run(partial(log.context.disk.sync_dir, log.folder), synced)
+
+    def _producers(self) -> Steps[ProducerStates | None]:
         """Return the producers' state at the new end (rule 19a). None: the log has to read it."""
         log = self._log
         if log.transactions is None and (known := log.producers.before(self._offset)) is not None:
@@ -111,13 +84,12 @@ class Truncation:
         if log.written < self._offset:
             return None
         segments = list(log.segments)
-        loading = log.derived.snapshots().load(log.segments, self._offset)
-        try:
-            while not self._cancelled and segments == log.segments:
-                next(loading)
-                yield None
-        except StopIteration as end:
-            loaded: ProducerStates = end.value
-            return loaded
-        loading.close()
+        with closing(log.derived.snapshots().load(log.segments, self._offset)) as loading:
+            while segments == log.segments:
+                try:
+                    next(loading)
+                except StopIteration as end:
+                    loaded: ProducerStates = end.value
+                    return loaded
+                yield self._turns.next_turn
         return None
