@@ -7,9 +7,10 @@ so that these can be taken out before a new partition gets such a name.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 
+from kbroker.cooperative import Done, Job, Steps, in_thread
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, NotOpened, Threads
 from kbroker.storage.checkpoints import (
@@ -20,8 +21,6 @@ from kbroker.storage.checkpoints import (
     read_checked_offsets,
 )
 from kbroker.storage.health import DirectoryHealth
-
-Done = Callable[[BaseException | None], None]
 
 
 class DeletedPartitions:
@@ -103,23 +102,21 @@ class CheckpointFile:
         self._fsync = fsync
         self._checksum = checksum
         self.had_checksum = False  # when it was read
-        self._writing = False  # in the background
+        self._writing: Job | None = None  # in the background
         self._failed = False  # the last write has failed
-        self._outdated = (
-            False  # `write_now` was called since the content that is written in the background was made
-        )
+        self._outdated = False  # `write_now` was called since the background write made its content
         self._waiters: list[Done] = []  # for the next write in the background
         self._released = False  # another broker may write the file now
 
     @property
     def idle(self) -> bool:
         """Whether nothing is written in the background."""
-        return not self._writing
+        return self._writing is None
 
     @property
     def behind(self) -> bool:
         """Whether a write is in progress, or the last one has failed."""
-        return self._writing or self._failed
+        return self._writing is not None or self._failed
 
     def read(self) -> None:
         """Read the file; there are no offsets when it is missing. Raises ValueError when it is damaged, OSError."""
@@ -159,66 +156,55 @@ class CheckpointFile:
     def write_in_background(self, done: Done) -> None:
         """Replace the file in a thread, with the offsets of now or newer ones; then call `done`."""
         self._waiters.append(done)
-        if not self._writing:
-            self._prepare()
+        self._write_next()
 
     def release(self) -> None:
         """Leave the file as it is, as a crash would: a write in the background ends without a call of its `done`."""
         self._released = True
+        if self._writing is not None:
+            self._writing.cancel()
 
     def _content(self) -> bytes:
         return encode_offsets(self.offsets, checksum=self._checksum)
-
-    def _prepare(self) -> None:
-        """Have a thread write the content of now beside the file."""
-        if self._released:
-            return
-        self._writing, self._outdated = True, False
-        waiters, self._waiters = self._waiters, []
-        mark = self.deleted.begin()
-        work = partial(self._write_beside, self._content(), TEMPORARY)
-        self._threads.run(work, partial(self._prepared, waiters, mark))
 
     def _write_beside(self, content: bytes, suffix: str) -> str:
         """Write a temporary file, with the reserve if need be: nothing is deleted before the checkpoints say so."""
         write = partial(prepare_file, self._disk, self._path, content, fsync=self._fsync, suffix=suffix)
         return self._health.reserve.spend(write)
 
-    def _prepared(self, waiters: list[Done], mark: int, _: str | None, error: BaseException | None) -> None:
-        if self._released:
-            return
-        if error is None and self._outdated:
-            self._waiters = waiters + self._waiters
-            self._prepare()
-            return
-        if error is None:
-            try:
-                put_in_place(self._disk, self._path)
-            except OSError as failed:
-                error = failed
-        if error is not None:
-            self._health.not_written(self.name, error)
-            self._end(waiters, mark, error)
-        elif self._fsync:
-            sync = partial(self._disk.sync_dir, self._folder)
-            self._threads.run(sync, partial(self._synced, waiters, mark))
-        else:
-            self._end(waiters, mark, None)
+    def _write_next(self) -> None:
+        if self._waiters and self._writing is None and not self._released:
+            served: list[Done] = []
+            self._writing = Job(self._write(served), partial(self._written, served))
+            self._writing.start()
 
-    def _synced(self, waiters: list[Done], mark: int, _: None, error: BaseException | None) -> None:
-        if self._released:
-            return
-        if isinstance(error, NotOpened):
+    def _write(self, served: list[Done]) -> Steps[None]:
+        """Replace the file. The waiters whose offsets it gets move to `served`."""
+        try:
+            while True:
+                served += self._waiters
+                self._waiters, self._outdated = [], False
+                mark = self.deleted.begin()
+                yield in_thread(self._threads, self._write_beside, self._content(), TEMPORARY)
+                if not self._outdated:
+                    break
+            put_in_place(self._disk, self._path)
+        except Exception as error:
             self._health.not_written(self.name, error)
-        elif error is not None:
+            raise
+        try:
+            if self._fsync:
+                yield in_thread(self._threads, self._disk.sync_dir, self._folder)
+        except NotOpened as error:
+            self._health.not_written(self.name, error)
+            raise
+        except Exception as error:
             self._health.fsync_failed(error)
-        self._end(waiters, mark, error)
+            raise
+        self.deleted.written(mark)
 
-    def _end(self, waiters: list[Done], mark: int, error: BaseException | None) -> None:
-        self._writing, self._failed = False, error is not None
-        if error is None:
-            self.deleted.written(mark)
-        for done in waiters:
+    def _written(self, served: list[Done], error: BaseException | None) -> None:
+        self._writing, self._failed = None, error is not None
+        for done in served:
             done(error)
-        if self._waiters and not self._writing:
-            self._prepare()
+        self._write_next()

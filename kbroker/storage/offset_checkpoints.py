@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
+from kbroker.cooperative import Done
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Threads
-from kbroker.storage.checkpoint_file import CheckpointFile, Done
+from kbroker.storage.checkpoint_file import CheckpointFile
 from kbroker.storage.compacted_offsets import CompactedOffsets
 from kbroker.storage.health import DirectoryHealth
 
