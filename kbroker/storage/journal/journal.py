@@ -23,7 +23,7 @@ from kbroker.storage.journal.format import (
     GROUP_HEAD_BYTES,
     whole_blocks,
 )
-from kbroker.storage.journal.segment_syncs import JournalledLog, SegmentSyncs, sync_now
+from kbroker.storage.journal.segment_syncs import JournalledLog, sync_in_threads, sync_now
 
 if TYPE_CHECKING:
     from kbroker.seams import Disk, Random, Threads
@@ -297,7 +297,7 @@ class Journal:
     def _sync_segments(self, old: _Generation) -> None:
         if old is self._retiring:
             self._stalled = False
-            SegmentSyncs(old.segments, self._disk, self._threads, partial(self._segments_synced, old)).start()
+            sync_in_threads(old.segments, self._disk, self._threads, partial(self._segments_synced, old))
 
     def _segments_synced(self, old: _Generation, error: BaseException | None) -> None:
         if error is not None or self._health.failed is not None:  # rule 8: the entries stay

@@ -1,12 +1,13 @@
-"""`SegmentSyncs`: syncs the segments that journal entries stand in for, before these entries become void (rule 2)."""
+"""Syncs the segments that journal entries stand in for, before these entries become void (rule 2)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
+
+from kbroker.cooperative import Done, Steps, fan_out, in_thread
 
 if TYPE_CHECKING:
     from kbroker.errors import KafkaError
@@ -43,44 +44,23 @@ Covered = tuple["Segment", JournalledLog]
 _Missing = dict[int, FileNotFoundError]  # by the number of the file
 
 
-class SegmentSyncs:
-    """Syncs segments in threads, then calls `done` with the first error, if there was one."""
+def sync_in_threads(
+    segments: Mapping[Segment, JournalledLog], disk: Disk, threads: Threads, done: Done
+) -> None:
+    """Sync segments in threads, then call `done` with the first error, if there was one."""
+    covered, pool = list(segments.items()), threads.pool("segment-sync", THREADS_MAX)
 
-    def __init__(
-        self,
-        segments: Mapping[Segment, JournalledLog],
-        disk: Disk,
-        threads: Threads,
-        done: Callable[[BaseException | None], None],
-    ) -> None:
-        self._left = list(segments.items())
-        self._disk = disk
-        self._threads = threads.pool("segment-sync", THREADS_MAX)
-        self._done = done
-        self._running = 0
-        self._error: BaseException | None = None
+    def sync_some(end: int) -> Steps[None]:
+        some = covered[max(0, end - SEGMENTS_PER_STEP) : end]
+        try:
+            missing = yield in_thread(pool, _sync, disk, _files(some))
+        except Exception:
+            _follow_up(some, {})
+            raise
+        _follow_up(some, missing)
 
-    def start(self) -> None:
-        """Begin; call it once."""
-        for _ in range(THREADS_MAX):
-            self._next()
-        if not self._running:
-            self._done(None)
-
-    def _next(self) -> None:
-        step = self._left[-SEGMENTS_PER_STEP:]
-        if step and self._error is None:
-            del self._left[-SEGMENTS_PER_STEP:]
-            self._running += 1
-            self._threads.run(partial(_sync, self._disk, _files(step)), partial(self._synced, step))
-
-    def _synced(self, step: list[Covered], missing: _Missing | None, error: BaseException | None) -> None:
-        self._running -= 1
-        self._error = self._error or error
-        _follow_up(step, missing or {})
-        self._next()
-        if not self._running:
-            self._done(self._error)
+    syncs = fan_out(map(sync_some, range(len(covered), 0, -SEGMENTS_PER_STEP)), THREADS_MAX)
+    syncs(lambda _, error: done(error))
 
 
 def sync_now(segments: Mapping[Segment, JournalledLog], disk: Disk) -> None:
