@@ -11,8 +11,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from kbroker import cooperative
 from kbroker.config import Settings
 from kbroker.config.options import LONG_MAX
+from kbroker.cooperative import Resume, Steps, in_thread
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
@@ -23,7 +25,7 @@ from kbroker.storage.directory import LogDirectory
 from kbroker.storage.missing_segments import ensure_gaps_file, list_gap
 
 if TYPE_CHECKING:
-    from kbroker.storage.compaction.cleaner import Cleaned, Job, Outcome
+    from kbroker.storage.compaction.cleaner import Cleaned, Job
     from kbroker.storage.compaction.thread import Round
     from kbroker.storage.segment import Segment
 
@@ -207,7 +209,7 @@ class Cleaner:
             self._round_ended,
         )
         self._rounds[partition] = cleaning
-        cleaning.go_on()
+        cleaning.start()
 
     def _tombstone_limit(self, partition: Partition) -> int:
         replicator = self._partitions.replicator
@@ -274,12 +276,11 @@ class _Cleaning:
         self._tombstone_limit = tombstone_limit
         self._round_ended = ended
         self._truncations = partition.log.truncations
-        self._began = clock.monotonic()
-        self._before = self._after = 0  # bytes of the replaced segments, and of those in their place
+        self._end: int | None = None  # the log is clean up to here, once the round is complete
 
-    def go_on(self) -> None:
-        """Compact the next segment."""
-        self._threads.run(self._round.next, self._step_done)
+    def start(self) -> None:
+        """Begin the round."""
+        cooperative.Job(self._compact(), self._ended).start()
 
     @property
     def wanted(self) -> bool:
@@ -295,67 +296,53 @@ class _Cleaning:
         """End the round after its current step."""
         self._round.stop()
 
-    def _step_done(self, outcome: Outcome | None, error: BaseException | None) -> None:
+    def _compact(self) -> Steps[None]:
         from kbroker.storage.compaction.cleaner import Cleaned
 
-        if outcome is None:
-            return self._end(None, error)
-        if isinstance(outcome, Cleaned):
-            return self._list_gap(outcome)
-        seconds = self._clock.monotonic() - self._began
+        log, began = self.partition.log, self._clock.monotonic()
+        context = log.context
+        before = after = 0  # bytes of the replaced segments, and of those in their place
+        while isinstance(outcome := (yield in_thread(self._threads, self._round.next)), Cleaned):
+            yield from self._list_gap(outcome)
+            if not self.wanted or not (yield partial(self._swap, outcome)):
+                return
+            before += sum(size for _, size in outcome.replaced)
+            after += outcome.size
         logger.info(
             "log compacted",
-            partition=str(self.partition.tp),
+            partition=str(log.tp),
             up_to=outcome.end,
-            bytes_before=self._before,
-            bytes_after=self._after,
+            bytes_before=before,
+            bytes_after=after,
             bytes_read=outcome.bytes_read,
-            seconds=round(seconds, 3),
+            seconds=round(self._clock.monotonic() - began, 3),
         )
-        self._finish(outcome.end)
+        # In a cluster the log now gets a list of gaps, also if the round has changed no segment.
+        if context.roster is not None and self.partition.gone is None:
+            bases, unlisted = [each.base for each in log.segments], context.compacted.offsets.get(log.tp, 0)
+            yield in_thread(self._threads, ensure_gaps_file, context.disk, log.folder, bases, unlisted)
+        self._end = outcome.end
 
-    def _finish(self, end: int) -> None:
-        """End the round. In a cluster the log then has a list of gaps, also if the round has changed no segment."""
-        log = self.partition.log
-        context = log.context
-        if context.roster is None or self.partition.gone is not None:
-            return self._end(end, None)
-        unlisted = context.compacted.offsets.get(log.tp, 0)
-        work = partial(
-            ensure_gaps_file, context.disk, log.folder, [each.base for each in log.segments], unlisted
-        )
-        self._threads.run(work, lambda _, error: self._end(end if error is None else None, error))
-
-    def _list_gap(self, cleaned: Cleaned) -> None:
+    def _list_gap(self, cleaned: Cleaned) -> Steps[None]:
         """In a cluster, list the gap that a compacted segment leaves: a start takes any other for a lost file."""
         log = self.partition.log
         context, bases = log.context, [each.base for each in log.segments]
         next_base = next((base for base in bases if base > cleaned.replaced[-1][0]), None)
-        if context.roster is None or next_base is None or not self.wanted:
-            return self._swap(cleaned, None, None)
-        unlisted = context.compacted.offsets.get(log.tp, 0)
-        work = partial(list_gap, context.disk, log.folder, cleaned.base, next_base, bases, unlisted)
-        self._threads.run(work, partial(self._swap, cleaned))
+        if context.roster is not None and next_base is not None and self.wanted:
+            unlisted = context.compacted.offsets.get(log.tp, 0)
+            yield in_thread(
+                self._threads, list_gap, context.disk, log.folder, cleaned.base, next_base, bases, unlisted
+            )
 
-    def _swap(self, cleaned: Cleaned, _: None, error: BaseException | None) -> None:
-        if error is not None or not self.wanted:
-            return self._end(None, error)
-        self.partition.log.swap(cleaned, self._truncations, partial(self._segments_replaced, cleaned))
+    def _swap(self, cleaned: Cleaned, resume: Resume) -> None:
+        self.partition.log.swap(cleaned, self._truncations, lambda replaced: resume(replaced, None))
 
-    def _segments_replaced(self, cleaned: Cleaned, done: bool) -> None:
-        if not done:
-            return self._end(None, None)
-        self._before += sum(size for _, size in cleaned.replaced)
-        self._after += cleaned.size
-        self.go_on()
-
-    def _end(self, end: int | None, error: BaseException | None) -> None:
-        if end is None:
-            self._round.stop()
-            work = partial(_remove_files, self._round, self.partition)
-            self._threads.run(work, lambda _, failed: self._round_ended(self, None, error or failed))
-        else:
-            self._round_ended(self, end, error)
+    def _ended(self, error: BaseException | None) -> None:
+        if self._end is not None:
+            return self._round_ended(self, self._end, None)
+        self._round.stop()
+        work = partial(_remove_files, self._round, self.partition)
+        self._threads.run(work, lambda _, failed: self._round_ended(self, None, error or failed))
 
 
 def _remove_files(round_: Round, partition: Partition) -> None:
