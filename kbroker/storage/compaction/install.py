@@ -14,6 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
+from kbroker.cooperative import Job, Resume, Steps, in_thread
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
@@ -56,19 +57,6 @@ class CompactedLog(Protocol):
 class Installation:
     """Replaces segments of a log by the compacted segment that was made of them, in crash-safe steps."""
 
-    __slots__ = (
-        "_cleaned",
-        "_done",
-        "_folder",
-        "_fresh",
-        "_gone",
-        "_log",
-        "_old",
-        "_over",
-        "_segments",
-        "_truncations",
-    )
-
     def __init__(
         self,
         log: CompactedLog,
@@ -84,7 +72,7 @@ class Installation:
         self._cleaned = cleaned
         self._truncations = truncations  # the log's, when the segments were read
         self._done = done
-        self._over = False
+        self._job = Job(self._install())
         self._fresh: Segment | None = None  # the new segment, once it is served
         self._old: list[Segment] = []  # those that it replaced...
         self._gone: list[str] = []  # ... and their files' last names
@@ -99,12 +87,12 @@ class Installation:
         except OSError as error:
             logger.warning("compacted segment not taken", partition=str(self._folder.tp), error=str(error))
             return False
-        self._sync(self._replace)
+        self._job.start()
         return True
 
     def finish_now(self) -> None:
         """End now, on the disk: the log is about to be cut or closed. OSError."""
-        self._over = True
+        self._job.cancel()
         self._log.installation_ended()
         disk, folder, path = self._folder.context.disk, self._folder.path, self._path
         if self._fresh is None:
@@ -143,37 +131,49 @@ class Installation:
                 return found if same and number + count < len(segments) else []
         return []
 
-    def _sync(self, then: Callable[[], None]) -> None:
+    def _install(self) -> Steps[None]:
+        """Do steps 2 and 3. The next start completes an installation that ends half-way."""
         context = self._folder.context
-        context.threads.run(partial(context.disk.sync_dir, self._folder.path), partial(self._synced, then))
-
-    def _synced(self, then: Callable[[], None], _: None, error: BaseException | None) -> None:
-        if self._over:
-            return  # finished meanwhile
-        context = self._folder.context
-        if self._folder.deleted:
+        try:
+            if not (yield from self._sync()) or context.health.failed is not None:
+                return self._end(installed=False)
+            if not (old := self._find()):
+                return self.finish_now()
+            fresh = self._replace(old)
+            if not (yield from self._sync()):
+                return self._end(installed=False)
+            context.disk.rename(self._path + SWAP, self._path)
+            fresh.renamed(self._path)
+            self._end(installed=(yield from self._sync()))
+        except OSError as error:
+            logger.error(
+                "partition stopped in the middle of a swap", partition=str(self._folder.tp), error=repr(error)
+            )
+            self._log.stop(error)
             self._end(installed=False)
-        elif error is None:
+
+    def _sync(self) -> Steps[bool]:
+        """Sync the folder. False: the installation cannot go on."""
+        folder, context = self._folder, self._folder.context
+        while True:
             try:
-                then()
-            except OSError as failed:
-                self._fail(failed)
-        elif isinstance(error, NotOpened):
-            context.clock.call_at(context.clock.monotonic() + AGAIN_SECONDS, partial(self._sync, then))
-        else:
-            context.health.fsync_failed(error)
-            self._end(installed=False)
+                yield in_thread(context.threads, context.disk.sync_dir, folder.path)
+                return not folder.deleted
+            except Exception as error:  # noqa: BLE001 - a door: the end of a thread's work
+                if folder.deleted:
+                    return False
+                if not isinstance(error, NotOpened):
+                    context.health.fsync_failed(error)
+                    return False
+            yield self._pause
 
-    def _replace(self) -> None:
-        """Step 2."""
+    def _pause(self, resume: Resume) -> None:
+        clock = self._folder.context.clock
+        clock.call_at(clock.monotonic() + AGAIN_SECONDS, partial(resume, None, None))
+
+    def _replace(self, old: list[Segment]) -> Segment:
+        """Do step 2, and return the new segment."""
         context, cleaned = self._folder.context, self._cleaned
-        if context.health.failed is not None:  # the next start completes it
-            self._end(installed=False)
-            return
-        old = self._find()
-        if not old:
-            self.finish_now()
-            return
         disk, path = context.disk, self._path
         fresh = Segment(disk, self._folder.path, cleaned.base, cleaned.size, self._log.config)
         fresh.put_at(path + SWAP, old[-1].created_ms)
@@ -185,22 +185,7 @@ class Installation:
             disk.rename(f"{stem}{suffix}{CLEANED}", stem + suffix)
         self._segments.replace(old, fresh)
         self._log.derived.keep_aborted(cleaned.base, self._segments.base_after(fresh), cleaned.aborted)
-        self._sync(self._name)
-
-    def _name(self) -> None:
-        """Step 3."""
-        path = self._path
-        self._folder.context.disk.rename(path + SWAP, path)
-        assert self._fresh is not None
-        self._fresh.renamed(path)
-        self._sync(self._finish)
-
-    def _finish(self) -> None:
-        self._over = True
-        self._log.installation_ended()
-        self._remove_old()
-        self._log.release_segments()
-        self._done(True)
+        return fresh
 
     def _remove_old(self) -> None:
         if self._gone:
@@ -208,15 +193,9 @@ class Installation:
                 self._gone, self._log.config.file_delete_delay_ms, self._old
             )
 
-    def _fail(self, error: OSError) -> None:
-        """Stop the log: files could not be renamed half-way. The next start completes it."""
-        logger.error(
-            "partition stopped in the middle of a swap", partition=str(self._folder.tp), error=repr(error)
-        )
-        self._log.stop(error)
-        self._end(installed=False)
-
     def _end(self, *, installed: bool) -> None:
-        self._over = True
         self._log.installation_ended()
+        if installed:
+            self._remove_old()
+            self._log.release_segments()
         self._done(installed)
