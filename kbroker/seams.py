@@ -83,8 +83,12 @@ class File(Protocol):
 
     def truncate(self, size: int) -> None: ...
 
-    def sync(self) -> None:
-        """Put on the disk, with fdatasync, what was written before the call. After a failure all later calls fail."""
+    def sync(self, check: Callable[[File, int, int], None] | None = None) -> None:
+        """Put on the disk, with fdatasync, what was written before the call. After a failure all later calls fail.
+
+        The system may forget that a write has failed while no descriptor is open. If this handle had none for a while,
+        `check` gets the positions between which it has appended since its last sync. It reads them, and raises OSError.
+        """
 
     def close(self) -> None: ...
 
@@ -110,6 +114,12 @@ class Disk(Protocol):
     def read_uncached(self, path: str, at: int, size: int) -> bytes:
         """Read from the device itself, where the file system can, and leave the page cache alone. Short at the end."""
 
+    def drop_cached(self, path: str) -> None:
+        """Have the page cache forget what it counts as written of a file, where the system has a call for it."""
+
+    def changed_ns(self, path: str) -> int:
+        """Return the time of the last change of a file or folder, which no copy can keep (ctime)."""
+
     def mkdir(self, folder: str) -> None:
         """Create a folder in one that exists. FileExistsError if it is there."""
 
@@ -120,6 +130,12 @@ class Disk(Protocol):
         """Remove a file, or an empty folder."""
 
     def sync_dir(self, folder: str) -> None: ...
+
+    def sync_path(self, path: str) -> None:
+        """Sync a file or folder that another process has written. Needs only the right to read it."""
+
+    def sync_file_system(self, folder: str, dirty_bytes_max: int) -> bool:
+        """Sync the folder's whole file system, unless the machine has more unsynced bytes. Return whether that was done."""
 
     def write_back(self, path: str) -> None:
         """Hand a file's dirty pages to the disk, where the system has a call for it. Makes nothing durable; may block."""

@@ -25,6 +25,7 @@ MAY_OPEN = {
     "kbroker/testing/cluster_broker.py": "the log lines of a child process",
     "kbroker/storage/disk.py": "the Disk itself",
     "kbroker/storage/locks.py": "the directory's lock, and the system's list of who holds it",
+    "kbroker/storage/page_cache.py": "the system's count of unsynced bytes",
     "kbroker/testing/host.py": "/dev/null",
     "kbroker/cli": "what the user names, read only",
     "kbroker/client/tokens.py": "the file of a token",

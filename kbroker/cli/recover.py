@@ -19,10 +19,9 @@ from kbroker.model import TopicPartition
 from kbroker.node.startup import CLUSTER_FOLDER
 from kbroker.seams import Disk
 from kbroker.storage.checkpoints import read_properties
-from kbroker.storage.directory import LOCK_FILE
 from kbroker.storage.disk import RealDisk
 from kbroker.storage.failures import cure_of
-from kbroker.storage.identity import META_FILE
+from kbroker.storage.identity import LOCK_FILE, META_FILE
 
 # Topics that are listed by name; the rest is counted.
 TOPICS_LISTED_MAX = 20

@@ -19,12 +19,14 @@ from kbroker.cluster import commands, journal
 from kbroker.cluster.commands import Command, FormCluster
 from kbroker.cluster.log import Done, LogStatus, MemberStatus
 from kbroker.cluster.state import Change, ClusterState
+from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import BrokerId
 from kbroker.observe import logs
 from kbroker.seams import Disk, File, NotOpened, Threads
 from kbroker.storage.failures import passes
 from kbroker.storage.presence import is_missing
+from kbroker.storage.recovery.durable import drop_unwritten
 from kbroker.storage.reserve import Reserve
 
 logger = logs.get_logger("cluster")
@@ -443,6 +445,9 @@ class LocalLog:
 
     def _read_journal(self, first_index: int) -> None:
         path = f"{self._folder}/{journal.journal_name(first_index)}"
+        if self._fsync:
+            self._disk.sync_path(path)
+            run_now(drop_unwritten(self._disk, path))
         data = self._disk.read(path)
         entries, end = journal.read_journal(data, path)
         for expected, entry in enumerate(entries, first_index):
@@ -457,10 +462,8 @@ class LocalLog:
             return
         self._file = self._disk.open(path)
         if end < len(data):
-            self._file.truncate(end)
-        if self._fsync:
-            # What is read may have survived in the page cache only; from here on it counts as durable.
-            self._file.sync()
+            self._truncate_to = end
+            self._truncate_journal()
 
     def _replay(self, entry: journal.Entry, path: str) -> None:
         try:

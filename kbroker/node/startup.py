@@ -23,7 +23,7 @@ from kbroker.observe import logs
 from kbroker.seams import Clock, Disk
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
-from kbroker.storage.failures import cure_of, passes
+from kbroker.storage.failures import OF_DAMAGE, FoldersNotSynced, cure_of, passes
 from kbroker.storage.identity import UNKNOWN_EPOCH
 
 logger = logs.get_logger("node")
@@ -123,7 +123,6 @@ def _make_parents(path: str, disk: Disk) -> None:
         missing.append(path)
     for folder in reversed(missing):
         disk.mkdir(folder)
-        disk.sync_dir(folder.rpartition("/")[0] or "/")
 
 
 def is_of_disk(error: BaseException) -> bool:
@@ -137,7 +136,10 @@ def disk_refusal(error: BaseException, log_dir: str) -> str:
     """Say why the log directory cannot be used, and what to do."""
     why = error.message if isinstance(error, KafkaError) else getattr(error, "strerror", None)
     cause = error.__cause__ if isinstance(error, KafkaError) else error
-    cure = cure_of(cause) if cause and passes(cause) else "make it and let this user write to it"
+    of_volume = isinstance(cause, OSError) and (
+        passes(cause) or cause.errno in OF_DAMAGE or isinstance(cause, FoldersNotSynced)
+    )
+    cure = cure_of(cause) if of_volume else "make it and let this user write to it"
     return (
         f"the data directory {log_dir} cannot be used ({why or error}): {cure}, or name another (--data-dir)"
     )

@@ -5,6 +5,7 @@ Formats are Kafka's. Knows how to read them and how to replace one so that a cra
 
 from __future__ import annotations
 
+import errno
 import itertools
 import re
 import zlib
@@ -140,6 +141,13 @@ def read_partition_metadata(disk: Disk, folder: str) -> UUID | None:
         return _topic_id(disk.read(f"{folder}/{METADATA_FILE}"))
     except (FileNotFoundError, NotADirectoryError, KeyError, ValueError):
         return None
+
+
+def check_metadata(file: File, first: int, after: int) -> None:
+    """Raise OSError if a `partition.metadata` that was written just now has lost its content."""
+    content = bytearray(after)
+    if file.read_into(memoryview(content), 0) < after or 0 in content:
+        raise OSError(errno.EIO, "the disk has lost a write", file.path)
 
 
 @lru_cache(maxsize=1024)

@@ -25,14 +25,14 @@ from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
 from kbroker.storage.failures import passes
 from kbroker.storage.flusher import Flusher
 from kbroker.storage.folder import name_beside
-from kbroker.storage.health import FSYNC_FAILED_FILE, DirectoryHealth
+from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.identity import (
     CLEAN_FILE,
+    LOCK_FILE,
     UNKNOWN_EPOCH,
     Identity,
     claim,
     mark_clean,
-    marked_epoch,
     write_identity,
 )
 from kbroker.storage.indexes import IndexCache
@@ -53,8 +53,6 @@ if TYPE_CHECKING:
     from kbroker.config import TopicConfig
 
 logger = logs.get_logger("storage")
-
-LOCK_FILE = ".lock"
 
 FOLDERS_PER_SLICE = 100  # looked at in one go when the directory is opened: some milliseconds
 
@@ -213,8 +211,6 @@ class LogDirectory:
         disk, path = self.disk, self.path
         if not disk.exists(path):
             disk.mkdir(path)
-            if self.fsync:
-                disk.sync_dir(path.rpartition("/")[0] or "/")
         try:
             self._lock = disk.lock(f"{path}/{LOCK_FILE}")
         except BlockingIOError as error:
@@ -236,6 +232,7 @@ class LogDirectory:
 
     def _open(self, node_id: int, cluster_id: str | None) -> Work[Opened]:
         disk, path = self.disk, self.path
+        mark = yield from self._last_run.settle()
         self.identity = claim(
             disk,
             path,
@@ -245,7 +242,6 @@ class LogDirectory:
             fsync=self.fsync,
             alone=self._alone,
         )
-        self._last_run.read_marks()
         clean = self._marked = self._last_run.clean
         try:
             self.checkpoints.read()
@@ -265,8 +261,8 @@ class LogDirectory:
                 raise
         for key, name in self._renamed_folders(_REPLACED, names):
             self.replaced.setdefault(key, []).append(name)
-        if clean:
-            self._broker_epoch = marked_epoch(disk, path)
+        if mark is not None:
+            self._broker_epoch = mark.broker_epoch
         if self._alone:
             self.begin_writing()
         self._seen = dict(partitions)
@@ -282,8 +278,8 @@ class LogDirectory:
         for name in gone:
             self._remove_folder(name, None)
         _tell_of_strays(path, [name for name in names if name.endswith("-stray")])
-        missing = set() if self.context.roster is None else self.context.roster.open()
-        missing.difference_update((topic_id, tp.partition) for tp, topic_id in partitions.items())
+        found = {(topic_id, tp.partition) for tp, topic_id in partitions.items()}
+        missing = set() if self.context.roster is None else self.context.roster.open(found, fsync=self.fsync)
         return Opened(
             self.identity,
             clean,
@@ -528,8 +524,6 @@ class LogDirectory:
             )
             return
         mark_clean(self.disk, self.path, self._broker_epoch, fsync=self.fsync)
-        if self._last_run.fsync_failed and self.disk.exists(f"{self.path}/{FSYNC_FAILED_FILE}"):
-            self.disk.remove(f"{self.path}/{FSYNC_FAILED_FILE}")
 
     def abandon(self) -> None:
         """Release the directory and leave its files as they are, as a crash would."""

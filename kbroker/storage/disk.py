@@ -1,7 +1,7 @@
 """The real disk: data files by descriptor, folders. The only place that opens data files; knows no format.
 
 A `RealFile` is a name, not a descriptor: it opens on use and is closed again by least use, so that idle partitions
-hold nothing. Where a system lacks a call (macOS: RWF_NOWAIT, fdatasync) the fallback is here and nowhere else.
+hold nothing. Where a system lacks a call (macOS: RWF_NOWAIT, fdatasync) the fallback is here or in `page_cache`.
 """
 
 from __future__ import annotations
@@ -14,12 +14,14 @@ import threading
 from _thread import LockType
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
-from functools import cache
-from typing import Final
+from typing import Final, TypeVar
 
-from kbroker.seams import Buffer, NotOpened
+from kbroker.seams import Buffer, File, NotOpened
+from kbroker.storage import page_cache
+from kbroker.storage.failures import FoldersNotSynced
 from kbroker.storage.locks import RealLock
-from kbroker.storage.page_cache import is_resident
+
+T = TypeVar("T")
 
 # Descriptors kept open for data files. A common hard limit is 20,000 for the process and sockets need theirs; reopening
 # a file costs about 5 us, so a working set beyond this is slower, not wrong. Files in use are never closed.
@@ -41,38 +43,30 @@ LAST_WRITE_BYTES_MAX: Final = 4 << 10
 _NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
 _DIRECT: int = getattr(os, "O_DIRECT", 0)
 _NOCACHE: int | None = getattr(fcntl, "F_NOCACHE", None)  # macOS
-_SYNC_FILE_RANGE_WRITE = 2
+_UNSUPPORTED = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
 _NO_NOWAIT = frozenset({errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL})
 
 
-def _sync_data(fd: int) -> None:
-    if hasattr(os, "fdatasync"):
-        os.fdatasync(fd)
-        return
+def _sync(fd: int, *, data_only: bool) -> None:
     full = getattr(fcntl, "F_FULLFSYNC", None)  # macOS: fsync alone stops at the drive's cache
-    if full is None:
-        os.fsync(fd)
+    if full is not None:
+        try:
+            fcntl.fcntl(fd, full)
+            return
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:  # network shares have only fsync
+                raise
+    if data_only and hasattr(os, "fdatasync"):
+        os.fdatasync(fd)
     else:
-        fcntl.fcntl(fd, full)
-
-
-@cache
-def _sync_file_range() -> Callable[[int, int, int, int], int] | None:
-    """Return Linux's sync_file_range, which Python does not wrap. None on other systems, and without ctypes."""
-    try:
-        import ctypes
-
-        call = ctypes.CDLL(None).sync_file_range
-    except (ImportError, OSError, AttributeError):
-        return None
-    call.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
-    return call
+        os.fsync(fd)
 
 
 class RealFile:
     """One data file, open only while used."""
 
     __slots__ = (
+        "_closed_unsynced",
         "_disk",
         "_fd",
         "_last_write",
@@ -82,6 +76,8 @@ class RealFile:
         "_recent",
         "_sync_error",
         "_sync_lock",
+        "_synced_size",
+        "_truncations",
         "_users",
         "_writing",
         "path",
@@ -103,6 +99,9 @@ class RealFile:
         self._map_used = False  # since the last look for idle maps
         self._sync_lock: LockType | None = None  # made by the first sync
         self._sync_error: OSError | None = None
+        self._synced_size = size
+        self._closed_unsynced = False  # its descriptor was closed while bytes above that size waited
+        self._truncations = 0
 
     def append(self, parts: Sequence[Buffer]) -> None:
         """Write all of `parts` at `size`."""
@@ -209,7 +208,7 @@ class RealFile:
     def is_cached(self, at: int, size: int) -> bool:
         """Tell whether the page cache has these bytes. Where the system does not say, their two ends stand for all."""
         mapped = self.map(at + size)
-        resident = None if mapped is None else is_resident(mapped[at : at + size])
+        resident = None if mapped is None else page_cache.is_resident(mapped[at : at + size])
         if resident is not None:
             return resident
         try:
@@ -224,14 +223,17 @@ class RealFile:
         self._forget_last_write()
         fd = self._pin()
         try:
+            self._truncations += 1  # before and after: a thread may be checking the bytes
             os.ftruncate(fd, size)
-            self.size = size
+            with self._disk._mutex:
+                self.size, self._synced_size = size, min(size, self._synced_size)
+                self._truncations += 1
         finally:
             self._unpin()
         self._disk._drop_map(self)
 
-    def sync(self) -> None:
-        """Sync the file's data to the disk (fdatasync).
+    def sync(self, check: Callable[[File, int, int], None] | None = None) -> None:
+        """Sync the file's data to the disk (fdatasync). See `seams.File`.
 
         Linux reports a failed write to one fsync only. So the syncs of a file take turns, and an error stays.
         """
@@ -243,12 +245,25 @@ class RealFile:
                 if self._sync_error is not None:
                     raise OSError(self._sync_error.errno, self._sync_error.strerror)
                 try:
-                    _sync_data(fd)
+                    self._sync_and_check(fd, check)
                 except OSError as error:
                     self._sync_error = error
                     raise
         finally:
             self._unpin()
+
+    def _sync_and_check(self, fd: int, check: Callable[[File, int, int], None] | None) -> None:
+        truncations, first, after = self._truncations, self._synced_size, self.size
+        _sync(fd, data_only=True)
+        if check is not None and self._closed_unsynced and first < after:
+            try:
+                check(self, first, after)
+            except OSError:
+                if truncations == self._truncations:
+                    raise
+        with self._disk._mutex:
+            if truncations == self._truncations:
+                self._synced_size, self._closed_unsynced = after, False
 
     def renamed(self, path: str) -> None:
         self.path = path
@@ -325,6 +340,23 @@ def _read_pages(path: str, at: int, size: int, flags: int) -> bytes:
         os.close(fd)
 
 
+def _open_to_read(path: str, flags: int = 0) -> int:
+    try:
+        return os.open(path, os.O_RDONLY | os.O_CLOEXEC | flags)
+    except FileNotFoundError:
+        raise
+    except OSError as error:
+        raise NotOpened(error.errno, error.strerror, path) from error
+
+
+def _call_on(path: str, call: Callable[[int], T]) -> T:
+    fd = _open_to_read(path)
+    try:
+        return call(fd)
+    finally:
+        os.close(fd)
+
+
 def open_files_of(descriptors: int) -> int:
     """Return the number of data files to keep open in a process that may have `descriptors` descriptors."""
     return max(1, min(OPEN_FILES_MAX, descriptors // OPEN_FILES_SHARE))
@@ -388,27 +420,42 @@ class RealDisk:
             os.rmdir(path)
 
     def sync_dir(self, folder: str) -> None:
+        fd = _open_to_read(folder, os.O_DIRECTORY)
         try:
-            fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-        except FileNotFoundError:
-            raise
+            _sync(fd, data_only=False)
         except OSError as error:
-            raise NotOpened(error.errno, error.strerror, folder) from error
-        try:
-            os.fsync(fd)
+            if error.errno in _UNSUPPORTED:
+                raise FoldersNotSynced(error.errno, "its file system cannot sync a folder", folder) from error
+            raise
         finally:
             os.close(fd)
 
-    def write_back(self, path: str) -> None:
-        """Hand a file's dirty pages to the disk. See `seams.Disk`."""
-        sync_file_range = _sync_file_range()
-        if sync_file_range is not None:
-            fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    def sync_path(self, path: str) -> None:
+        """Sync a file or a folder. See `seams.Disk`."""
+        if os.path.isdir(path):
+            if os.access(path, os.R_OK):
+                self.sync_dir(path)
+        elif os.path.isfile(path) and os.access(path, os.R_OK):
+            fd = _open_to_read(path)
             try:
-                # It does not wait for the outcome, so a failed write stays for the next fsync to report.
-                sync_file_range(fd, 0, 0, _SYNC_FILE_RANGE_WRITE)
+                _sync(fd, data_only=True)
             finally:
                 os.close(fd)
+
+    def sync_file_system(self, folder: str, dirty_bytes_max: int) -> bool:
+        """Sync a whole file system if that is cheap. See `seams.Disk`."""
+        return page_cache.dirty_bytes() <= dirty_bytes_max and _call_on(folder, page_cache.sync_file_system)
+
+    def write_back(self, path: str) -> None:
+        """Hand a file's dirty pages to the disk. See `seams.Disk`."""
+        _call_on(path, page_cache.begin_write_back)
+
+    def drop_cached(self, path: str) -> None:
+        """Drop a file's clean pages. See `seams.Disk`."""
+        _call_on(path, page_cache.drop)
+
+    def changed_ns(self, path: str) -> int:
+        return os.stat(path).st_ctime_ns
 
     def free_bytes(self, folder: str) -> int:
         usage = os.statvfs(folder)
@@ -482,6 +529,7 @@ class RealDisk:
             file._fd = fd
             return
         del self._open[file]
+        file._closed_unsynced |= file.size > file._synced_size
         os.close(fd)
 
     def _release(self, file: RealFile) -> None:

@@ -13,6 +13,10 @@ _GONE = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
 _FORBIDDEN = frozenset({errno.EACCES, errno.EPERM})
 
 
+class FoldersNotSynced(OSError):
+    """The file system has no fsync for folders, so no new file is known to survive a power cut."""
+
+
 def passes(error: BaseException) -> bool:
     """Whether what failed may be tried again later in the same process. Never an fsync, whatever its error is."""
     return isinstance(error, OSError) and (error.errno in SCARCE or error.errno in FULL)
@@ -21,6 +25,8 @@ def passes(error: BaseException) -> bool:
 def cure_of(error: BaseException | None) -> str:
     """Return what to do before the broker is started again."""
     code = error.errno if isinstance(error, OSError) else None
+    if isinstance(error, FoldersNotSynced):
+        return "keep the data on a local file system, or in a named volume of Docker"
     if code in _GONE:
         return (
             "something removed files below the running broker: keep its data where no cleaner of temporary files "

@@ -34,11 +34,6 @@ class LogFolder:
         self.path = f"{context.path}/{tp}"
         self.deleted = False  # it is on its way out
 
-    @property
-    def metadata(self) -> File:
-        """The `partition.metadata`."""
-        return self.context.disk.open(f"{self.path}/{METADATA_FILE}")
-
     def make(self) -> File:
         """Make the folder where it is missing. Returns its `partition.metadata`, not synced, nor are the names."""
         disk, path = self.context.disk, f"{self.path}/{METADATA_FILE}"
@@ -47,11 +42,13 @@ class LogFolder:
         self.context.journal.void_entries_of(self.topic_id, self.tp.partition)
         if not disk.exists(self.path):
             disk.mkdir(self.path)
-        if not disk.exists(path):
-            # under its name once it is whole: a part of it must not be taken for it
-            write_beside(disk, path, partition_metadata(self.topic_id))
-            put_in_place(disk, path)
-        return self.metadata
+        if disk.exists(path):
+            return disk.open(path)
+        # under its name once it is whole: a part of it must not be taken for it
+        file = write_beside(disk, path, partition_metadata(self.topic_id))
+        put_in_place(disk, path)
+        file.renamed(path)
+        return file
 
     def delete(self) -> None:
         """Mark the partition as deleted. Its folder is renamed, and removed later."""

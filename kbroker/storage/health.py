@@ -13,7 +13,6 @@ from kbroker.errors import DiskFailed, ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, NotOpened
-from kbroker.storage.checkpoints import replace_file
 from kbroker.storage.failures import OF_DAMAGE, SCARCE, cure_of, passes
 from kbroker.storage.reserve import Reserve
 
@@ -25,8 +24,6 @@ FREE_SHARE_AGAIN = 100  # or that fraction of a small disk
 CHECK_S = 1.0  # how often a directory that refuses writes is checked
 
 RESERVE_FILE = "disk.reserve"
-
-FSYNC_FAILED_FILE = ".fsync_failed"  # written, if it can be, when an fsync failed; see `recovery.recover`
 
 
 class DirectoryHealth:
@@ -182,13 +179,6 @@ class DirectoryHealth:
     def fsync_failed(self, error: BaseException) -> None:
         """Fail: an fsync failed, of any file. It is never repeated."""
         self.fail(f"an fsync failed: {error}", error)
-        if isinstance(error, NotOpened | FileNotFoundError):
-            return
-        try:
-            # pages that failed are clean now: the next start must write them again, not only sync them
-            replace_file(self._disk, f"{self._path}/{FSYNC_FAILED_FILE}", str(error).encode(), fsync=True)
-        except OSError as second:
-            logger.error("failed fsync not recorded", path=self._path, error=str(second))
 
     def fail(self, why: str, error: BaseException | None = None, *, tell: bool = True) -> None:
         """Refuse all writes until the next start. `tell`: call who asked for it by `when_failed`."""

@@ -14,6 +14,7 @@ from kbroker.model import new_uuid, uuid_of, uuid_text
 from kbroker.seams import Disk, Random
 from kbroker.storage.checkpoints import read_properties, replace_file, write_properties
 
+LOCK_FILE = ".lock"
 META_FILE = "meta.properties"
 CLEAN_FILE = ".kafka_cleanshutdown"
 UNKNOWN_EPOCH = -1
@@ -117,12 +118,27 @@ def write_identity(disk: Disk, path: str, identity: Identity, *, fsync: bool) ->
     write_properties(disk, f"{path}/{META_FILE}", known, fsync=fsync)
 
 
+class CleanStop(NamedTuple):
+    """The content of the mark of a clean stop."""
+
+    broker_epoch: int  # tells an older copy of the directory from the directory itself
+    synced_before_ns: int  # files whose last change came before this time are on the disk; 0: unknown
+
+
 def mark_clean(disk: Disk, path: str, broker_epoch: int, *, fsync: bool) -> None:
-    """Write the mark of a clean stop. Its epoch tells an older copy of the directory from the directory itself."""
-    replace_file(disk, f"{path}/{CLEAN_FILE}", b'{"version":0,"brokerEpoch":%d}' % broker_epoch, fsync=fsync)
+    """Write the mark of a clean stop. With `fsync`, all files of the directory are synced."""
+    synced = b',"syncedBeforeNs":%d' % disk.changed_ns(path) if fsync else b""
+    content = b'{"version":0,"brokerEpoch":%d%s}' % (broker_epoch, synced)
+    replace_file(disk, f"{path}/{CLEAN_FILE}", content, fsync=fsync)
 
 
-def marked_epoch(disk: Disk, path: str) -> int:
-    """Return the broker epoch in the mark of a clean stop, which must exist; UNKNOWN_EPOCH if it names none."""
-    found = re.search(rb'"brokerEpoch"\s*:\s*(\d{1,19})', disk.read(f"{path}/{CLEAN_FILE}"))
-    return int(found[1]) if found else UNKNOWN_EPOCH
+def read_clean_stop(disk: Disk, path: str) -> CleanStop | None:
+    """Return the mark of a clean stop; None without one."""
+    mark = f"{path}/{CLEAN_FILE}"
+    if not disk.exists(mark):
+        return None
+    numbers = dict(re.findall(rb'"(\w+)"\s*:\s*(\d{1,19})', disk.read(mark)))
+    synced_before_ns = int(numbers.get(b"syncedBeforeNs", 0))
+    if disk.changed_ns(mark) < synced_before_ns:  # it was copied by a clock that is behind
+        synced_before_ns = 0
+    return CleanStop(int(numbers.get(b"brokerEpoch", UNKNOWN_EPOCH)), synced_before_ns)

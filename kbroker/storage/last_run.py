@@ -9,13 +9,14 @@ from uuid import UUID
 from kbroker.cooperative import Work
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
-from kbroker.storage import recovery
-from kbroker.storage.checkpoints import EPOCHS_FILE
+from kbroker.storage.checkpoints import EPOCHS_FILE, METADATA_FILE
 from kbroker.storage.emptied_start import fill_first_segment
-from kbroker.storage.health import FSYNC_FAILED_FILE
-from kbroker.storage.identity import CLEAN_FILE
+from kbroker.storage.health import RESERVE_FILE
+from kbroker.storage.identity import LOCK_FILE, META_FILE, CleanStop, read_clean_stop
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.missing_segments import gaps_between, not_of_compaction
+from kbroker.storage.recovery import tail as recovery
+from kbroker.storage.recovery.durable import drop_unwritten, sync_found
 from kbroker.storage.segment import CLEANED, DELETED, OFFSET_MAX, SWAP
 
 if TYPE_CHECKING:
@@ -34,15 +35,24 @@ class LastRun:
         self._checkpoints = context.checkpoints
         self._alone = alone
         self.clean = True  # it ended with a clean stop
-        self.fsync_failed = False  # the page cache may have bytes that the disk lacks
         self._adopting = False
         # the logs' ends as the journal had them, until each log is opened
         self._replayed_ends: dict[TopicPartition, int] = {}
 
-    def read_marks(self) -> None:
-        """Look for the files that tell how the run ended."""
-        self.clean = self._disk.exists(f"{self._context.path}/{CLEAN_FILE}")
-        self.fsync_failed = self._disk.exists(f"{self._context.path}/{FSYNC_FAILED_FILE}")
+    def settle(self) -> Work[CleanStop | None]:
+        """Make the directory's files agree with the disk. Return the mark of a clean stop, if there is one."""
+        disk, path = self._disk, self._context.path
+        mark = read_clean_stop(disk, path)
+        self.clean = mark is not None
+        if self._context.fsync:
+            names = [name for name in disk.list(path) if name not in (LOCK_FILE, RESERVE_FILE)]
+            yield from sync_found(disk, path, names, synced_before_ns=mark.synced_before_ns if mark else 0)
+            for name in () if self.clean else names:
+                if name in (META_FILE, *JOURNAL_FILES) or name.endswith("-checkpoint"):
+                    yield from drop_unwritten(disk, f"{path}/{name}")
+                elif not disk.exists(f"{path}/{name}/{EPOCHS_FILE}"):  # which is written after a first flush
+                    yield from drop_unwritten(disk, f"{path}/{name}/{METADATA_FILE}")
+        return mark
 
     def adopt(self) -> None:
         """Accept gaps in each log: Kafka replaces compacted segments before it writes its cleaner's checkpoint."""
@@ -100,7 +110,6 @@ class LastRun:
             point=point,
             start=start,
             fsync=self._context.fsync,
-            rewrite=self.fsync_failed,
             gaps=opened.may_have_gaps or self._adopting,
             compacted_to=OFFSET_MAX if self._adopting else self._compacted_to(opened),
         )

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from kbroker.storage.derived.producers import ProducerStates
     from kbroker.storage.derived.transactions import Transactions
     from kbroker.storage.journal.journal import NewGroup
-    from kbroker.storage.recovery import RecoveredLog
+    from kbroker.storage.recovery.tail import RecoveredLog
     from kbroker.storage.write_threads import Write
 
 logger = logs.get_logger("storage")
@@ -201,7 +201,7 @@ class PartitionLog:
 
     def open(self, found: RecoveredLog, *, start: int, trusted: int) -> Work[None]:
         """Take over what recovery found on the disk; everything below offset `trusted` is known to be synced."""
-        segments, context = found.segments, self.context
+        segments = found.segments
         self._segments.open(segments)
         self.end = found.end
         self._unwritten.go_on_at(found.end)
@@ -221,16 +221,7 @@ class PartitionLog:
                 self._serve_despite_start()
             else:
                 self.restart_at(self.start)
-        self.flushed = max(self.start, min(trusted, self.end))
-        if not context.fsync:
-            self.flushed = self.end
-        elif self.flushed < self.end:
-            # rule 17: what is there may have survived in the page cache only: it counts when it has been synced
-            self.unsynced.add_recovered(found.checked, [*found.written, self._folder.metadata])
-            self.queued = True
-            context.flusher.add(self)
-        elif found.checked and context.roster is not None:
-            self.flush_cut()  # in a cluster, the process may have ended between a truncation and its flush
+        self.flushed = self.end  # rule 17: the start has synced it
 
     def _serve_despite_start(self) -> None:
         """Serve all there is of a log that ends before its start: its end is lost, or the start is another log's."""
@@ -386,7 +377,6 @@ class PartitionLog:
                 self._save_closed(old, base, to_delete=to_delete)
         elif not self.segments:
             self.unsynced.add_files([self._folder.make()])
-            # it may have been made right before a crash: then the page cache may be all that has it
             self.unsynced.add_names(folder=True)
         # last of what may fail: the old segment may go on after a failure, and must not go beyond a file that follows it
         segment = self._segments.create(self.folder, base, self.config)

@@ -1,14 +1,70 @@
-"""Asks Linux whether mapped pages are in the page cache (mincore, which Python does not wrap). Knows no files."""
+"""Linux's calls on the page cache, most of which Python does not wrap. On other systems they do nothing."""
 
 from __future__ import annotations
 
+import os
+import re
 import sys
 from collections.abc import Callable
 from functools import cache
 from mmap import PAGESIZE
+from typing import Any
 
 # Size of C's Py_buffer, which is a part of the stable ABI. Its first word is the address.
 _BUFFER_WORDS = 11
+_STATFS_WORDS = 32  # more than C's statfs has. Its first word is the file system's type.
+_SYNC_FILE_RANGE_WRITE = 2
+# ext4, xfs, btrfs, overlayfs, tmpfs. On FUSE, for one, syncfs does not reach the disk.
+_SYNCFS_TYPES = frozenset({0xEF53, 0x58465342, 0x9123683E, 0x794C7630, 0x01021994})
+_SYNCFS_REPORTS_ERRORS = [5, 8]  # from this version of Linux on
+
+
+def dirty_bytes() -> float:
+    """Return the bytes of all programs that wait to be written; infinity where the system does not say."""
+    try:
+        with open("/proc/meminfo", "rb") as file:
+            sizes = re.findall(rb"\n(?:Dirty|Writeback): +(\d+) kB", file.read())
+    except OSError:
+        sizes = []
+    return sum(map(int, sizes)) << 10 if sizes else float("inf")
+
+
+def sync_file_system(fd: int) -> bool:
+    """Sync the file system of a descriptor. Return whether all of it is known to be durable now."""
+    version = [int(number) for number in re.findall(r"\d+", os.uname().release)[:2]]
+    libc = _libc() if version >= _SYNCFS_REPORTS_ERRORS else None
+    if libc is None:
+        return False
+    from ctypes import c_ulong
+
+    statfs = (c_ulong * _STATFS_WORDS)()
+    return not libc.fstatfs(fd, statfs) and statfs[0] in _SYNCFS_TYPES and not libc.syncfs(fd)
+
+
+def begin_write_back(fd: int) -> None:
+    """Hand a file's dirty pages to the disk. A write that fails stays for the next fsync to report."""
+    libc = _libc()
+    if libc is not None:
+        libc.sync_file_range(fd, 0, 0, _SYNC_FILE_RANGE_WRITE)
+
+
+def drop(fd: int) -> None:
+    """Drop a file's clean pages."""
+    if sys.platform == "linux":
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+@cache
+def _libc() -> Any:
+    """Return the C library. None on other systems, and without ctypes."""
+    try:
+        import ctypes
+
+        libc = ctypes.CDLL(None)
+        libc.sync_file_range.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
+    except (ImportError, OSError, AttributeError):
+        return None
+    return libc
 
 
 def is_resident(mapped: memoryview) -> bool | None:

@@ -27,13 +27,16 @@ class Roster:
         self._directory = directory
         self._path = f"{directory}/{FOLDER}"
 
-    def open(self) -> set[tuple[UUID, int]]:
-        """Return the topic id and number of each partition in it."""
+    def open(self, found: set[tuple[UUID, int]], *, fsync: bool) -> set[tuple[UUID, int]]:
+        """Enter the folders that a start has `found` and synced. Return the entries that have no folder."""
         if not self._disk.exists(self._path):
             self._disk.mkdir(self._path)
             self._disk.sync_dir(self._directory)
         names = map(_NAME.fullmatch, self._disk.list(self._path))
-        return {(UUID(name[1]), int(name[2])) for name in names if name}
+        entered = {(UUID(name[1]), int(name[2])) for name in names if name}
+        if fsync and found - entered:
+            self._enter(sorted(found - entered))
+        return entered - found
 
     def add(self, folder: str) -> None:
         """Enter a partition's folder, durably. A thread calls this once the folder is synced, before its records count.
@@ -43,13 +46,19 @@ class Roster:
         number = folder.rpartition("-")[2]
         try:
             topic_id = read_partition_metadata(self._disk, folder)
-            if topic_id is None or not number.isdigit():  # deleted meanwhile
-                return
-            self._disk.open(f"{self._path}/{topic_id.hex}-{number}", create=True).close()
+        except OSError as error:
+            raise NotOpened(error.errno, error.strerror, error.filename) from error  # no fsync has failed
+        if topic_id is not None and number.isdigit():  # or it was deleted meanwhile
+            self._enter([(topic_id, int(number))])
+
+    def _enter(self, partitions: list[tuple[UUID, int]]) -> None:
+        try:
+            for topic_id, index in partitions:
+                self._disk.open(f"{self._path}/{topic_id.hex}-{index}", create=True).close()
         except OSError as error:
             if error.errno in FULL:  # no reason to end the broker: the next checkpoint names the partition
                 return
-            raise NotOpened(error.errno, error.strerror, error.filename) from error  # no fsync has failed
+            raise NotOpened(error.errno, error.strerror, error.filename) from error
         self._disk.sync_dir(self._path)
 
     def remove(self, topic_id: UUID, partition: int) -> None:

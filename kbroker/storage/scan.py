@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import struct
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -262,6 +263,15 @@ def check_place(
     if epoch_noted is not None and epoch != epoch_noted:
         why = f"offset {base} has leader epoch {epoch}, and leader-epoch-checkpoint says {epoch_noted}"
         raise Damaged(at, why)
+
+
+def check_written(file: File, at: int, end: int) -> None:
+    """Raise OSError unless the batches that were written between two positions are whole. See `File.sync`."""
+    try:
+        for _ in check(file, at, end):
+            pass
+    except Damaged as error:
+        raise OSError(errno.EIO, f"the disk has lost a write at byte {error.position}", file.path) from error
 
 
 def read_batch(file: File, batch: BatchHeader) -> memoryview:

@@ -36,8 +36,6 @@ NO_TIMESTAMP: Final = -(2**62)
 # twice as many, 16 bytes each. Older ones are found by the index.
 RECENT_BATCHES: Final = 32
 
-_REWRITE_CHUNK: Final = 1024 * 1024
-
 # of a segment that is not loaded: empty for ever
 _NO_TIMES: Final = TimeIndex()
 _NONE: array[int] = array("q")
@@ -447,24 +445,6 @@ class Segment:
         self._disk.rename(path, kept)
         self.remove()
         return kept
-
-    def rewrite(self) -> None:
-        """Write every byte of the `.log` again, to a new file that takes its place."""
-        path = self.paths[0]
-        file = self._disk.open(path + ".rewrite", create=True)
-        file.truncate(0)
-        view = memoryview(bytearray(min(_REWRITE_CHUNK, max(self.size, 1))))
-        while file.size < self.size:
-            some = view[: self.size - file.size]
-            if self.file.read_into(some, file.size) < len(some):
-                raise scan.Damaged(file.size, "the file is shorter than it was")
-            file.append([some])
-        file.sync()
-        file.close()
-        if self._file is not None:
-            self._file.close()
-        self._disk.rename(path + ".rewrite", path)
-        self._file = None
 
     def _save(self, path: str, at: int, raw: Buffer) -> list[File]:
         file = self._disk.open(path, create=True)

@@ -10,7 +10,9 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kbroker.storage.checkpoints import METADATA_FILE, check_metadata
 from kbroker.storage.flusher import LARGE_BYTES_MIN
+from kbroker.storage.scan import check_written
 from kbroker.storage.segment import DELETED
 
 if TYPE_CHECKING:
@@ -34,8 +36,10 @@ _CUT_IN_FLIGHT: Final = 2
 
 def sync_and_close(file: File) -> None:
     """Sync a file, and close it unless it is a `.log`: no owner keeps the handle of another file."""
-    file.sync()
-    if not file.path.endswith(".log"):
+    if file.path.endswith(".log"):
+        file.sync(check_written)
+    else:
+        file.sync(check_metadata if file.path.endswith(METADATA_FILE) else None)
         file.close()
 
 
@@ -52,7 +56,6 @@ class Unsynced:
         "_others",
         "_position",
         "_segments",
-        "_synced_once",
         "files_removed",
         "names_new",
         "size",
@@ -70,10 +73,8 @@ class Unsynced:
         self.files_removed = False  # since the flush in progress began, by the log itself
         self._cut = _NO_CUT
         self._copies: list[bytes] | None = None  # of the batches that were written since the last flush began
-        self._copying = False  # the copies are all of these batches
+        self._copying = context.fsync  # the copies are all of these batches
         self._position = 0  # of the first copy in its segment
-        # Rule 1 of the journal. What an earlier run has left may be in the page cache only, even after a clean stop.
-        self._synced_once = False
 
     @property
     def has_cut(self) -> bool:
@@ -155,12 +156,6 @@ class Unsynced:
         self.names_new = True
         self._folder_new |= folder
 
-    def add_recovered(self, segments: Iterable[Segment], files: Iterable[File]) -> None:
-        """Sync what recovery has read: it may have survived in the page cache only."""
-        self._segments = list(segments) or None
-        self.add_files(files)
-        self.add_names(folder=True)
-
     def forget(self, segments: Sequence[Segment]) -> None:
         """Sync these segments no more: they were removed."""
         gone = set(segments)
@@ -184,11 +179,9 @@ class Unsynced:
         """Begin a flush: return the calls for a thread. Their order matters."""
         files = [segment.file for segment in self._segments or ()]
         self._segments = self._copies = None
-        self._copying = self._synced_once = self._synced_once or bool(files)
-        steps: list[Callable[[], object]] = [file.sync for file in files]
-        for file in self.take_others():
-            files.append(file)
-            steps.append(partial(sync_and_close, file))
+        self._copying = True
+        files += self.take_others()
+        steps: list[Callable[[], object]] = [partial(sync_and_close, file) for file in files]
         self._in_flight = files
         if self._cut:
             self._cut = _CUT_IN_FLIGHT

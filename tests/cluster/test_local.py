@@ -536,6 +536,18 @@ def test_entries_read_at_a_start_survive_a_later_power_cut():
     assert 10 == Alone(crashed(disk)).log.state.next_producer_id
 
 
+def test_commands_after_a_failed_fsync_and_a_restart_survive_a_power_cut():
+    """The page cache still shows the entry whose fsync has failed. The journal must not go on behind that hole."""
+    alone = Alone()
+    alone.disk.fail = lambda what, path: errno.EIO if what == "sync" else None
+    alone.do(topic("refused", 1))
+    alone.disk.kill()
+
+    Alone(alone.disk).do(topic("first", 2), topic("second", 3))
+
+    assert ["first", "second"] == list(Alone(crashed(alone.disk)).log.state.topics)
+
+
 def test_file_names_found_at_a_start_survive_a_later_power_cut():
     """A process that is killed before it has synced its folder leaves them in the page cache only."""
     disk = new_disk()

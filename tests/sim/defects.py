@@ -35,12 +35,11 @@ from kbroker.replication.transaction_rules import EndMarker
 from kbroker.share.partition import SharePartition
 from kbroker.share.stored import ACKNOWLEDGED
 from kbroker.share.window import Window
-from kbroker.storage import spot_checks
+from kbroker.storage import last_run, spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.region import Region
-from kbroker.storage.unsynced import Unsynced
 from kbroker.transactions.hosted import HostedId
 from kbroker.transactions.machine import Status
 from kbroker.transactions.marker_sender import Delivery
@@ -282,7 +281,7 @@ _returns("12", session, "correction", None)
 _returns("15a", PartitionLog, "flush_cut", None)
 _returns("16", inspection, "reports", [])
 _returns("16", spot_checks, "_check_epoch", None)
-_returns("17", Unsynced, "add_recovered", None)
+_returns("17", last_run, "sync_found", ())
 _returns("18", Partition, "_fail_waiters", None)
 _returns("20", Partition, "is_watermark_current", True)
 _returns("21", Reviews, "_ended", None)

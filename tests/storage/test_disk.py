@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import sys
 import threading
@@ -11,9 +12,15 @@ from typing import Any
 
 import pytest
 
+from kbroker.node.startup import disk_refusal
 from kbroker.seams import NotOpened
 from kbroker.storage import disk as disk_module
+from kbroker.storage import page_cache, scan
 from kbroker.storage.disk import RealDisk
+from kbroker.storage.failures import FoldersNotSynced
+from kbroker.storage.folder import LogFolder
+from kbroker.storage.unsynced import sync_and_close
+from tests.support.storage import TOPIC_ID, TP, Broker, batch
 
 
 def test_a_handle_appends_where_the_file_ends_and_never_cuts_it(tmp_path: Path) -> None:
@@ -216,7 +223,7 @@ def test_bytes_are_not_cached_while_pages_between_their_ends_are_missing(tmp_pat
 
 
 def test_written_bytes_count_as_cached_where_the_system_does_not_say(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(disk_module, "is_resident", lambda mapped: None)
+    monkeypatch.setattr(page_cache, "is_resident", lambda mapped: None)
     file = RealDisk().open(str(tmp_path / "a"), create=True)
     file.append([b"abc"])
 
@@ -274,3 +281,125 @@ def test_no_sync_of_a_file_succeeds_after_one_has_failed(
         with pytest.raises(OSError, match="a write failed"):
             file.sync()
     file.close()
+
+
+def written_and_closed(tmp_path: Path) -> Any:
+    """Return a segment with two batches, whose descriptor another file has taken before any sync."""
+    disk = RealDisk(open_files_max=1)
+    file = disk.open(str(tmp_path / "a.log"), create=True)
+    file.append([batch(b"one").view, batch(b"two").view])
+    disk.open(str(tmp_path / "b.log"), create=True)
+    return file
+
+
+def test_a_write_that_was_lost_while_its_descriptor_was_closed_fails_the_sync(tmp_path: Path) -> None:
+    """Linux forgets the error with the file's inode. Its pages are gone then, and a read finds zeros."""
+    file = written_and_closed(tmp_path)
+    with open(file.path, "r+b") as lost:
+        lost.seek(-5, os.SEEK_END)
+        lost.write(bytes(5))
+
+    for _ in range(2):
+        with pytest.raises(OSError, match="the disk has lost a write"):
+            sync_and_close(file)
+
+
+def test_only_bytes_written_before_a_descriptor_was_closed_make_a_sync_read(tmp_path: Path) -> None:
+    file, checked = written_and_closed(tmp_path), []
+    size = file.size
+
+    for _ in range(2):
+        file.sync(lambda _, first, after: checked.append((first, after)))
+        file.append([batch(b"more").view])
+
+    assert [(0, size)] == checked
+
+
+def test_a_truncation_during_the_check_of_a_sync_is_no_failure(tmp_path: Path) -> None:
+    def check(file: Any, first: int, after: int) -> None:
+        file.truncate(0)
+        scan.check_written(file, first, after)
+
+    file = written_and_closed(tmp_path)
+    file.sync(check)
+
+    assert 0 == file.size
+
+
+def test_a_lost_write_of_a_new_partitions_metadata_fails_its_first_flush(tmp_path: Path) -> None:
+    directory = Broker(RealDisk(), str(tmp_path)).directory
+    file = LogFolder(directory.context, TP, TOPIC_ID).make()
+    Path(file.path).write_bytes(bytes(file.size))
+
+    with pytest.raises(OSError, match="the disk has lost a write"):
+        sync_and_close(file)
+
+
+@pytest.fixture
+def macos_calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Give this process F_FULLFSYNC and no fdatasync. Return the syncs that are called from now on."""
+    calls: list[str] = []
+    monkeypatch.delattr(os, "fdatasync", raising=False)
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", lambda fd, command: calls.append("F_FULLFSYNC"))
+    monkeypatch.setattr(os, "fsync", lambda fd: calls.append("fsync"))
+    return calls
+
+
+def refusing(code: int) -> Any:
+    def call(*_: object) -> None:
+        raise OSError(code, os.strerror(code))
+
+    return call
+
+
+def sync_a_file_and_its_folder(folder: Path) -> None:
+    disk = RealDisk()
+    file = disk.open(str(folder / "a"), create=True)
+    file.sync()
+    file.close()
+    disk.sync_dir(str(folder))
+
+
+def test_on_macos_files_and_folders_are_flushed_from_the_drives_cache(tmp_path: Path, macos_calls) -> None:
+    sync_a_file_and_its_folder(tmp_path)
+
+    assert ["F_FULLFSYNC", "F_FULLFSYNC"] == macos_calls
+
+
+def test_a_volume_without_fullfsync_gets_fsync(tmp_path: Path, macos_calls, monkeypatch) -> None:
+    monkeypatch.setattr(fcntl, "fcntl", refusing(errno.ENOTSUP))
+
+    sync_a_file_and_its_folder(tmp_path)
+
+    assert ["fsync", "fsync"] == macos_calls
+
+
+def test_a_failed_fullfsync_is_not_repeated_as_fsync(tmp_path: Path, macos_calls, monkeypatch) -> None:
+    monkeypatch.setattr(fcntl, "fcntl", refusing(errno.EIO))
+
+    with pytest.raises(OSError, match="Input/output error"):
+        sync_a_file_and_its_folder(tmp_path)
+    assert [] == macos_calls
+
+
+def test_a_volume_that_cannot_sync_a_folder_says_so(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.delattr(fcntl, "F_FULLFSYNC", raising=False)
+    monkeypatch.setattr(os, "fsync", refusing(errno.EINVAL))
+
+    with pytest.raises(FoldersNotSynced) as caught:
+        RealDisk().sync_dir(str(tmp_path))
+
+    assert (
+        "the data directory /data cannot be used (its file system cannot sync a folder): keep the data on a local "
+        "file system, or in a named volume of Docker, or name another (--data-dir)"
+    ) == disk_refusal(caught.value, "/data")
+
+
+def test_a_file_system_is_not_synced_whole_while_more_bytes_wait_than_the_caller_allows(
+    tmp_path: Path, monkeypatch
+) -> None:
+    monkeypatch.setattr(page_cache, "dirty_bytes", lambda: 1000)
+    monkeypatch.setattr(page_cache, "sync_file_system", lambda fd: True)
+
+    assert [False, True] == [RealDisk().sync_file_system(str(tmp_path), most) for most in (999, 1000)]

@@ -365,7 +365,6 @@ def test_a_flush_without_descriptors_is_done_later(
     assert before + 1 == log.flushed
     assert broker.directory.flusher.idle
     assert (None, []) == (broker.directory.health.failed, watcher.cuts)
-    assert not disk.exists("/data/.fsync_failed")
     disk.crash("none")
     again = Broker(disk)
     again.directory.open(0, "cluster")
@@ -485,7 +484,7 @@ def test_a_log_that_breaks_at_the_end_of_its_flush_is_stopped_and_the_others_go_
     assert 2 == again.directory.log(logs[broken].tp, TOPIC_ID, config()).end
 
 
-def test_after_a_failed_fsync_the_next_start_writes_the_tail_again(disk: MemoryDisk) -> None:
+def test_after_a_failed_fsync_the_next_start_serves_only_what_the_disk_has(disk: MemoryDisk) -> None:
     broker = Broker(disk)
     broker.directory.open(0, "cluster")
     log = broker.directory.log(TP, TOPIC_ID, config())
@@ -494,16 +493,14 @@ def test_after_a_failed_fsync_the_next_start_writes_the_tail_again(disk: MemoryD
     broker.settle()
     disk.fail = None
     broker.directory.close()
-    disk.locks.clear()
-    old = disk.find("/data/orders-0/00000000000000000000.log")
+    disk.kill()
 
     again = Broker(disk)
     assert not again.directory.open(0, "cluster").clean
     log = again.directory.log(TP, TOPIC_ID, config())
-    again.settle()
 
-    assert 1 == log.flushed
-    assert old is not disk.find("/data/orders-0/00000000000000000000.log")
+    assert 0 == log.append(batch(b"y" * 20), 1)
+    again.settle()
     again.directory.close()
     disk.crash("none")
     last = Broker(disk)
@@ -646,9 +643,7 @@ def test_a_stopped_partition_keeps_the_stop_from_counting_as_clean(disk: MemoryD
     again = Broker(disk)
     assert not again.directory.open(0, "cluster").clean
     log = again.directory.log(TP, TOPIC_ID, config())
-    assert (1, 2) == (log.flushed, log.end)
-    again.settle()
-    assert (2, False) == (log.flushed, log.lost)
+    assert (1, 2, False) == (log.saved_to, log.flushed, log.lost)
 
 
 @pytest.mark.parametrize("failed", [False, True], ids=["going-on", "failed"])
@@ -667,4 +662,4 @@ def test_a_stop_in_the_middle_of_a_flush_syncs_nothing_beside_it(
     disk.crash("all")
     again = Broker(disk)
     assert not again.directory.open(0, "cluster").clean
-    assert (0, 11) == (again.directory.log(TP, TOPIC_ID, config()).flushed, again.directory.logs[TP].end)
+    assert (0, 11) == (again.directory.log(TP, TOPIC_ID, config()).saved_to, again.directory.logs[TP].end)

@@ -1,7 +1,7 @@
 """Lives of a log, each with chance's own course: nothing acknowledged is lost, moved or there twice.
 
 Idempotent producers send, and send again what was not acknowledged; segments roll and go, the disk is full or nothing
-can be opened for a while, threads take their time, and every life ends in a clean stop or a power cut.
+can be opened for a while, threads take their time, and every life ends in a clean stop, a kill or a power cut.
 """
 
 from __future__ import annotations
@@ -113,9 +113,12 @@ class Lives:
                 return act()
             except Crashed:
                 self.disk.no_descriptors = None
-                self.disk.crash(self.chance.choice(["none", "torn", "torn", "all"]))
+                self._between_lives()
                 self._cut_at(300)
                 act = self._open
+
+    def _between_lives(self) -> None:
+        self.disk.crash(self.chance.choice(["none", "torn", "torn", "all"]))
 
     def _cut_at(self, within: int) -> None:
         """The power may go before one of the next changes to the disk."""
@@ -458,6 +461,20 @@ class LivesOnASlowAndBadDisk(LivesOnABadDisk, LivesOnASlowDisk):
     """Operations fail with EIO while threads write."""
 
 
+class LivesWithKills(LivesOnABadDisk, LivesWithTransactions):
+    """Half of the lives begin with the page cache of the one before, or in a directory that was restored just now."""
+
+    def _between_lives(self) -> None:
+        if self.chance.random() < 0.5:
+            return super()._between_lives()
+        self.disk.kill()
+        if self.disk.exists("/data") and self.chance.random() < 0.2:
+            self.disk.restore("/data")
+            self.disk.crash_at = None
+            Broker(self.disk).directory.open(0, "cluster")  # a cut before this has ended may take all
+            self.disk.kill()
+
+
 def live(seed: int, kind: type[Lives] = Lives) -> None:
     """All the lives of one log."""
     lives = kind(seed)
@@ -495,6 +512,14 @@ def test_read_committed_sees_the_committed_records_in_random_histories(seed: int
 @pytest.mark.parametrize("seed", range(40))
 def test_nothing_acknowledged_is_lost_when_threads_write(kind: type[Lives], seed: int) -> None:
     live(seed, kind)
+
+
+@settings(max_examples=60, deadline=None)
+@given(seed=st.integers(0, 1 << 32))
+def test_nothing_acknowledged_is_lost_in_sequences_of_kills_failed_fsyncs_restores_and_power_cuts(
+    seed: int,
+) -> None:
+    live(seed, LivesWithKills)
 
 
 @pytest.mark.parametrize("seed", FOUND.values(), ids=FOUND.keys())

@@ -48,13 +48,14 @@ def test_recovered_records_count_as_flushed_only_after_an_fsync(disk: MemoryDisk
     broker.directory.checkpoint()
     broker.settle()
     fill(broker, log, 2)
-    disk.crash("all")
+    log.append(batch(b"only written"), 0)
+    broker.turn.run()
+    disk.kill()
 
     broker, log = start(disk)
 
-    assert (2, 4) == (log.flushed, log.end)
-    broker.settle()
-    assert (4, 4) == (log.flushed, log.end)
+    assert (5, 5) == (log.flushed, log.end)
+    assert disk.read(LOG) == disk.synced_files("/data/orders-0")["00000000000000000000.log"]
 
 
 def test_a_torn_tail_is_cut_at_the_last_whole_batch_and_logged(
@@ -294,6 +295,7 @@ def test_a_cut_is_on_the_disk_before_anything_is_written_behind_it(disk: MemoryD
     fill(broker, log, 3)
     disk.crash("all")
     del disk.find(LOG).data[-10:]  # type: ignore[union-attr]
+    disk.crash("all")
     del disk.log[:]
 
     broker, log = start(disk)

@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from kbroker.storage import disk as real
+from kbroker.storage import page_cache
 from kbroker.storage.write_back import DIRTY_BYTES_MAX, FILE_DIRTY_BYTES_MAX, WriteBack
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, ManualThreads, batch, config
@@ -47,7 +48,7 @@ def test_many_small_files_are_written_back_one_at_a_time_even_if_one_is_gone():
 def test_linux_takes_the_call_and_no_descriptor_stays_open(tmp_path):
     with (tmp_path / "segment").open("wb", buffering=0) as file:
         file.write(b"records")
-        assert 0 == real._sync_file_range()(file.fileno(), 0, 0, real._SYNC_FILE_RANGE_WRITE)
+        assert 0 == page_cache._libc().sync_file_range(file.fileno(), 0, 0, page_cache._SYNC_FILE_RANGE_WRITE)
 
     real.RealDisk().write_back(file.name)
 

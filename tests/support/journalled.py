@@ -59,6 +59,7 @@ class Logs:
         return self.directory.logs[tp(number)]
 
     def append(self, number: int, size: int = 20) -> bytes:
+        self.directory.health.check_writable()
         value = (b"<%d>" % next(self._numbers)).ljust(size, b"x")
         self.appended[number][self.logs[number].end] = value
         self.logs[number].append(batch(value), 0)
@@ -90,6 +91,7 @@ class Logs:
         raise AssertionError("it never settles")
 
     def truncate(self, number: int, offset: int, *, as_follower: bool = False) -> None:
+        self.directory.health.check_writable()
         self._remove(number, offset)
         if as_follower:
             ended: list[BaseException | None] = []

@@ -2,6 +2,8 @@
 
 What a crash keeps is as bad as POSIX allows: a file's bytes are sure after `sync` of the file, its name (and its
 absence) after `sync_dir` of its folder. Everything else may be there or not, each for itself.
+
+A failed sync is as bad as on Linux: its bytes stay readable, also for the next process, and no later sync writes them.
 """
 
 from __future__ import annotations
@@ -9,6 +11,7 @@ from __future__ import annotations
 import copy
 import errno
 import random
+import sys
 from collections.abc import Callable, Sequence
 
 from kbroker.seams import Buffer, NotOpened
@@ -23,19 +26,49 @@ class Crashed(BaseException):
 class _Inode:
     """A file's bytes: as a reader sees them, and as they are on the disk."""
 
-    __slots__ = ("data", "stable", "synced_to")
+    __slots__ = ("changed", "data", "stable", "unwritten")
 
     def __init__(self) -> None:
         self.data = bytearray()
         self.stable = b""  # at the last sync
+        self.unwritten: list[tuple[int, int]] = []  # ranges of a failed sync, which count as clean
+        self.changed = 0
 
     def put(self, raw: bytes, at: int) -> None:
         if raw:
             self.data += bytes(max(0, at - len(self.data)))
             self.data[at : at + len(raw)] = raw
+            self.dirty(at, at + len(raw))
+
+    def dirty(self, first: int, after: int = sys.maxsize) -> None:
+        """Let the next sync write these bytes."""
+        if self.unwritten:
+            rests = [
+                each
+                for low, high in self.unwritten
+                for each in ((low, min(high, first)), (max(low, after), high))
+            ]
+            self.unwritten = [(low, high) for low, high in rests if low < high]
+
+    def uncached(self) -> bytes:
+        """Return what the disk has once all dirty bytes are written."""
+        if not self.unwritten:
+            return bytes(self.data)
+        content = bytearray(self.data)
+        for low, high in self.unwritten:
+            content[low:high] = self.stable[low:high].ljust(len(content[low:high]), b"\0")
+        return bytes(content)
+
+    def sync_failed(self) -> None:
+        self.unwritten = [(0, len(self.data))]
+
+    def drop_cached(self) -> None:
+        if self.unwritten:
+            self.data, self.unwritten = bytearray(self.uncached()), []
 
     def survive(self, keep: str, rng: random.Random) -> None:
         """After a crash: all, nothing of, or a torn part of what was not synced."""
+        self.drop_cached()
         if keep == "all":
             self.stable = bytes(self.data)
             return
@@ -68,9 +101,10 @@ class _Inode:
 
 
 class _Folder:
-    __slots__ = ("names", "stable")
+    __slots__ = ("changed", "names", "stable")
 
     def __init__(self) -> None:
+        self.changed = 0
         self.names: dict[str, _Inode | _Folder] = {}
         self.stable: dict[str, _Inode | _Folder] = {}
 
@@ -88,7 +122,9 @@ class MemoryFile:
         raw = b"".join(parts)
         inode = self._open()
         inode.data += bytes(max(0, self.size - len(inode.data)))  # pwrite leaves a hole in a shortened file
+        inode.dirty(self.size)
         disk = self._disk
+        disk.touch(inode)
         room = disk.capacity - disk.used() if disk.capacity is not None else len(raw)
         fits = raw[: max(room, 0)]
         try:
@@ -107,8 +143,10 @@ class MemoryFile:
     def write_at(self, parts: Sequence[Buffer], at: int) -> None:
         raw, inode, disk = b"".join(parts), self._open(), self._disk
         fits = raw
-        if disk.capacity is not None:  # what is written in place needs no room
-            fits = raw[: max(0, len(inode.data) - at + max(0, disk.capacity - disk.used()))]
+        disk.touch(inode)
+        if disk.capacity is not None:
+            in_place = 0 if disk.copies_on_write else len(inode.data) - at
+            fits = raw[: max(0, in_place + max(0, disk.capacity - disk.used()))]
         try:
             disk.operation("write", self.path)
         except Crashed:
@@ -142,16 +180,16 @@ class MemoryFile:
     def truncate(self, size: int) -> None:
         inode = self._open()
         self._disk.operation("truncate", self.path)
+        self._disk.touch(inode)
+        inode.dirty(size)
         if size < len(inode.data):
             del inode.data[size:]
         else:
             inode.data.extend(bytes(size - len(inode.data)))
         self.size = size
 
-    def sync(self) -> None:
-        inode = self._open()
-        self._disk.operation("sync", self.path)
-        inode.stable = bytes(inode.data)
+    def sync(self, check: Callable[..., None] | None = None) -> None:
+        self._disk.sync_inode(self._open(), self.path)
 
     def renamed(self, path: str) -> None:
         self.path = path
@@ -190,6 +228,9 @@ class MemoryDisk:
         self.rng = random.Random(seed)
         self.root = _Folder()
         self.capacity = capacity  # bytes; None: any
+        self.copies_on_write = False  # a write in place needs room too
+        self.ignores_case = False
+        self.now_ns = 0  # of the last change of a file or folder
         self.operations = 0  # changes asked for so far
         self.crash_at: int | None = None  # the change that does not happen any more
         self.fail: Callable[[str, str], int | None] | None = None  # (operation, path) -> errno
@@ -210,6 +251,7 @@ class MemoryDisk:
             self.descriptor(path)
             self.operation("create", path)
             node = folder.names[name] = _Inode()
+            self.touch(folder, node)
         if isinstance(node, _Folder):
             raise IsADirectoryError(errno.EISDIR, "is a directory", path)
         return MemoryFile(self, path, len(node.data))
@@ -240,7 +282,31 @@ class MemoryDisk:
 
     def read_uncached(self, path: str, at: int, size: int) -> bytes:
         view = memoryview(bytearray(size))
-        return bytes(view[: self.open(path).read_into(view, at)])
+        count = self.open(path).read_into(view, at)
+        inode = self.find(path)
+        return inode.uncached()[at : at + size] if inode.unwritten else bytes(view[:count])
+
+    def drop_cached(self, path: str) -> None:
+        self.alive()
+        self.find(path).drop_cached()
+
+    def changed_ns(self, path: str) -> int:
+        self.alive()
+        return self.find(path).changed
+
+    def sync_path(self, path: str) -> None:
+        """Sync a file or a folder. That is no operation where nothing would change, so tests skip such crash points."""
+        self.alive()
+        node = self.find(path)
+        if isinstance(node, _Folder):
+            if node.stable != node.names:
+                self.sync_dir(path)
+        elif node.stable != node.uncached():
+            self.descriptor(path)
+            self.sync_inode(node, path)
+
+    def sync_file_system(self, folder: str, dirty_bytes_max: int) -> bool:
+        return False
 
     def mkdir(self, folder: str) -> None:
         parent, name = self._parent(folder)
@@ -248,6 +314,7 @@ class MemoryDisk:
             raise FileExistsError(errno.EEXIST, "file exists", folder)
         self.operation("mkdir", folder)
         parent.names[name] = _Folder()
+        self.touch(parent, parent.names[name])
 
     def rename(self, old: str, new: str) -> None:
         source, old_name = self._parent(old)
@@ -259,6 +326,7 @@ class MemoryDisk:
             raise OSError(errno.ENOTEMPTY, "directory not empty", new)
         self.operation("rename", f"{old} -> {new}")
         target.names[new_name] = source.names.pop(old_name)
+        self.touch(source, target, target.names[new_name])
 
     def remove(self, path: str) -> None:
         folder, name = self._parent(path)
@@ -269,6 +337,7 @@ class MemoryDisk:
             raise OSError(errno.ENOTEMPTY, "directory not empty", path)
         self.operation("remove", path)
         del folder.names[name]
+        self.touch(folder)
 
     def sync_dir(self, folder: str) -> None:
         node = self._folder(folder)
@@ -321,19 +390,39 @@ class MemoryDisk:
         first = bytes(inode.data[:size])
         inode.stable = first + inode.stable[len(first) :]
 
-    def crash(self, keep: str = "none") -> None:
-        """The power goes and comes back: `keep` "none", "torn" or "all" of what was not synced ("all": only a kill)."""
-        _survive(self.root, keep, self.rng)
+    def kill(self) -> None:
+        """End the process that uses the disk. The next one finds the page cache as it is."""
         self.locks.clear()
         self.crash_at = None
         self._dead = False
         self.fail = None
 
+    def restore(self, path: str) -> None:
+        """Replace a folder or a file by a copy of itself of which nothing is synced, as `tar` does."""
+        parent, name = self._parent(path)
+        parent.stable.pop(name, None)
+        parent.names[name] = self._unsynced_copy(parent.names[name])
+        self.touch(parent)
+
+    def _unsynced_copy(self, node: _Inode | _Folder) -> _Inode | _Folder:
+        other = type(node)()
+        self.touch(other)
+        if isinstance(node, _Inode):
+            other.data = bytearray(node.data)
+        else:
+            other.names = {name: self._unsynced_copy(each) for name, each in node.names.items()}
+        return other
+
+    def crash(self, keep: str = "none") -> None:
+        """The power goes and comes back: `keep` "none", "torn" or "all" of what was not synced."""
+        _survive(self.root, keep, self.rng)
+        self.kill()
+
     def copied(self, seed: int) -> MemoryDisk:
         """The disk as it lies here without power: what of it survives is this seed's to say."""
         assert self._dead
         other = MemoryDisk(seed=seed, capacity=self.capacity)
-        other.root = copy.deepcopy(self.root)
+        other.root, other.now_ns = copy.deepcopy(self.root), self.now_ns
         other.operations, other.log, other._dead = self.operations, self.log[:], True
         return other
 
@@ -349,6 +438,19 @@ class MemoryDisk:
             code = self.fail(what, path)
             if code is not None:
                 raise OSError(code, f"{what} failed", path)
+
+    def sync_inode(self, inode: _Inode, path: str) -> None:
+        try:
+            self.operation("sync", path)
+        except OSError:
+            inode.sync_failed()
+            raise
+        inode.stable = inode.uncached()
+
+    def touch(self, *nodes: _Inode | _Folder) -> None:
+        self.now_ns += 1
+        for node in nodes:
+            node.changed = self.now_ns
 
     def descriptor(self, path: str) -> None:
         """Something is opened."""
@@ -368,10 +470,13 @@ class MemoryDisk:
                 continue
             if type(node) is not _Folder:
                 raise NotADirectoryError(errno.ENOTDIR, "not a directory", path)
-            node = node.names.get(name)
+            node = node.names.get(self._spelling(node, name) if self.ignores_case else name)
             if node is None:
                 raise FileNotFoundError(errno.ENOENT, "no such file", path)
         return node
+
+    def _spelling(self, folder: _Folder, name: str) -> str:
+        return next((each for each in folder.names if each.lower() == name.lower()), name)
 
     def _folder(self, path: str) -> _Folder:
         node = self.find(path)
@@ -382,7 +487,8 @@ class MemoryDisk:
     def _parent(self, path: str) -> tuple[_Folder, str]:
         self.alive()
         folder, _, name = path.rpartition("/")
-        return self._folder(folder), name
+        parent = self._folder(folder)
+        return parent, self._spelling(parent, name) if self.ignores_case else name
 
 
 def _used(folder: _Folder) -> int:

@@ -17,9 +17,11 @@ from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.raft import format
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.mark import Synced, SyncMark
+from kbroker.cooperative import run_now
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, NotOpened, Threads
 from kbroker.storage.failures import cure_of, passes
+from kbroker.storage.recovery.durable import drop_unwritten
 from kbroker.storage.reserve import Reserve
 
 logger = logs.get_logger("cluster")
@@ -129,11 +131,13 @@ class Store:
         disk = self._disk
         if not disk.exists(self._folder):
             disk.mkdir(self._folder)
-        # What is found may have survived in the page cache only; from here on it counts as durable.
+        # Rules S1 and S2 hold for votes also where records are not synced.
         disk.sync_dir(self._folder.rpartition("/")[0] or "/")
         if not disk.exists(self.path):
             self._mark.remove()
             return None
+        disk.sync_path(self.path)
+        run_now(drop_unwritten(disk, self.path))
         data = disk.read(self.path)
         try:
             stored = _read_whole(data, self._mark.read(), self.path)
@@ -147,13 +151,13 @@ class Store:
             self.damage = damage
             self.repairs += 1
             return None
-        with closing(disk.open(self.path)) as file:
-            if stored.end < len(data):
-                logger.warning(
-                    "unfinished write cut off the Raft journal", path=self.path, bytes=len(data) - stored.end
-                )
+        if stored.end < len(data):
+            logger.warning(
+                "unfinished write cut off the Raft journal", path=self.path, bytes=len(data) - stored.end
+            )
+            with closing(disk.open(self.path)) as file:
                 file.truncate(stored.end)
-            file.sync()
+                file.sync()
         disk.sync_dir(self._folder)
         remove_local_log(disk, self._folder)
         self._synced = Synced(stored.snapshot.index).extended(data[: stored.end])

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from kbroker.storage.derived.transaction_files import TransactionFiles
     from kbroker.storage.derived.transactions import Transactions
     from kbroker.storage.folder import LogFolder
-    from kbroker.storage.recovery import RecoveredLog
+    from kbroker.storage.recovery.tail import RecoveredLog
     from kbroker.storage.segments import Segments
 
 

@@ -107,7 +107,7 @@ class JournalFiles:
         self._first = first
 
     def _has_header(self, file: File) -> bool:
-        """Tell whether a file has a whole header of this journal. A killed broker's is synced now."""
+        """Tell whether a file has a whole header of this journal."""
         start = bytearray(HEADER_BYTES)
         try:
             header = decode_header(bytes(start[: file.read_into(memoryview(start), 0)]))
@@ -115,10 +115,7 @@ class JournalFiles:
             if error.errno not in OF_DAMAGE:
                 raise
             return False
-        if header is None or header.journal_id != self.journal_id:
-            return False
-        file.sync()
-        return True
+        return header is not None and header.journal_id == self.journal_id
 
     def _erase(self) -> None:
         for number, file in enumerate(self._files):

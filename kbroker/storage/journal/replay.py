@@ -86,9 +86,9 @@ def replay(
                 reserve.spend(partial(_put_aside, disk, folder, each))
             continue
         file = f"{path}/{tp}/{segment_name(base)}.log"
-        if disk.exists(file):
-            yield reserve.spend(partial(_write, disk, file, each))
+        if disk.exists(file) and reserve.spend(partial(_write, disk, file, each)):
             written.append(file)
+        yield 0
         # A segment that is gone was deleted by retention, if later ones follow. Otherwise the log ends too early.
         ends[tp] = max(ends.get(tp, 0), each[-1].end)
     yield from _sync(disk, written)
@@ -152,20 +152,37 @@ def _collect(group: format.Group, runs: _Runs) -> None:
         run.end = end
 
 
-def _write(disk: Disk, path: str, runs: list[_Run]) -> int:
-    """Write the runs that the file reaches, and return their bytes. Recovery finds that a file ends before one.
+def _write(disk: Disk, path: str, runs: list[_Run]) -> bool:
+    """Write the runs that the file reaches and the disk lacks. Return whether there were any.
 
-    Bytes that seem to be there are written too: after a failed fsync the page cache has what the disk lacks.
+    Recovery finds that a file ends before a run. Where a file system copies on write, equal bytes would need room too.
     """
-    size = 0
+    written = False
     with closing(disk.open(path)) as file:
         for run in runs:
             if run.position > file.size:
                 break
-            file.write_at(run.batches, run.position)
-            size += run.end_position - run.position
-    disk.write_back(path)  # the disk works on all files at once, and the syncs find little left
-    return size
+            if not _is_on_disk(disk, path, run):
+                if not written:
+                    disk.drop_cached(path)  # ext4 loses what is written into a page whose write has failed
+                file.write_at(run.batches, run.position)
+                written = True
+    if written:
+        disk.write_back(path)  # the disk works on all files at once, and the syncs find little left
+    return written
+
+
+def _is_on_disk(disk: Disk, path: str, run: _Run) -> bool:
+    if disk.size(path) < run.end_position:
+        return False
+    try:
+        return disk.read_uncached(path, run.position, run.end_position - run.position) == b"".join(
+            run.batches
+        )
+    except OSError as error:
+        if error.errno not in OF_DAMAGE:
+            raise
+        return False
 
 
 def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:

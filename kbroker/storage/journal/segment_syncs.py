@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
 from kbroker.cooperative import Done, Steps, fan_out, in_thread
+from kbroker.storage.scan import check_written
 
 if TYPE_CHECKING:
     from kbroker.errors import KafkaError
@@ -81,7 +82,7 @@ def _sync(disk: Disk, files: Sequence[File]) -> _Missing:
     missing = {}
     for number, file in enumerate(files):
         try:
-            file.sync()
+            file.sync(check_written)
         except FileNotFoundError as error:
             missing[number] = error
     return missing

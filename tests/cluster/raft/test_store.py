@@ -105,6 +105,21 @@ def test_a_failed_fsync_stops_the_log_and_the_others_go_on(group, code):
     assert group.processes[0].failed.startswith("the cluster log was not written")
 
 
+def test_commands_after_a_failed_fsync_and_a_restart_survive_a_power_cut():
+    group = Group(voters=1).formed()
+    group.disks[0].fail = lambda what, path: errno.EIO if what == "sync" else None
+    group.propose(0, create("refused"))
+    group.until(lambda: group.processes[0].failed)
+    del group.processes[0]
+    group.disks[0].kill()
+
+    group.start().converge()
+    group.commit(0, create("kept"))
+    group.crash(0, keep="none")
+
+    assert ["kept"] == list(group.start().converge())
+
+
 def test_a_folder_that_is_removed_below_the_broker_stops_the_log(group):
     group.disks[1].rename(FOLDER, "/elsewhere")
 

@@ -22,12 +22,12 @@ class SimDisk(MemoryDisk):
     def overwrite(self, path: str, data: bytes) -> None:
         """Replace a file's bytes in place, on the disk and in the page cache."""
         inode = self.find(path)
-        inode.data, inode.stable = bytearray(data), data
+        inode.data, inode.stable, inode.unwritten = bytearray(data), data, []
 
     def copy(self, *, seed: int) -> SimDisk:
         """Return a disk with the same files, of which the same parts are synced."""
         other = SimDisk(seed=seed, capacity=self.capacity)
-        other.root = _copy(self.root, {})
+        other.root, other.now_ns = _copy(self.root, {}), self.now_ns
         return other
 
 
@@ -35,8 +35,9 @@ def _copy(node: _Folder | _Inode, copies: dict[object, _Folder | _Inode]) -> _Fo
     """Do what `copy.deepcopy` does, in a fraction of its time."""
     if node not in copies:
         other = copies[node] = type(node)()
+        other.changed = node.changed
         if isinstance(node, _Inode):
-            other.data, other.stable = bytearray(node.data), node.stable
+            other.data, other.stable, other.unwritten = bytearray(node.data), node.stable, node.unwritten
         else:
             other.names = {name: _copy(each, copies) for name, each in node.names.items()}
             other.stable = {name: _copy(each, copies) for name, each in node.stable.items()}

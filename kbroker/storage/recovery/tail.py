@@ -14,6 +14,7 @@ from kbroker.observe import logs
 from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.storage import retention, scan
 from kbroker.storage.index import OffsetIndex, TimeIndex
+from kbroker.storage.recovery.durable import drop_unwritten
 from kbroker.storage.scan import SLICE_BYTES
 from kbroker.storage.segment import (
     ABORTED,
@@ -101,14 +102,12 @@ def recover(
     point: int,
     start: int,
     fsync: bool,
-    rewrite: bool = False,
     gaps: bool | None = None,
     compacted_to: int = OFFSET_MAX,
 ) -> Work[RecoveredLog]:
     """Check the log from its recovery point `point` on, cut a torn tail, and rebuild the indexes of what was checked.
 
-    Segments below the log's `start` are left out. `rewrite`: an fsync failed before the stop, so that what the page
-    cache shows may not be on the disk and a new fsync would not write it: the checked segments are written again.
+    Segments below the log's `start` are left out.
     `gaps`: offsets may be missing between batches, as the log is or was compacted. `compacted_to`: no compaction
     went beyond this offset. A gap before a later segment means that a power cut took the end of the one before.
     """
@@ -136,7 +135,7 @@ def recover(
         found.checked.append(segment)
         try:
             short = found.gaps and at + 1 < len(segments)
-            damage = yield from _check(segment, found, point, may_end_short=short)
+            damage = yield from _check(disk if fsync else None, segment, found, point, may_end_short=short)
         except scan.Damaged as error:
             _keep_damaged(disk, folder, config, found, at, point, error)
             at += 1
@@ -146,10 +145,12 @@ def recover(
             taken_out = True
             break
         at += 1
+    if fsync and (found.end > point or not segments[-1].size) and found.snapshot >= point:
+        for offset in _offsets(disk.list(folder), SNAPSHOT):
+            if offset >= point:
+                yield from drop_unwritten(disk, f"{folder}/{offset:020d}{SNAPSHOT}")
     for segment in found.checked:
         yield 0
-        if rewrite:
-            segment.rewrite()
         if segment.index is not None:  # it is, of a damaged one
             found.written += segment.save_if_room(closing=segment is not segments[-1])
             segment.unload()
@@ -230,12 +231,14 @@ def _first_emptied(segments: list[Segment], known: int) -> list[Segment]:
 
 
 def _check(
-    segment: Segment, found: RecoveredLog, point: int, *, may_end_short: bool
+    disk: Disk | None, segment: Segment, found: RecoveredLog, point: int, *, may_end_short: bool
 ) -> Work[scan.Damaged | None]:
     """Check one segment from `point` on. Returns what is wrong there; Damaged is raised for damage before it."""
     end, position = segment.recover_below(point)
     if end < point and segment.base < point and not may_end_short:
         raise scan.Damaged(position, f"it ends at offset {end}")
+    if disk is not None:
+        yield from drop_unwritten(disk, segment.paths[0], position)
     found.end = max(found.end, end)
     expected, newest, gaps = found.end, found.epochs[-1][0] if found.epochs else -1, found.gaps
     stop = position + SLICE_BYTES

@@ -1,0 +1,89 @@
+"""The two rules by which a start trusts only what is on the disk. Knows paths and bytes, and no format.
+
+Rule S1: all files and names that a start finds are made durable before it changes or serves any of them.
+Rule S2: after an unclean stop, bytes above a durable point count only if a read past the page cache finds them too.
+
+The rest of the start then meets what a power cut would have left.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing, suppress
+
+from kbroker.cooperative import Work
+from kbroker.seams import Disk, NotOpened
+
+# A sync of the whole file system also writes what other programs have left unsynced. It is chosen if that is less than
+# a disk writes while one folder is looked through, or while one file is synced, times their number.
+DIRTY_BYTES_PER_FOLDER = 8 << 10
+DIRTY_BYTES_PER_SYNC = 64 << 10
+
+_COMPARED_BYTES = 1 << 20  # in one step
+
+
+def sync_found(disk: Disk, path: str, names: list[str], *, synced_before_ns: int) -> Work[None]:
+    """Sync `names` in the directory `path`, the files in them, and the folders up to the root (rule S1). OSError.
+
+    A file whose last change came before `synced_before_ns` needs no sync. A copy counts as changed when it was made.
+    """
+    if disk.sync_file_system(path, DIRTY_BYTES_PER_FOLDER * len(names)):
+        return
+    changed = _changed(disk, [path, *_parents(path)], synced_before_ns)
+    for name in names:
+        changed += _changed(disk, _tree(disk, f"{path}/{name}"), synced_before_ns)
+        yield 0
+    if disk.sync_file_system(path, DIRTY_BYTES_PER_SYNC * len(changed)):
+        return
+    for each in changed:
+        try:
+            disk.sync_path(each)
+        except OSError as error:
+            if not f"{each}/".startswith(f"{path}/") or isinstance(
+                error, FileNotFoundError | PermissionError
+            ):
+                continue  # a parent on another kind of volume, or a file of another user
+            if not isinstance(error, NotOpened):
+                disk.drop_cached(each)  # the next start's sync would succeed without writing
+            raise
+        yield 0
+
+
+def _parents(path: str) -> list[str]:
+    return [path[:at] or "/" for at, character in enumerate(path) if character == "/"]
+
+
+def _tree(disk: Disk, path: str) -> list[str]:
+    try:
+        return [*(f"{path}/{name}" for name in disk.list(path)), path]
+    except (NotADirectoryError, FileNotFoundError, PermissionError):
+        return [path]
+
+
+def _changed(disk: Disk, paths: Iterable[str], since_ns: int) -> list[str]:
+    found = []
+    for path in paths:
+        with suppress(FileNotFoundError, PermissionError):
+            if disk.changed_ns(path) >= since_ns:
+                found.append(path)
+    return found
+
+
+def drop_unwritten(disk: Disk, path: str, at: int = 0) -> Work[None]:
+    """Have reads of a file, if it exists, show what the disk has from position `at` on (rule S2). Writes nothing.
+
+    After a failed fsync Linux keeps the bytes in the page cache and counts them as written, also for the next process.
+    """
+    with suppress(FileNotFoundError, NotADirectoryError), closing(disk.open(path)) as file:
+        for position in range(at, file.size, _COMPARED_BYTES):
+            cached = bytearray(min(_COMPARED_BYTES, file.size - position))
+            try:
+                file.read_into(memoryview(cached), position, wait=False)
+                same = cached == disk.read_uncached(path, position, len(cached))
+            except NotOpened:
+                raise
+            except OSError:  # not cached, as after a power cut, or unreadable: the file's reader finds out
+                same = False
+            if not same:
+                return disk.drop_cached(path)
+            yield len(cached)

@@ -1,0 +1,137 @@
+"""Sequences: a run ends in some way, a broker starts and acknowledges records, and the power goes."""
+
+from __future__ import annotations
+
+import errno
+from contextlib import suppress
+from itertools import count
+
+import pytest
+
+from kbroker.errors import KafkaError
+from tests.support.journalled import LARGE, Logs, segment
+from tests.support.memory_disk import Crashed, MemoryDisk
+
+
+def working(logs):
+    """New folders, small and large writes, rolls, a checkpoint, a truncation and a clean stop."""
+    logs.start()
+    logs.write(size=700)
+    logs.write(1, size=LARGE)
+    logs.directory.checkpoint()
+    logs.write(size=700)
+    logs.truncate(0, 2)
+    logs.write()
+    logs.directory.save(lambda: None)
+    logs.settle()
+    logs.directory.close()
+
+
+def new_logs(**topic):
+    return Logs(MemoryDisk(), **{"partitions": 2, "segment_bytes": 1500, **topic})
+
+
+def goes_on_and_survives_a_power_cut(logs, written=()):
+    logs.reopen()
+    logs.check()
+    for number, log in enumerate(logs.logs):  # a broker serves these, and a follower reports them
+        logs.acknowledged[number], logs.removed[number] = log.flushed, {}
+        logs.appended[number] = logs.values(number)
+    logs.write(*written)
+    logs.write(*written)
+    logs.power_cut("none")
+    logs.check()
+
+
+def test_records_acknowledged_after_a_kill_at_any_point_survive_a_power_cut():
+    for operation in count(1):
+        logs = new_logs()
+        logs.disk.crash_at = operation
+        with suppress(Crashed):
+            working(logs)
+            break
+        where = logs.disk.log[-1]
+        logs.disk.kill()
+        try:
+            goes_on_and_survives_a_power_cut(logs)
+        except AssertionError as error:
+            raise AssertionError(f"killed before {where}, number {operation}") from error
+    assert operation > 100
+
+
+def test_records_acknowledged_after_any_failed_fsync_survive_a_power_cut():
+    """The disk fails from that fsync on until the broker has ended, so the broker can leave no mark."""
+    for number in count():
+        logs, syncs, failed = new_logs(), count(), []
+
+        def fail(what, path, number=number, syncs=syncs, failed=failed):
+            if failed or (what == "sync" and next(syncs) == number):
+                failed.append(path)
+                return errno.EIO
+            return None
+
+        logs.disk.fail = fail
+        with suppress(OSError, KafkaError):
+            working(logs)
+        if not failed:
+            break
+        logs.disk.kill()
+        try:
+            goes_on_and_survives_a_power_cut(logs)
+        except AssertionError as error:
+            raise AssertionError(f"fsync number {number} has failed, of {failed[0]}") from error
+    assert number > 30
+
+
+@pytest.mark.parametrize("restored", ["/data", "/data/orders-1", segment(1)])
+@pytest.mark.parametrize("stopped", [True, False], ids=["stopped", "killed"])
+def test_restored_files_survive_a_power_cut_also_in_a_partition_that_is_not_written(restored, stopped):
+    logs = new_logs()
+    working(logs)
+    if not stopped:
+        logs.start()
+        logs.disk.kill()
+    logs.disk.restore(restored)
+
+    goes_on_and_survives_a_power_cut(logs, written=[0])
+
+
+def test_a_directory_restored_on_a_machine_whose_clock_is_behind_survives_a_power_cut():
+    logs = new_logs()
+    working(logs)
+    logs.disk.now_ns = 0
+    logs.disk.restore("/data")
+
+    goes_on_and_survives_a_power_cut(logs, written=[0])
+
+
+def test_records_of_a_run_without_fsync_survive_a_power_cut_in_the_next_run_with_it():
+    logs = new_logs().open(fsync=False)
+    for _ in range(4):
+        logs.write(size=700)
+    logs.directory.close()
+
+    goes_on_and_survives_a_power_cut(logs, written=[0])
+
+
+def test_a_start_after_a_failed_fsync_needs_no_room_for_a_copy_of_the_segment():
+    logs = new_logs(segment_bytes=1 << 20).start()
+    logs.write(size=LARGE)
+    logs.disk.fail = lambda what, path: errno.EIO if what == "sync" and path == segment(0) else None
+    logs.write(0, size=LARGE)
+    logs.disk.kill()
+    logs.disk.capacity = logs.disk.used() + LARGE // 4
+
+    goes_on_and_survives_a_power_cut(logs)
+
+
+def test_a_replay_needs_no_room_on_a_disk_that_copies_on_write_if_the_segments_have_its_bytes():
+    logs = new_logs(segment_bytes=1 << 20).start(journal_bytes=1 << 20)
+    for _ in range(5):
+        logs.write(size=20_000)
+    logs.disk.kill()
+    logs.disk.copies_on_write, logs.disk.capacity = True, logs.disk.used() + 10_000
+
+    logs.power_cut("all")
+
+    logs.check()
