@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import errno
 import struct
-from collections.abc import Iterator
-from typing import NamedTuple
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
 
 from kbroker.observe import logs
-from kbroker.protocol.crc import crc32c
+from kbroker.protocol.crc import crc32c, crc32c_from
+from kbroker.protocol.records import RecordBatch
 from kbroker.seams import File
 
 logger = logs.get_logger("storage")
@@ -26,6 +27,12 @@ _CHECK_CHUNK = 1024 * 1024
 
 # Bytes of a log read between two pauses: some milliseconds, some tens of them where batches hold one small record each.
 SLICE_BYTES = 1 << 20
+
+# Returns the bytes at a file position, at most so many.
+Read = Callable[[int, int], memoryview]
+# A batch with a good CRC: position, size, base offset, last offset, epoch, max timestamp (-1 of an emptied one),
+# attributes. A plain tuple: recovery reads millions.
+Checked = tuple[int, int, int, int, int, int, int]
 
 
 class BatchHeader(NamedTuple):
@@ -205,36 +212,66 @@ def _read_headers(file: File, view: memoryview, at: int, *, wait: bool) -> int:
         raise NotCached(file, at) from None
 
 
-def check(file: File, at: int, end: int) -> Iterator[tuple[int, int, int, int, int, int, int]]:
-    """Yield the batches between two file positions, after checking their CRC. Raises Damaged at one that is torn or wrong.
+def check(file: File, at: int, end: int) -> Iterator[Checked]:
+    """Yield the batches between two file positions, after checking their CRC. Raises Damaged at a torn or wrong one."""
+    buffer = memoryview(bytearray(min(_CHECK_CHUNK, max(end - at, 0))))
+    return check_by(lambda at, size: buffer[: file.read_into(buffer[:size], at)], at, end, _CHECK_CHUNK, end)
 
-    Yields plain tuples, recovery reads millions: (position, size, base offset, last offset, epoch, max timestamp (-1 of
-    an emptied one), attributes).
-    """
+
+def check_by(read: Read, at: int, end: int, chunk: int, enough: int) -> Iterator[Checked]:
+    """Check batches as `check` does, by reads of at most `chunk` bytes. Reads no header from position `enough` on."""
+    return _whole_batches(read, at, end, chunk, enough, checked=True)
+
+
+def batches(read: Read, end: int, chunk: int) -> Iterator[RecordBatch]:
+    """Yield the batches up to file position `end`, without a check of their CRC. Raises Damaged at one that is torn."""
+    return _whole_batches(read, 0, end, chunk, end, checked=False)
+
+
+def _whole_batches(read: Read, at: int, end: int, chunk: int, enough: int, *, checked: bool) -> Iterator[Any]:
+    """Yield a `Checked` or a `RecordBatch` for each batch. One loop makes both: a generator around it would be slower."""
     unpack = _CHECKED.unpack_from
-    buffer = memoryview(bytearray(min(_CHECK_CHUNK, max(end - at, HEADER_SIZE))))
-    from_, have = at, 0
+    data, from_, have = memoryview(b""), at, 0  # `data` is `have` bytes of the file from position `from_` on
     while at < end:
         start = at - from_
         if start + HEADER_SIZE > have:
+            if at >= enough:
+                return
             if at + HEADER_SIZE > end:
                 raise Damaged(at, f"{end - at} bytes are no batch header")
-            from_, start, have = at, 0, _fill(file, buffer, at, end)
-        base, length, epoch, magic, crc, attributes, last_delta, max_timestamp = unpack(buffer, start)
+            data = _at_least(HEADER_SIZE, read(at, min(chunk, end - at)), at)
+            from_, start, have = at, 0, len(data)
+        base, length, epoch, magic, crc, attributes, last_delta, max_timestamp = unpack(data, start)
         size = 12 + length
-        if magic != 2 or length < _LENGTH_AT_LEAST or at + size > end or base < 0 or last_delta < 0:
+        after, following = start + size, at + size  # in `data`, and in the file
+        if magic != 2 or length < _LENGTH_AT_LEAST or following > end or base < 0 or last_delta < 0:
             raise Damaged(
                 at, f"no batch: magic {magic}, {size} bytes of {end - at}, offset {base} + {last_delta}"
             )
-        if start + size > have:
-            if size > len(buffer):
-                buffer = memoryview(bytearray(size))
-            from_, start, have = at, 0, _fill(file, buffer, at, end)
-        if crc32c(buffer[start + _CRC_FROM : start + size]) != crc:
-            raise Damaged(at, "its CRC is wrong")
-        newest = max_timestamp if size > HEADER_SIZE else -1
-        yield at, size, base, base + last_delta, epoch, newest, attributes
-        at += size
+        if checked:
+            found = crc32c(data[start + _CRC_FROM : after])
+            if after > have:
+                done = from_ + have
+                while done < following:  # in pieces: a damaged length may name a gigabyte
+                    piece = _at_least(1, read(done, min(chunk, following - done)), at)
+                    found, done = crc32c_from(piece, found), done + len(piece)
+            if found != crc:
+                raise Damaged(at, "its CRC is wrong")
+            yield (
+                at,
+                size,
+                base,
+                base + last_delta,
+                epoch,
+                max_timestamp if size > HEADER_SIZE else -1,
+                attributes,
+            )
+        else:
+            if after > have:
+                data = _at_least(size, read(at, min(max(chunk, size), end - at)), at)
+                from_, start, after, have = at, 0, size, len(data)
+            yield RecordBatch(data[start:after])
+        at = following
 
 
 def check_place(
@@ -277,17 +314,13 @@ def check_written(file: File, at: int, end: int) -> None:
 def read_batch(file: File, batch: BatchHeader) -> memoryview:
     """Read the whole batch."""
     view = memoryview(bytearray(batch.size))
-    if file.read_into(view, batch.position) < len(view):
-        raise Damaged(batch.position, "the file is shorter than it was")
-    return view
+    return _at_least(batch.size, view[: file.read_into(view, batch.position)], batch.position)
 
 
-def _fill(file: File, buffer: memoryview, at: int, end: int) -> int:
-    wanted = min(len(buffer), end - at)
-    have = file.read_into(buffer[:wanted], at)
-    if have < wanted:
+def _at_least(size: int, data: memoryview, at: int) -> memoryview:
+    if len(data) < size:
         raise Damaged(at, "the file is shorter than it was")
-    return have
+    return data
 
 
 def _check_header(batch: BatchHeader, end: int) -> None:

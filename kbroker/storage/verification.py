@@ -3,22 +3,17 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from struct import Struct
 from typing import NamedTuple
 
-from kbroker.protocol.crc import crc32c, crc32c_from
 from kbroker.seams import Disk
 from kbroker.storage.derived.epochs import EpochCache
 from kbroker.storage.failures import passes
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.scan import HEADER_SIZE, Damaged, check_place
+from kbroker.storage.scan import Damaged, check_by, check_place
 from kbroker.storage.segment import Segment
 
 # Bytes read at once. Their check holds the interpreter for about a millisecond where batches are smallest.
 READ_BYTES = 64 << 10
-
-_HEADER = Struct(">qiibI2xi")  # base offset, length, leader epoch, magic, CRC, last offset delta
-_CRC_FROM = 21
 
 
 class Stretch(NamedTuple):
@@ -84,74 +79,29 @@ def report(log: PartitionLog, stretch: Stretch, found: Verified) -> None:
 
 def verify(disk: Disk, stretch: Stretch, size_min: int = 1) -> Verified:
     """Check batches until at least `size_min` bytes or the segment are done. OSError if descriptors or memory are short."""
-    check = _Check(disk, stretch)
+    path, position, offset, size, end, complete, gaps, epochs, closed = stretch
+
+    def read(at: int, size: int) -> memoryview:
+        return memoryview(disk.read_uncached(path, at, size))
+
     try:
-        while check.position < min(stretch.size, stretch.position + size_min):
-            check.read_and_check()
+        for at, length, base, last, epoch, _, _ in check_by(
+            read, position, size, READ_BYTES, position + size_min
+        ):
+            noted = epochs.epoch_at(base)
+            if base != offset or last >= end or epoch != noted:  # the call would cost small batches a tenth
+                known = None if -1 in (epoch, noted) else noted
+                check_place(at, base, last, epoch, expected=offset, end=end, gaps=gaps, epoch_noted=known)
+            position, offset = at + length, last + 1
         # A file from before a compaction may begin with the same batches, and bring deleted keys back at the next start.
-        if stretch.closed and check.position == stretch.size and disk.size(stretch.path) > stretch.size:
-            raise Damaged(check.position, "the file is longer than it was")
+        if closed and position == size and disk.size(path) > size:
+            raise Damaged(position, "the file is longer than it was")
+        if position == size and complete and not gaps and offset < end:
+            raise Damaged(position, "the last records are missing")
     except Damaged as error:
-        return Verified(check.position, check.offset, error.why)
+        return Verified(position, offset, error.why)
     except OSError as error:
         if passes(error):
             raise
-        return Verified(check.position, check.offset, f"it cannot be read: {error.strerror}")
-    short = (
-        check.position == stretch.size
-        and stretch.complete
-        and not stretch.gaps
-        and check.offset < stretch.end
-    )
-    return Verified(check.position, check.offset, "the last records are missing" if short else None)
-
-
-class _Check:
-    """The progress of one call of `verify`."""
-
-    def __init__(self, disk: Disk, stretch: Stretch) -> None:
-        self._disk = disk
-        self._stretch = stretch
-        self.position = stretch.position
-        self.offset = stretch.offset
-
-    def read_and_check(self) -> None:
-        """Check the batches whose headers lie in the next READ_BYTES."""
-        first = self.position
-        data = self._read(first, self._stretch.size)
-        if len(data) < HEADER_SIZE:
-            raise Damaged(first, f"{len(data)} bytes are no batch header")
-        while (at := self.position - first) + HEADER_SIZE <= len(data):
-            base, length, epoch, magic, crc, last_delta = _HEADER.unpack_from(data, at)
-            after = self.position + 12 + length
-            if magic != 2 or not self.position + HEADER_SIZE <= after <= self._stretch.size:
-                raise Damaged(self.position, f"no batch: magic {magic}, length {length}")
-            found, done = crc32c(data[at + _CRC_FROM : after - first]), first + len(data)
-            while done < after:  # in pieces: a damaged length may name a gigabyte
-                more = self._read(done, after)
-                found, done = crc32c_from(more, found), done + len(more)
-            if found != crc:
-                raise Damaged(self.position, "its CRC is wrong")
-            self._check_uncovered(base, base + last_delta, epoch)
-            self.position, self.offset = after, base + last_delta + 1
-
-    def _check_uncovered(self, base: int, last: int, epoch: int) -> None:
-        """Check the fields that the CRC does not cover."""
-        stretch = self._stretch
-        noted = stretch.epochs.epoch_at(base)
-        check_place(
-            self.position,
-            base,
-            last,
-            epoch,
-            expected=self.offset,
-            end=stretch.end,
-            gaps=stretch.gaps,
-            epoch_noted=None if -1 in (epoch, noted) else noted,
-        )
-
-    def _read(self, at: int, end: int) -> memoryview:
-        data = self._disk.read_uncached(self._stretch.path, at, min(READ_BYTES, end - at))
-        if not data:
-            raise Damaged(self.position, "the file is shorter than it was")
-        return memoryview(data)
+        return Verified(position, offset, f"it cannot be read: {error.strerror}")
+    return Verified(position, offset, None)

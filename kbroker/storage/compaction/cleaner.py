@@ -11,20 +11,14 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Generator, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
 from operator import itemgetter
-from struct import Struct
 
 import msgspec
 
 from kbroker.errors import KafkaError
-from kbroker.protocol.records import (
-    CONTROL,
-    DELETE_HORIZON,
-    HEADER_BYTES,
-    LOG_OVERHEAD,
-    TRANSACTIONAL,
-    RecordBatch,
-)
+from kbroker.protocol.records import CONTROL, DELETE_HORIZON, HEADER_BYTES, TRANSACTIONAL, RecordBatch
 from kbroker.seams import Disk, File
 from kbroker.storage import scan
 from kbroker.storage.checkpoints import write_beside
@@ -165,24 +159,28 @@ class _Round:
     def index_dirty_keys(self) -> None:
         """Index the keys of the dirty part up to its end, or until the buffer is full."""
         job = self._job
-        keys_max = job.buffer_bytes // BYTES_PER_KEY
-        latest, irregular = self._latest, self._irregular
         for at, (base, size) in enumerate(job.segments):
             if at + 1 < len(job.segments) and job.segments[at + 1][0] <= job.first_dirty:
                 continue
-            for batch in self._read(base, size):
-                if batch.last_offset < job.first_dirty:
-                    continue
-                if batch.base_offset >= job.upper or len(latest) + len(irregular) > keys_max:
+            with self._read(base, size) as batches:
+                if not self._index_segment(batches):
                     break
-                self._index_keys(batch)
-                self.end = batch.next_offset
-            else:
-                continue
-            break
         else:
             self.end = job.upper
-        self._lasts = array("q", sorted(latest.values()))
+        self._lasts = array("q", sorted(self._latest.values()))
+
+    def _index_segment(self, batches: Iterator[RecordBatch]) -> bool:
+        """Index the keys of a segment's dirty batches. False: the first pass ends in it."""
+        job, latest, irregular = self._job, self._latest, self._irregular
+        keys_max = job.buffer_bytes // BYTES_PER_KEY
+        for batch in batches:
+            if batch.last_offset < job.first_dirty:
+                continue
+            if batch.base_offset >= job.upper or len(latest) + len(irregular) > keys_max:
+                return False
+            self._index_keys(batch)
+            self.end = batch.next_offset
+        return True
 
     def _index_keys(self, batch: RecordBatch) -> None:
         if not batch.crc_ok:
@@ -221,7 +219,8 @@ class _Round:
                 if output is None:
                     output = _Output(self._disk, job, base, self._pace)
                 output.replace(base, size)
-                self._copy(base, size, beyond, output)
+                with self._read(base, size) as batches:
+                    self._copy(batches, base, beyond, output)
             if output is not None:
                 yield from self._finish(output)
                 output = None
@@ -235,9 +234,9 @@ class _Round:
             self.bytes_written += cleaned.size
             yield cleaned
 
-    def _copy(self, base: int, size: int, beyond: int, output: _Output) -> None:
+    def _copy(self, batches: Iterator[RecordBatch], base: int, beyond: int, output: _Output) -> None:
         end = base
-        for batch in self._read(base, size):
+        for batch in batches:
             self._check(batch, end, beyond)
             end = batch.next_offset
             begins_epoch, self._epoch = batch.epoch != self._epoch, batch.epoch
@@ -346,37 +345,18 @@ class _Round:
 
     # -- both
 
-    def _read(self, base: int, size: int) -> Iterator[RecordBatch]:
-        """The batches of a segment."""
-        file = self._disk.open(f"{self._job.folder}/{segment_name(base)}.log")
-        view = memoryview(b"")
-        at = from_ = 0  # `view` is the file from position `from_` on
-        try:
-            while at < size:
-                start = at - from_
-                if start + HEADER_BYTES > len(view):
-                    view, from_, start = self._fill(file, at, size, READ_BYTES), at, 0
-                length, magic = _LENGTH.unpack_from(view, start + 8)
-                whole = length + LOG_OVERHEAD
-                if magic != 2 or whole < HEADER_BYTES or at + whole > size:
-                    raise scan.Damaged(at, f"magic {magic}, a batch of {whole} bytes, {size - at} are there")
-                if start + whole > len(view):
-                    view, from_, start = self._fill(file, at, size, max(READ_BYTES, whole)), at, 0
-                yield RecordBatch(view[start : start + whole])
-                at += whole
-        finally:
-            file.close()
+    @contextmanager
+    def _read(self, base: int, size: int) -> Iterator[Iterator[RecordBatch]]:
+        """Open a segment, and give its batches."""
+        with closing(self._disk.open(f"{self._job.folder}/{segment_name(base)}.log")) as file:
+            yield scan.batches(partial(self._fill, file), size, READ_BYTES)
 
-    def _fill(self, file: File, at: int, size: int, wanted: int) -> memoryview:
-        view = memoryview(bytearray(min(wanted, size - at)))
-        if len(view) < HEADER_BYTES or file.read_into(view, at) < len(view):
-            raise scan.Damaged(at, "the file is shorter than it was")
-        self.bytes_read += len(view)
-        self._pace(len(view))
-        return view
-
-
-_LENGTH = Struct(">i4xb")  # at byte 8: length, magic
+    def _fill(self, file: File, at: int, size: int) -> memoryview:
+        view = memoryview(bytearray(size))  # a new one: batches of the last one may be in use
+        have = file.read_into(view, at)
+        self.bytes_read += have
+        self._pace(have)
+        return view[:have]
 
 
 class _Output:
