@@ -270,7 +270,10 @@ def test_every_dynamic_option_that_is_no_topics_has_a_test_of_its_effect() -> No
         "group.consumer.assignment.interval.ms",  # tests/groups/test_consumer_group.py
         "group.share.assignment.interval.ms",  # tests/share/test_queues.py
         "kbroker.replica.absence.max.ms",  # tests/sim/test_tombstones.py
-        *("kbroker.scrub.bytes.per.second", "kbroker.scrub.interval.ms"),  # tests/storage/test_scrubber.py
+        *(
+            "kbroker.scrub.bytes.per.second",
+            "kbroker.scrub.interval.ms",
+        ),  # tests/storage/checks/test_scrubber.py
         # read at each use; tests/sim and tests/server/authentication set them at the start
         *("kbroker.repair.bytes.per.second", "kbroker.move.bytes.per.second", "kbroker.rebuild.after.ms"),
         *("kbroker.move.disk.percent.max", "kbroker.balance.excluded.topics"),

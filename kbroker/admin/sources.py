@@ -10,7 +10,7 @@ from kbroker.server.connections import Connections
 from kbroker.server.listeners import Listeners
 from kbroker.server.request_meters import RequestMeters
 from kbroker.server.services import Services
-from kbroker.storage.scrubber import Scrubber
+from kbroker.storage.checks.scrubber import Scrubber
 
 
 class Sources(NamedTuple):

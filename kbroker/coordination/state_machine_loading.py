@@ -17,9 +17,9 @@ from kbroker.protocol.markers import COMMIT, marker_in
 from kbroker.protocol.records import RecordBatch, decode_records, split_batches
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
+from kbroker.storage.checks.spot_checks import check_edges
 from kbroker.storage.region import Region
 from kbroker.storage.scan import Damaged, check_place
-from kbroker.storage.spot_checks import check_edges
 
 logger = logs.get_logger("replication")
 

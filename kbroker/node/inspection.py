@@ -11,8 +11,8 @@ from kbroker.errors import KafkaError
 from kbroker.model import TopicPartition
 from kbroker.node.startup import Progress
 from kbroker.server.services import Services
+from kbroker.storage.checks.spot_checks import check_last_batch
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.spot_checks import check_last_batch
 
 
 async def damaged_replicas(

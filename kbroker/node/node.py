@@ -45,8 +45,8 @@ from kbroker.server.services import Services
 from kbroker.server.share_sessions import ShareSessions
 from kbroker.server.unsupported_clients import UnsupportedClients
 from kbroker.share.shares import Shares
+from kbroker.storage.checks.scrubber import Scrubber
 from kbroker.storage.directory import LogDirectory
-from kbroker.storage.scrubber import Scrubber
 from kbroker.transactions.coordinator import TransactionCoordinator
 from kbroker.turn import Turn
 

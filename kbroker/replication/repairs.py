@@ -21,8 +21,8 @@ from kbroker.errors import KafkaError
 from kbroker.model import NO_BROKER, TopicPartition
 from kbroker.observe import logs
 from kbroker.replication.context import ReplicationContext
-from kbroker.replication.log_checks import LogCheck
 from kbroker.seams import Timer
+from kbroker.storage.checks.log_check import LogCheck
 from kbroker.storage.directory import LogDirectory
 
 logger = logs.get_logger("replication")

@@ -10,6 +10,6 @@
 - the `journal` makes the small writes of all logs durable with one fsync
 - `checkpointer` saves logs now and then, and at a stop; `offset_checkpoints` are four files, each a `checkpoint_file`
 - `removal` removes deleted files after their delay; the `reserve` has the space that freeing a full disk needs
-- `scrubber` looks for damage in the background, by `verification` of one stretch after another
+- `checks` look for damage in logs that are in use
 - `disk` opens all data files
 """

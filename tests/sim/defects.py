@@ -35,7 +35,8 @@ from kbroker.replication.transaction_rules import EndMarker
 from kbroker.share.partition import SharePartition
 from kbroker.share.stored import ACKNOWLEDGED
 from kbroker.share.window import Window
-from kbroker.storage import last_run, spot_checks
+from kbroker.storage import last_run
+from kbroker.storage.checks import spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
 from kbroker.storage.log import PartitionLog

@@ -10,8 +10,8 @@ from kbroker.observe import logs
 from kbroker.protocol.records import split_batches
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.frames import FETCH, PROGRESS
+from kbroker.storage.checks.spot_checks import check_epochs
 from kbroker.storage.salvage import salvage
-from kbroker.storage.spot_checks import check_epochs
 from kbroker.storage.truncation import Truncation
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from kbroker.replication.frames import DIVERGED, RESTART
 from kbroker.replication.partition import Partition
-from kbroker.storage.spot_checks import check_epochs
+from kbroker.storage.checks.spot_checks import check_epochs
 
 
 class Fetch(NamedTuple):

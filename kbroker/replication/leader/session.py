@@ -35,8 +35,8 @@ from kbroker.replication.frames import (
 from kbroker.replication.leader.divergence import Fetch, check_grounds, correction
 from kbroker.replication.leader.role import Feed, Leading, role_of
 from kbroker.replication.leader.tombstones import admit
+from kbroker.storage.checks.spot_checks import check_edges
 from kbroker.storage.region import Region, base_offset_at
-from kbroker.storage.spot_checks import check_edges
 
 logger = logs.get_logger("replication")
 

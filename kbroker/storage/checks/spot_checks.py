@@ -5,12 +5,12 @@ Each check reports the damage that it finds to its log, and raises that log's Ka
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import islice
 
 from kbroker.storage import scan
+from kbroker.storage.checks.log_check import segment_number
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.missing_segments import last_batches
 from kbroker.storage.region import Region, base_offset_at
@@ -20,7 +20,7 @@ from kbroker.storage.segment import Segment
 def check_edges(log: PartitionLog, region: Region, offset: int, *, gaps: bool) -> None:
     """Check that a reader from `offset` on skips no batch before a region or behind it. `gaps`: the log may have some."""
     with _reporting(log):
-        number = _segment_of(log, offset)
+        number = segment_number(log, offset)
         if (base := base_offset_at(region.file, region.at)) > offset:
             if not gaps:
                 raise scan.Damaged(region.at, f"offsets {offset} to {base - 1} are missing")
@@ -76,10 +76,6 @@ def _check_gap(segment: Segment, offset: int) -> None:
 
 def _headers(segment: Segment, position: int) -> Iterator[scan.BatchHeader]:
     return scan.walk(segment.file, position, min(segment.size, segment.file.size))
-
-
-def _segment_of(log: PartitionLog, offset: int) -> int:
-    return max(bisect_right(log.segments, offset, key=lambda each: each.base) - 1, 0)
 
 
 @contextmanager

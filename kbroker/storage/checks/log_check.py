@@ -1,0 +1,125 @@
+"""`LogCheck`: says which stretch of a log is to be verified next, and what the results mean. Knows no thread or rate."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Generator
+from contextlib import suppress
+from math import inf
+from typing import NamedTuple
+
+from kbroker.storage.checks.verification import Stretch, Verified
+from kbroker.storage.derived.epochs import EpochCache
+from kbroker.storage.log import PartitionLog
+from kbroker.storage.region import base_offset_at
+from kbroker.storage.scan import Damaged
+from kbroker.storage.segment import Segment
+
+
+class Place(NamedTuple):
+    """A place in a log where a batch begins."""
+
+    base: int  # of its segment
+    position: int
+    offset: int
+
+
+class LogCheck:
+    """The check of about `size` bytes of a log, from `offset` up to its present end or its first damage.
+
+    The caller has a thread `verify` the `stretch`, and passes the result to `go_on`. Damage is reported to the log.
+    `hint` is a place in the first segment at which to begin; it may be wrong.
+    """
+
+    def __init__(self, log: PartitionLog, offset: int, size: float = inf, hint: Place | None = None) -> None:
+        self.whole: bool | None = None  # None until the check has ended
+        self.stretch: Stretch | None = None  # the next to verify
+        self.place = Place(0, 0, 0)  # where that stretch begins
+        self._steps = self._stretches(log, offset, size, hint)
+        self.go_on(None)
+
+    def cancel(self) -> None:
+        """Read no more."""
+        self.stretch = None
+
+    def go_on(self, found: Verified | None) -> None:
+        """Take the result of the last stretch, and find the next."""
+        try:
+            self.stretch = next(self._steps) if found is None else self._steps.send(found)
+        except StopIteration as end:
+            self.stretch, self.whole = None, end.value
+
+    def _stretches(
+        self, log: PartitionLog, offset: int, size: float, hint: Place | None
+    ) -> Generator[Stretch, Verified, bool]:
+        goal, suspected = log.written, None  # a log may grow faster than it is checked
+        while (offset := max(offset, log.start)) < min(goal, log.written) and log.broken is None:
+            segment, truncations = log.segments[segment_number(log, offset)], log.truncations
+            first = Place(segment.base, 0, segment.base)
+            if hint is not None and hint.base == segment.base and hint.position <= segment.size:
+                self.place = hint
+            else:
+                self.place = _place_before(segment, offset) or first
+            while True:
+                stretch = _stretch_at(log, segment, self.place)
+                found = yield stretch
+                hinted, hint = self.place is hint and hint != first, None
+                if not _is_unchanged(log, segment, truncations):
+                    break  # the segment that has taken its place is read
+                size -= found.position - stretch.position
+                self.place = Place(segment.base, found.position, found.offset)
+                if found.damage is None:
+                    if size <= 0 or found.offset >= goal:
+                        return True
+                    if found.position >= stretch.size:
+                        offset = stretch.end
+                        break
+                elif hinted:  # the hint may be wrong instead
+                    self.place = first
+                elif suspected != self.place:  # one wrong read proves nothing of the disk
+                    suspected = self.place
+                else:
+                    offsets = f"offsets {found.offset} to {max(found.offset, stretch.end - 1)} are in doubt"
+                    log.damaged(Damaged(found.position, f"{stretch.path}: {found.damage}; {offsets}"))
+                    return False
+        return log.broken is None
+
+
+def segment_number(log: PartitionLog, offset: int) -> int:
+    """Return the number of the last segment that begins at or below `offset`; 0 if there is none."""
+    return max(bisect_right(log.segments, offset, key=lambda segment: segment.base) - 1, 0)
+
+
+def _place_before(segment: Segment, offset: int) -> Place | None:
+    """Return the place of a batch before `offset`, if the index has one."""
+    with suppress(Damaged, OSError):  # the check from the segment's start reports it
+        if offset > segment.base and (position := segment.indexed_position(offset - 1)):
+            return Place(segment.base, position, base_offset_at(segment.file, position))
+    return None
+
+
+def _stretch_at(log: PartitionLog, segment: Segment, place: Place) -> Stretch:
+    is_last = segment is log.segments[-1]
+    complete = not is_last or log.written == log.end
+    return Stretch(
+        segment.paths[0],
+        place.position,
+        place.offset,
+        size=segment.size if complete else segment.file.size,
+        end=log.end if is_last else log.segments[segment_number(log, segment.base) + 1].base,
+        complete=complete,
+        gaps=log.may_have_gaps,
+        epochs=EpochCache(log.epochs.pairs),
+        closed=not is_last,
+    )
+
+
+def _is_unchanged(log: PartitionLog, segment: Segment, truncations: int) -> bool:
+    """Tell whether the segment's file is still the one that the log serves under that name."""
+    number = segment_number(log, segment.base)
+    return (
+        log.broken is None
+        and log.truncations == truncations
+        and log.installation is None
+        and log.segments[number : number + 1] == [segment]
+    )
