@@ -125,7 +125,7 @@ class PartitionLog:
         self.unsynced = Unsynced(context)
         self._segments = Segments(context, self.unsynced)
         self._start = LogStart(self._folder, self.unsynced)
-        self.derived = DerivedState(self._folder, self._segments)
+        self.derived = DerivedState(self._folder, self._segments, self)
 
     @property
     def topic_id(self) -> UUID:

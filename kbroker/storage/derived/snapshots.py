@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kbroker.cooperative import Work
 from kbroker.observe import logs
@@ -39,14 +39,20 @@ _CONTROL: Final = 0x20
 _TRANSACTIONAL: Final = 0x10
 
 
+class ScannedLog(Protocol):
+    """The part of a `PartitionLog` that takes the damage which a scan meets."""
+
+    def damaged(self, error: scan.Damaged) -> object: ...
+
+
 class Snapshots:
     """The producer snapshot files of one partition, by offset."""
 
-    __slots__ = ("_disk", "_folder", "_fsync", "_owner", "_went", "offsets")
+    __slots__ = ("_disk", "_folder", "_fsync", "_log", "_went", "offsets")
 
-    def __init__(self, owner: LogFolder) -> None:
+    def __init__(self, owner: LogFolder, log: ScannedLog) -> None:
         disk, folder, fsync = owner.context.disk, owner.path, owner.context.fsync
-        self._owner = owner
+        self._log = log
         self._disk = disk
         self._folder = folder
         self._fsync = fsync
@@ -95,7 +101,7 @@ class Snapshots:
         if states.producers:
             states.recall_with(partial(_recall, segments, offset))
         if offset < end:
-            yield from _scan(states, segments, offset, end, self._owner)
+            yield from _scan(states, segments, offset, end, self._log)
         states.mark_written()
         return states
 
@@ -199,7 +205,7 @@ def took_header(states: ProducerStates, batch: scan.BatchHeader, file: File) -> 
 
 
 def _scan(
-    states: ProducerStates, segments: list[Segment], offset: int, end: int, folder: LogFolder
+    states: ProducerStates, segments: list[Segment], offset: int, end: int, log: ScannedLog
 ) -> Work[None]:
     """Bring `states` up to date with the producers' batches from `offset` to below `end`.
 
@@ -223,7 +229,7 @@ def _scan(
                 next(scan.check(segment.file, batch.position, batch.position + batch.size))
                 yield batch.size
         except scan.Damaged as error:
-            folder.context.health.damage_found(folder.tp, error.position, f"{segment.file.path}: {error.why}")
+            log.damaged(scan.Damaged(error.position, f"{segment.file.path}: {error.why}"))
 
 
 def _recall(segments: list[Segment], offset: int, states: ProducerStates) -> None:

@@ -11,7 +11,7 @@ from kbroker.cooperative import Work, run_now
 from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.storage.derived.epochs import EpochCache, load_epochs, recover_epochs
 from kbroker.storage.derived.producers import ProducerStates
-from kbroker.storage.derived.snapshots import Snapshots, took_batch
+from kbroker.storage.derived.snapshots import ScannedLog, Snapshots, took_batch
 from kbroker.storage.segment import OFFSET_MAX
 
 if TYPE_CHECKING:
@@ -27,9 +27,19 @@ if TYPE_CHECKING:
 class DerivedState:
     """Loads, updates, rolls back and saves the state. `end` is the log's end offset in all methods."""
 
-    __slots__ = ("_epochs", "_folder", "_producers", "_segments", "_snapshots", "last_epoch", "transactions")
+    __slots__ = (
+        "_epochs",
+        "_folder",
+        "_log",
+        "_producers",
+        "_segments",
+        "_snapshots",
+        "last_epoch",
+        "transactions",
+    )
 
-    def __init__(self, folder: LogFolder, segments: Segments) -> None:
+    def __init__(self, folder: LogFolder, segments: Segments, log: ScannedLog) -> None:
+        self._log = log
         self._folder = folder
         self._segments = segments
         self._epochs: EpochCache | None = None
@@ -62,7 +72,7 @@ class DerivedState:
         """Return the producer snapshots in the folder."""
         snapshots = self._snapshots
         if snapshots is None:
-            snapshots = self._snapshots = Snapshots(self._folder)
+            snapshots = self._snapshots = Snapshots(self._folder, self._log)
         return snapshots
 
     def recover(self, found: RecoveredLog, trusted: int) -> Work[list[File]]:
