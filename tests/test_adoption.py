@@ -10,7 +10,7 @@ import pytest
 from kbroker.cluster.local import LocalLog
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.node import startup
-from kbroker.node.startup import PRODUCER_IDS_SKIPPED
+from kbroker.node.takeover.steps import PRODUCER_IDS_SKIPPED
 from kbroker.testing import StartError
 from tests.support.inside import Broker
 

@@ -13,6 +13,7 @@ from kbroker.node.startup import Progress
 from kbroker.server.services import Services
 from kbroker.storage.checks.spot_checks import check_last_batch
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.scan import Damaged
 
 
 async def damaged_replicas(
@@ -30,10 +31,11 @@ async def damaged_replicas(
         if services.node_id not in view.replicas or len(view.replicas) == 1:
             continue
         config = services.settings.topic_config(state.topic_config(tp.topic))
-        for size in directory.opening(tp, topic_id, config, replaceable=True):
+        expected = directory.expected(tp, topic_id, config, replaceable=True)
+        for size in directory.opening(tp, topic_id, config, expected=expected):
             await progress.at(number, size)
-        if directory.lacks_records(tp):
-            directory.health.damage_found(tp, 0, "it lacks records that were flushed")
+        if directory.logs[tp].lost:
+            directory.logs[tp].damaged(Damaged(0, "it lacks records that were flushed"))
             damaged[tp] = topic_id
         elif not _ends_well(directory.logs[tp], topic.partitions[tp.partition], services.node_id):
             damaged[tp] = topic_id
@@ -64,7 +66,7 @@ def _ends_well(log: PartitionLog, view: PartitionState, node_id: int) -> bool:
             return True
         # Either its offset is damaged, or the crash has interrupted the copy of a compacted log.
         if _is_counted_on(view, node_id):
-            log.health.damage_found(log.tp, 0, f"offsets from {gap} on are missing before its last batch")
+            log.damaged(Damaged(0, f"offsets from {gap} on are missing before its last batch"))
             return False
         log.truncate_to(gap)
     except KafkaError:  # the log has said why

@@ -223,7 +223,6 @@ class Membership:
         # Only now may a stop count as clean: the cluster has heard of the crash.
         self._directory.registered(self._epoch())
         await startup.open_partitions(services, opened.partitions)
-        await waiting.flushed(self._directory)
         changes.release()
 
     async def _join(self, opened: Opened) -> None:
@@ -247,13 +246,12 @@ class Membership:
         await self._register(
             clean=reports_logs or opened.clean_epoch != UNKNOWN_EPOCH, lost=named | opened.missing
         )
-        self._directory.forget_lost(lost, opened.missing)
-        self._directory.clear_nameless()
+        self._directory.folders.forget_lost(lost, opened.missing)
+        self._directory.folders.clear_nameless()
 
     async def _report_logs(self, services: Services, opened: Opened) -> None:
         """Recover the replicated logs, and report those that may lack records."""
         damaged = await inspection.damaged_replicas(services, opened.partitions)
-        await waiting.flushed(self._directory)
         if self.log.state.feature_level < features.REPAIR:
             return await self._give_up(damaged) if damaged else None
         reports = inspection.reports(services, damaged, crashed=opened.clean_epoch == UNKNOWN_EPOCH)

@@ -27,6 +27,7 @@ from kbroker.node.changes import Changes
 from kbroker.node.monitoring import Monitoring
 from kbroker.node.standalone import Standalone
 from kbroker.node.startup import Storage
+from kbroker.node.takeover import acls
 from kbroker.observe.health import Health
 from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import LogMaintenance
@@ -213,7 +214,11 @@ class Node:
                 self.monitoring.open()  # /livez answers while logs are recovered
                 self.membership = self._new_membership()
                 storage = await startup.open_storage(
-                    self.directory, self.membership.open_log, settings=self.settings, disk=self._disk
+                    self.directory,
+                    self.membership.open_log,
+                    partial(acls.checked, self.settings, self._disk),
+                    settings=self.settings,
+                    disk=self._disk,
                 )
                 files.callback(storage.release)
                 self._after_flush.callback(self.membership.close)

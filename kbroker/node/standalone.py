@@ -8,6 +8,7 @@ from kbroker.cluster.local import LocalLog
 from kbroker.config import Settings
 from kbroker.node import startup, waiting
 from kbroker.node.changes import Changes
+from kbroker.node.takeover import acls
 from kbroker.observe import logs
 from kbroker.server.listeners import Listeners
 from kbroker.server.services import Services
@@ -55,16 +56,16 @@ class Standalone:
 
     async def recover(self, services: Services, opened: Opened, changes: Changes) -> None:
         """Recover the logs, and register."""
+        # Without a registration, folders are Kafka's, also where a start that was cut short has adopted their topics.
+        if not services.cluster.state.brokers:
+            await acls.take_over(services, opened.partitions)
+            if opened.partitions:
+                from kbroker.node.takeover.steps import take_over
+
+                await take_over(services, opened.partitions)
         changes.follow()
-        adopted = await startup.adopt(services, opened.partitions)
         changes.load_configs()
         await startup.open_partitions(services, opened.partitions)
-        if adopted:
-            await startup.skip_producer_ids(services)
-        # Recovered records are on the disk before anybody reads them, so that no high watermark goes back.
-        await waiting.flushed(self._directory)
-        if adopted:
-            await startup.checkpoint_adopted(self._directory)
         await startup.register(services, self._listeners.bound)
 
     async def unfence(self, services: Services) -> None:

@@ -1,4 +1,4 @@
-"""The steps of a broker's start: open the log directory, adopt what Apache Kafka left, recover the logs, register.
+"""The steps of a broker's start: open the log directory, recover the logs, register.
 
 `Standalone` and `Membership` put them in order. `Services` are complete from the second step on.
 """
@@ -11,27 +11,24 @@ from typing import NamedTuple
 from uuid import UUID
 
 from kbroker.cluster import features
-from kbroker.cluster.adoption import adopted_topics
-from kbroker.cluster.commands import AdoptTopics, AllocateProducerIds, EpochFloor, RegisterBroker
+from kbroker.cluster.commands import EpochFloor, RegisterBroker
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.cooperative import breathe
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import NO_BROKER, Endpoint, TopicPartition
-from kbroker.node import adopted_acls, waiting
+from kbroker.node import waiting
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
 from kbroker.storage.failures import OF_DAMAGE, FoldersNotSynced, cure_of, passes
 from kbroker.storage.identity import UNKNOWN_EPOCH
+from kbroker.storage.log import PartitionLog
 
 logger = logs.get_logger("node")
 
 CLUSTER_FOLDER = "cluster"  # in the log directory: the cluster log's journal and snapshots
-# Producer ids skipped above those seen in a log directory of Apache Kafka. Its other brokers may have given out more, and
-# the records of two producers with one id pass for repeated ones. There are 2^63 ids.
-PRODUCER_IDS_SKIPPED = 1_000_000
 # Time between two log lines of a long start.
 LINE_SECONDS = 5.0
 # Longest work between two pauses; a signal is handled in a pause.
@@ -62,10 +59,8 @@ class Storage(NamedTuple):
         checksums would vouch for gaps of compaction that were not listed, since their log was not opened.
         """
         directory = self.directory
-        unlisted = (
-            directory.checkpoints.adds_checksums and self.opened.partitions.keys() - directory.logs.keys()
-        )
-        if unlisted or directory.unchecked or any(map(directory.lacks_records, directory.logs)):
+        unlisted = directory.gaps.lists_are_due and self.opened.partitions.keys() - directory.logs.keys()
+        if unlisted or directory.unchecked or any(each.lost for each in directory.logs.values()):
             self.abandon()
         else:
             self.close()
@@ -74,6 +69,7 @@ class Storage(NamedTuple):
 async def open_storage(
     directory: LogDirectory,
     open_log: Callable[[str, Opened], ReplicatedLog],
+    check_acls: Callable[[dict[TopicPartition, UUID]], object],
     *,
     settings: Settings,
     disk: Disk,
@@ -83,7 +79,7 @@ async def open_storage(
         opened = await _open_directory(directory, settings, disk)
         folder = f"{settings.log_dir}/{CLUSTER_FOLDER}"
         if not disk.exists(folder):
-            adopted_acls.checked(settings, disk, opened.partitions)  # now, since Kafka refuses this folder
+            check_acls(opened.partitions)  # now, since Kafka refuses this folder
             disk.mkdir(folder)
             disk.sync_dir(settings.log_dir)
         return Storage(directory, open_log(folder, opened), opened)
@@ -145,52 +141,14 @@ def disk_refusal(error: BaseException, log_dir: str) -> str:
     )
 
 
-async def adopt(services: Services, folders: dict[TopicPartition, UUID]) -> bool:
-    """Create the ACLs and topics of a log directory that comes without cluster state: Apache Kafka wrote it.
-
-    Repeated until a broker has registered: a start that was cut short may have adopted the topics and not recovered
-    them, and the next would take every folder for a deleted topic's.
-    """
-    if services.cluster.state.brokers:
-        return False
-    await adopted_acls.take_over(services, folders)
-    if not folders:
-        return False
-    log_dir = services.settings.log_dir
-    topics = adopted_topics(
-        folders,
-        services.directory.noted_epoch,
-        path=log_dir,
-        transaction_partitions=services.settings.transaction_state_log_num_partitions,
-    )
-    services.directory.adopt()  # before the proposal, which opens logs
-    await services.propose(AdoptTopics(services.node_id, topics))
-    logger.warning(
-        "log directory of Apache Kafka adopted without its topics' configs: nothing is deleted by age or size",
-        directory=log_dir,
-        topics=len(topics),
-        cure="set retention.ms, other topic configs and quotas (kbroker import), and SCRAM users (kbroker user create)",
-    )
-    return True
-
-
-async def skip_producer_ids(services: Services) -> None:
-    """Give out no producer id that an adopted log knows."""
-    seen = max((max(each.log.producers.producers, default=0) for each in services.partitions), default=0)
-    await services.propose(AllocateProducerIds(services.node_id, seen + PRODUCER_IDS_SKIPPED))
-
-
-async def checkpoint_adopted(directory: LogDirectory) -> None:
-    """Save the recovery points of the adopted logs: a later start cuts a log at a gap above its point."""
-    # A round that is in progress may have begun before the logs were flushed.
+async def checkpointed(directory: LogDirectory, logs: list[PartitionLog]) -> bool:
+    """Save the recovery points. Tell whether those of `logs` have reached their last segments."""
     await waiting.until(directory.clock, lambda: directory.idle)
     directory.checkpoint()
     await waiting.until(directory.clock, lambda: directory.idle)
-    if not directory.gaps_are_checkpointed:
-        raise StartError(
-            f"{directory.path} is not taken over, because its recovery points cannot be saved: "
-            "free some space, or mend the error that is logged above, and start again"
-        )
+    points, behind = directory.checkpoints.recovery, directory.checkpoints.recovery_behind
+    needed = {each.tp: each.segments[-1].base if each.segments else each.start for each in logs}
+    return all(not offset or (points.get(tp, 0) >= offset and not behind) for tp, offset in needed.items())
 
 
 async def open_partitions(services: Services, folders: dict[TopicPartition, UUID]) -> None:
@@ -215,6 +173,24 @@ async def open_partitions(services: Services, folders: dict[TopicPartition, UUID
             directory.delete(tp)
         else:
             directory.put_aside(tp, "no topic of the cluster has its id")
+    _open_lost_from_journal(services)
+    if directory.unsaved_losses and not await checkpointed(directory, directory.unsaved_losses):
+        raise StartError(
+            f"{directory.unsaved_losses[0].tp} has lost records, and the recovery points that keep their offsets from "
+            "being used again cannot be saved: free some space, or mend the error that is logged above, and start again"
+        )
+    directory.finish_recovery()
+
+
+def _open_lost_from_journal(services: Services) -> None:
+    """Open each only replica that has entries in the journal and no folder: it goes on behind their offsets."""
+    for topic_id, index in services.directory.journalled:
+        view = services.partitions.view_of(topic_id.bytes, index)
+        if view is not None and view.replicas == (services.node_id,):
+            tp = TopicPartition(services.cluster.state.topics_by_id[topic_id].name, index)
+            if tp not in services.directory.logs:
+                services.directory.folders.lost.add(tp)
+                services.partitions.get(*tp)
 
 
 def advertised(settings: Settings, bound: Iterable[Endpoint]) -> list[Endpoint]:

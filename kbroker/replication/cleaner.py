@@ -20,9 +20,9 @@ from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Threads, Timer
-from kbroker.storage import retention, scan
+from kbroker.storage import scan
 from kbroker.storage.directory import LogDirectory
-from kbroker.storage.missing_segments import ensure_gaps_file, list_gap
+from kbroker.storage.segment import count_below
 
 if TYPE_CHECKING:
     from kbroker.storage.compaction.cleaner import Cleaned, Job
@@ -300,7 +300,6 @@ class _Cleaning:
         from kbroker.storage.compaction.cleaner import Cleaned
 
         log, began = self.partition.log, self._clock.monotonic()
-        context = log.context
         before = after = 0  # bytes of the replaced segments, and of those in their place
         while isinstance(outcome := (yield in_thread(self._threads, self._round.next)), Cleaned):
             yield from self._list_gap(outcome)
@@ -318,21 +317,20 @@ class _Cleaning:
             seconds=round(self._clock.monotonic() - began, 3),
         )
         # In a cluster the log now gets a list of gaps, also if the round has changed no segment.
-        if context.roster is not None and self.partition.gone is None:
-            bases, unlisted = [each.base for each in log.segments], context.compacted.offsets.get(log.tp, 0)
-            yield in_thread(self._threads, ensure_gaps_file, context.disk, log.folder, bases, unlisted)
+        listing = log.context.gaps.listing(log.tp, log.folder, [each.base for each in log.segments])
+        if listing is not None and self.partition.gone is None:
+            yield in_thread(self._threads, listing)
         self._end = outcome.end
 
     def _list_gap(self, cleaned: Cleaned) -> Steps[None]:
         """In a cluster, list the gap that a compacted segment leaves: a start takes any other for a lost file."""
         log = self.partition.log
-        context, bases = log.context, [each.base for each in log.segments]
+        bases = [each.base for each in log.segments]
         next_base = next((base for base in bases if base > cleaned.replaced[-1][0]), None)
-        if context.roster is not None and next_base is not None and self.wanted:
-            unlisted = context.compacted.offsets.get(log.tp, 0)
-            yield in_thread(
-                self._threads, list_gap, context.disk, log.folder, cleaned.base, next_base, bases, unlisted
-            )
+        if next_base is not None and self.wanted:
+            listing = log.context.gaps.listing(log.tp, log.folder, bases, (cleaned.base, next_base))
+            if listing is not None:
+                yield in_thread(self._threads, listing)
 
     def _swap(self, cleaned: Cleaned, resume: Resume) -> None:
         self.partition.log.swap(cleaned, self._truncations, lambda replaced: resume(replaced, None))
@@ -361,7 +359,7 @@ def _cleanable_part(partition: Partition, now_ms: int, limit: int) -> DirtyLog |
         return None
     try:
         _roll_overdue(partition, now_ms)
-        first = retention.below(segments, plog.start)
+        first = count_below(segments, plog.start)
         dirty_from = plog.context.compacted.offsets.get(partition.tp, 0)
         if dirty_from > plog.end or dirty_from < plog.start:
             dirty_from = plog.start

@@ -70,8 +70,8 @@ class Repairs:
             self._damage_found(tp)
         for topic, index, _ in self._context.state.partitions():
             self._consider(topic, index)
-        for key in [each for each in self._directory.replaced if each not in self._cases]:
-            self._directory.drop_replaced(key, keep=key[0] not in self._context.state.deleted)
+        for key in [each for each in self._directory.folders.replaced if each not in self._cases]:
+            self._directory.folders.drop_replaced(key, keep=key[0] not in self._context.state.deleted)
 
     def stop(self) -> None:
         """Report and change nothing more."""
@@ -85,7 +85,7 @@ class Repairs:
             self._consider(topic, index)
 
     def _consider(self, topic: Topic, index: int) -> None:
-        view, replaced = topic.partitions[index], self._directory.replaced
+        view, replaced = topic.partitions[index], self._directory.folders.replaced
         if view.condition or view.leader == NO_BROKER or (replaced and (topic.id, index) in replaced):
             self._open_case(topic, index)
 
@@ -142,9 +142,12 @@ class Repairs:
         """Close a case that needs no more attention, and return whether it was one."""
         context, directory, view = self._context, self._directory, case.topic.partitions[key[1]]
         if key[0] not in context.state.topics_by_id or context.node_id not in view.replicas:
-            directory.drop_replaced(key, keep=False)
+            directory.folders.drop_replaced(key, keep=False)
         elif (
-            view.condition or view.leader == NO_BROKER or key in directory.replaced or self._has_damage(case)
+            view.condition
+            or view.leader == NO_BROKER
+            or key in directory.folders.replaced
+            or self._has_damage(case)
         ):
             return False
         self._end_check(case)
@@ -190,7 +193,7 @@ class Repairs:
             return self._while_damaged(case)
         if view.leader == own and condition.damaged and condition.source != own:
             return Finding.WHOLE if self._is_whole(case) else None
-        if own not in view.isr or (case.topic.id, case.tp.partition) not in self._directory.replaced:
+        if own not in view.isr or (case.topic.id, case.tp.partition) not in self._directory.folders.replaced:
             self._end_check(case)
         elif self._is_whole(case):
             self._finish(case)
@@ -257,7 +260,7 @@ class Repairs:
         log = self._context.replicas.hosted(*case.tp).log
         # Gaps in a topic that is not compacted may be records that only the old files hold.
         keep = log.may_have_gaps and not log.config.compacted
-        self._directory.drop_replaced((case.topic.id, case.tp.partition), keep=keep)
+        self._directory.folders.drop_replaced((case.topic.id, case.tp.partition), keep=keep)
         self._end_check(case)
         self._context.counters.repaired()
         logger.info("replica repaired", partition=str(case.tp))

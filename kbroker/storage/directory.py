@@ -1,13 +1,11 @@
-"""One log directory: identity, lock, the logs in it, their deletion, the clean-shutdown marker.
+"""One log directory: its identity and lock, the open logs, the services that they share, and its start and stop.
 
-Knows folders and files by Kafka's names; knows nothing of leaders, replicas or topics beyond their ids.
+Knows nothing of leaders, replicas or topics beyond their ids.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from threading import Lock as Mutex
 from typing import TYPE_CHECKING, NamedTuple
@@ -17,14 +15,12 @@ from kbroker.cooperative import Work, run_now
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition, new_uuid
 from kbroker.observe import logs
-from kbroker.seams import Clock, Disk, Lock, NotOpened, Random, Threads
+from kbroker.seams import Clock, Disk, Lock, Random, Threads
 from kbroker.storage import presence
 from kbroker.storage.checkpointer import Checkpointer
-from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, read_partition_metadata
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
-from kbroker.storage.failures import passes
 from kbroker.storage.flusher import Flusher
-from kbroker.storage.folder import name_beside
+from kbroker.storage.folders import PartitionFolders
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.identity import (
     CLEAN_FILE,
@@ -38,13 +34,15 @@ from kbroker.storage.identity import (
 from kbroker.storage.indexes import IndexCache
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.journal.journal import JOURNAL_BYTES, Journal
-from kbroker.storage.last_run import LastRun
 from kbroker.storage.locks import NO_LOCKS
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.offset_checkpoints import OffsetCheckpoints
-from kbroker.storage.recovery_progress import RecoveryProgress
+from kbroker.storage.recovery.gaps import Gaps
+from kbroker.storage.recovery.last_run import LastRun
+from kbroker.storage.recovery.progress import RecoveryProgress
+from kbroker.storage.recovery.verdict import Expected
 from kbroker.storage.removal import Removals
-from kbroker.storage.roster import Roster
+from kbroker.storage.replica_markers import ReplicaMarkers
 from kbroker.storage.write_back import WriteBack
 from kbroker.storage.write_threads import WriteThreads
 from kbroker.turn import Turn
@@ -54,18 +52,9 @@ if TYPE_CHECKING:
 
 logger = logs.get_logger("storage")
 
-FOLDERS_PER_SLICE = 100  # looked at in one go when the directory is opened: some milliseconds
-
 # Size of the reserve file. Half of it holds a second copy of the checkpoints, which have a line for each log.
 RESERVE_BYTES = 512 << 10
 RESERVE_BYTES_PER_LOG = 1 << 10
-
-_STRAYS_NAMED_MAX = 10  # folders named in one log line
-_FOLDER = re.compile(r"(.+)-(\d+)")
-_DELETED = re.compile(r".+\.[0-9a-f]{32}-delete")
-_DELETED_PARTITION = re.compile(r".+-(\d+)\.[0-9a-f]{32}-delete")
-_REPLACED = re.compile(r".+-(\d+)\.[0-9a-f]{32}-damaged")
-_NOT_OURS = frozenset({"__cluster_metadata"})  # Kafka's own Raft log: no topic
 
 
 class Opened(NamedTuple):
@@ -76,7 +65,7 @@ class Opened(NamedTuple):
     partitions: dict[TopicPartition, UUID]  # folders with data and their topic's id
     lost: frozenset[TopicPartition]  # once flushed, folder missing: this directory lost data
     clean_epoch: int  # the broker's epoch at the last stop; UNKNOWN_EPOCH unless that was clean
-    # lost too, by topic id and number: in the roster, and without a folder
+    # lost too, by topic id and number: with a replica marker, and without a folder
     missing: frozenset[tuple[UUID, int]]
 
 
@@ -107,8 +96,6 @@ class LogDirectory:
         self.random = random
         self.fsync = fsync
         self.logs: dict[TopicPartition, PartitionLog] = {}
-        # by topic id and number: the folders of damaged logs whose new copies are not verified yet
-        self.replaced: dict[tuple[UUID, int], list[str]] = {}
         self.indexes = IndexCache()
         self.health = DirectoryHealth(path, disk=disk, clock=clock, fsync=fsync)
         self.removals = Removals(disk=disk, clock=clock, threads=threads, reserve=self.health.reserve)
@@ -142,6 +129,7 @@ class LogDirectory:
             health=self.health,
             fsync=fsync,
         )
+        self.gaps = Gaps(path, disk, self.checkpoints, lists=not alone)
         self.context = LogContext(
             path=path,
             disk=disk,
@@ -159,21 +147,29 @@ class LogDirectory:
             health=self.health,
             checkpoints=self.checkpoints,
             compacted=self.checkpoints.compacted,
+            gaps=self.gaps,
             producer_expiration_ms=producer_expiration_ms,
-            roster=None if alone else Roster(disk, path),
+            alone=alone,
+            markers=None if alone else ReplicaMarkers(disk, path),
+        )
+        self.folders = PartitionFolders(self.context)
+        self._last_run = LastRun(
+            path,
+            disk=disk,
+            health=self.health,
+            checkpoints=self.checkpoints,
+            journal=self.journal,
+            gaps=self.gaps,
+            fsync=fsync,
         )
         self._lock: Lock | None = None
         self._identity_mutex = Mutex()  # a thread writes the journal's mark
         self._alone = alone
         self._broker_epoch = UNKNOWN_EPOCH
-        self._last_run = LastRun(self.context, alone=alone)
         self._marked = False  # the mark of the last clean stop is still there: nothing was written since
         self._unchecked = RecoveryProgress(path, clock)
-        self._lost: set[TopicPartition] = set()  # they had records, their folders are gone
-        self._nameless: list[TopicPartition] = []  # folders without a topic id, as a power cut may leave them
-        self._doomed: set[TopicPartition] = set()  # deleted, and their folders could not be renamed
-        # topic ids of the folders that were there when it was opened, until each is opened: not read again
-        self._seen: dict[TopicPartition, UUID] = {}
+        # Only the last run's journal has shown their loss. A checkpoint must save them before `finish_recovery`.
+        self.unsaved_losses: list[PartitionLog] = []
 
     @property
     def producer_expiration_ms(self) -> int:
@@ -189,16 +185,6 @@ class LogDirectory:
     def unchecked(self) -> bool:
         """Whether some partitions are still to be checked after an unclean stop."""
         return bool(self._unchecked)
-
-    @property
-    def gaps_are_checkpointed(self) -> bool:
-        """Whether each log that may have gaps has a saved recovery point that covers its closed segments."""
-        points = self.checkpoints.recovery
-        return all(
-            points.get(tp, 0) >= each.segments[-1].base and not self.checkpoints.recovery_behind
-            for tp, each in self.logs.items()
-            if each.may_have_gaps and len(each.segments) > 1
-        )
 
     # -- opening and closing
 
@@ -242,7 +228,7 @@ class LogDirectory:
             fsync=self.fsync,
             alone=self._alone,
         )
-        clean = self._marked = self._last_run.clean
+        clean = self._marked = mark is not None
         try:
             self.checkpoints.read()
         except ValueError as error:
@@ -250,54 +236,30 @@ class LogDirectory:
                 f"{error}: restore it, or remove it (records deleted before may then be seen again)"
             ) from error
         names = disk.list(path)
-        partitions = yield from self._partitions(names)
+        partitions = yield from self.folders.find(names, clean=clean)
         if self.identity.journal_id or any(name in names for name in JOURNAL_FILES):
-            try:
-                to_remove = {key for key, _ in self._renamed_folders(_DELETED_PARTITION, names)}
-                yield from self._last_run.replay(self.identity.journal_id, partitions, to_remove)
-            except OSError as error:
-                if not passes(error) and not isinstance(error, NotOpened | PermissionError):
-                    self.health.fsync_failed(error)
-                raise
-        for key, name in self._renamed_folders(_REPLACED, names):
-            self.replaced.setdefault(key, []).append(name)
-        if mark is not None:
+            deleted = self.folders.deleted(names)
+            yield from self._last_run.replay(self.identity.journal_id, partitions, deleted, alone=self._alone)
+        if mark is None:
+            self._unchecked.begin(partitions)
+        else:
             self._broker_epoch = mark.broker_epoch
         if self._alone:
             self.begin_writing()
-        self._seen = dict(partitions)
-        if not clean:
-            self._unchecked.begin(partitions)
-        gone = [name for name in names if _DELETED.fullmatch(name)]
-        deleted = {name.rpartition(".")[0] for name in gone}
-        for tp in self.checkpoints.named() - partitions.keys():
-            if str(tp) in deleted:
-                self.checkpoints.remove(tp)
-            else:
-                self._lost.add(tp)
-        for name in gone:
-            self._remove_folder(name, None)
-        _tell_of_strays(path, [name for name in names if name.endswith("-stray")])
-        found = {(topic_id, tp.partition) for tp, topic_id in partitions.items()}
-        missing = set() if self.context.roster is None else self.context.roster.open(found, fsync=self.fsync)
+        missing = frozenset(self.folders.take_stock(names))
         return Opened(
-            self.identity,
-            clean,
-            partitions,
-            frozenset(self._lost),
-            self._broker_epoch,
-            frozenset(missing),
+            self.identity, clean, partitions, frozenset(self.folders.lost), self._broker_epoch, missing
         )
 
-    def _renamed_folders(
-        self, pattern: re.Pattern[str], names: list[str]
-    ) -> list[tuple[tuple[UUID, int], str]]:
-        """Return the topic id and partition, and the name, of each folder that matches and has a topic id."""
-        return [
-            ((topic_id, int(match[1])), match[0])
-            for match in filter(None, map(pattern.fullmatch, names))
-            if (topic_id := read_partition_metadata(self.disk, f"{self.path}/{match[0]}"))
-        ]
+    @property
+    def journalled(self) -> Collection[tuple[UUID, int]]:
+        """The topic ids and numbers of the logs that have entries in the last run's journal, until `finish_recovery`."""
+        return self._last_run.journalled.keys()
+
+    def finish_recovery(self) -> None:
+        """Erase the last run's journal, once all logs are open and `unsaved_losses` are saved. OSError."""
+        self._last_run.finish()
+        self.unsaved_losses = []
 
     def begin_writing(self) -> None:
         """Remove the mark of a clean stop, before anything is written that this stop did not see.
@@ -309,10 +271,6 @@ class LogDirectory:
             self._marked = False
             if self.fsync:
                 self.disk.sync_dir(self.path)
-
-    def adopt(self) -> None:
-        """Take note that Apache Kafka wrote the logs. Call it before any of them is opened."""
-        self._last_run.adopt()
 
     def join(self, cluster_id: str) -> None:
         """Write down the cluster that the broker has formed or joined."""
@@ -334,120 +292,49 @@ class LogDirectory:
         """Take note of the epoch that the mark of a clean stop is to carry."""
         self._broker_epoch = broker_epoch
 
-    def forget_lost(self, lost: Iterable[TopicPartition], missing: Iterable[tuple[UUID, int]]) -> None:
-        """Forget lost partitions that the cluster knows of: their logs begin empty, and are fetched anew."""
-        for tp in lost:
-            self._lost.discard(tp)
-            self.checkpoints.remove(tp)
-        self.checkpoints.write_without_deleted()
-        for topic_id, index in missing:
-            self._strike(topic_id, index)
-
-    def clear_nameless(self) -> None:
-        """Put aside the folders that hold records and no topic id: their partitions may never be opened here again."""
-        for tp in self._nameless:
-            with suppress(FileNotFoundError, NotADirectoryError):  # only its name is like a partition's
-                if self._has_bytes(tp):
-                    self._clear(tp, None)
-
-    def _strike(self, topic_id: UUID, index: int) -> None:
-        if self.context.roster is not None:
-            self.context.roster.remove(topic_id, index)
-
-    def _partitions(self, names: list[str]) -> Work[dict[TopicPartition, UUID]]:
-        found = {}
-        for number, name in enumerate(names):
-            if number % FOLDERS_PER_SLICE == FOLDERS_PER_SLICE - 1:
-                yield 0
-            match = _FOLDER.fullmatch(name)
-            if match is None or match[1] in _NOT_OURS:
-                continue
-            topic_id = read_partition_metadata(self.disk, f"{self.path}/{name}")
-            if topic_id is not None:
-                found[TopicPartition(match[1], int(match[2]))] = topic_id
-            else:
-                self._nameless.append(TopicPartition(match[1], int(match[2])))
-        return found
-
-    def noted_epoch(self, tp: TopicPartition) -> int:
-        """Return the newest leader epoch in a partition's `leader-epoch-checkpoint`.
-
-        It may have no records yet: Kafka notes an epoch when it begins.
-        """
-        try:
-            pairs = read_epochs(self.disk, f"{self.path}/{tp}/{EPOCHS_FILE}")
-        except ValueError:
-            return 0  # the log itself says which epochs its batches have
-        return max((epoch for epoch, _ in pairs), default=0)
-
     def log(self, tp: TopicPartition, topic_id: UUID, config: TopicConfig) -> PartitionLog:
-        """Return the log of a partition: opened, after recovery if needed, or new; its folder is made at the first write.
+        """Open a log as `opening` does, without pauses. The last log that has to be checked finishes the recovery."""
+        opened = run_now(self.opening(tp, topic_id, config))
+        if not (self._unchecked or self.unsaved_losses):
+            self.finish_recovery()
+        return opened
 
-        A folder of another topic id is put aside, or removed if it should have been before; it is never served.
-        """
-        return run_now(self.opening(tp, topic_id, config))
+    def expected(
+        self, tp: TopicPartition, topic_id: UUID, config: TopicConfig, *, replaceable: bool = False
+    ) -> Expected:
+        """Return what is known of a log before it is opened. `replaceable`: the caller reports it if it is `lost`."""
+        return self._last_run.expected(tp, topic_id, config, replaceable=replaceable)
 
     def opening(
-        self, tp: TopicPartition, topic_id: UUID, config: TopicConfig, *, replaceable: bool = False
+        self, tp: TopicPartition, topic_id: UUID, config: TopicConfig, *, expected: Expected | None = None
     ) -> Work[PartitionLog]:
-        """Open the log as `log` does, in slices. Nothing else may open it meanwhile.
+        """Return the log of a partition: recovered, or new. Its folder is made at the first write. OSError.
 
-        `replaceable`: the caller reports the log if it `lacks_records`, so its checkpoints are not corrected.
+        A folder of another topic id is put aside or removed, and never served. Nothing else may open the log meanwhile.
         """
         known = self.logs.get(tp)
         if known is not None:
             assert known.topic_id == topic_id, f"{tp} is open with another topic id"
             return known
-        disk, folder = self.disk, f"{self.path}/{tp}"
-        opened = PartitionLog(self.context, tp, topic_id, config)
-        seen = self._seen.pop(tp, None)
-        if seen is not None or disk.exists(folder):
-            found_id = read_partition_metadata(disk, folder) if seen is None else seen
-            if found_id == topic_id:
-                yield from self._last_run.open_log(opened, replaceable=replaceable)
-            else:
-                self._clear(tp, found_id)
-        if tp in self._lost:
-            # Offsets are not given to other records: a consumer's position stays what it was.
-            self._lost.discard(tp)
-            opened.begin_at(self.checkpoints.reached(tp))
-        # what it says of more than there is, it says of a deleted log of this name, or of records that a power cut took
-        self.checkpoints.compacted.lower(tp, opened.end)
+        opened, has_folder = (
+            PartitionLog(self.context, tp, topic_id, config),
+            self.folders.claim(tp, topic_id),
+        )
+        if has_folder or tp in self.folders.lost:
+            expected = expected or self.expected(tp, topic_id, config)
+            found, verdict = yield from self._last_run.recover(tp, config, expected, has_folder=has_folder)
+            yield from opened.open(found, verdict)
+            self.folders.lost.discard(tp)
+            self.unsaved_losses += [opened] * verdict.needs_point
+        self.checkpoints.compacted.lower(tp, opened.end)  # a cleaner offset beyond the log end is stale
         self.logs[tp] = opened
         self._unchecked.done(tp)
         return opened
 
-    def lacks_records(self, tp: TopicPartition) -> bool:
-        """Tell whether a recovered log lacks records that were once flushed."""
-        log = self.logs[tp]
-        return log.lost or log.end < self.checkpoints.recovery.get(tp, 0)
-
-    def _clear(self, tp: TopicPartition, found_id: UUID | None) -> None:
-        """Remove or put aside a folder that does not belong to this topic id."""
-        if tp in self._doomed:
-            logger.warning("folder of a deleted topic removed", partition=str(tp), topic_id=str(found_id))
-            self.checkpoints.remove(tp)
-            self._delete_folder(tp)
-        elif found_id is None and not self._has_bytes(tp):
-            self._delete_folder(tp)  # a crash just after it was made: nobody misses it
-        elif found_id is None:  # its metadata was lost, or nothing in it was ever flushed
-            self._rename_aside(tp, "it has no partition.metadata")
-        else:
-            self.put_aside(tp, f"its topic id is {found_id}")
-
-    def _has_bytes(self, tp: TopicPartition) -> bool:
-        folder = f"{self.path}/{tp}"
-        return any(
-            self.disk.size(f"{folder}/{name}") for name in self.disk.list(folder) if name.endswith(".log")
-        )
-
     def put_aside(self, tp: TopicPartition, why: str) -> None:
-        """Rename a partition's folder of unknown origin to `-stray`, as Kafka does: its data is kept, and not served."""
+        """Close a log that is not in use yet, and rename its folder to `-stray`."""
         self.release_log(tp)
-        self._rename_aside(tp, why)
-        self.health.forget(tp)
-        self.checkpoints.remove(tp)
-        self.checkpoints.write_without_deleted()  # who is named and has no folder is taken for lost
+        self.folders.put_aside(tp, why)
         self._unchecked.done(tp)
 
     def release_log(self, tp: TopicPartition) -> None:
@@ -455,12 +342,6 @@ class LogDirectory:
         log = self.logs.pop(tp, None)
         if log is not None:
             log.release()
-
-    def _rename_aside(self, tp: TopicPartition, why: str) -> None:
-        self._seen.pop(tp, None)
-        name = name_beside(tp, "-stray", self.random)
-        logger.warning("folder put aside", partition=str(tp), why=why, folder=name)
-        self.disk.rename(f"{self.path}/{tp}", f"{self.path}/{name}")
 
     def checkpoint(self, watermarks: Mapping[TopicPartition, int] | None = None) -> None:
         """Save how far each log is flushed (and the high watermarks, as hints), in threads. Call it now and then."""
@@ -537,76 +418,24 @@ class LogDirectory:
             self._lock.release()
             self._lock = None
 
-    # -- repairs
+    # -- repairs and deletions
 
     def replace(self, tp: TopicPartition) -> None:
         """Rename a damaged log's folder to `-damaged`: the partition begins empty. Durable when this returns. OSError."""
         if (old := self.logs.get(tp)) is not None:
-            self.journal.void_entries_of(old.topic_id, tp.partition)
-            if self.disk.exists(old.folder):
-                name = name_beside(tp, "-damaged", self.random)
-                self.disk.rename(old.folder, f"{self.path}/{name}")
-                old.moved(f"{self.path}/{name}")
-                self.replaced.setdefault((old.topic_id, tp.partition), []).append(name)
+            self.folders.replace(old)
             self.delete(tp)
             self.clock.call_at(self.clock.monotonic() + old.config.file_delete_delay_ms / 1000, old.release)
         self.checkpoints.write_without_deleted()
         self.disk.sync_dir(self.path)
 
-    def drop_replaced(self, key: tuple[UUID, int], *, keep: bool) -> None:
-        """Remove the `-damaged` folders of a partition; with `keep`, rename them to `-stray`."""
-        for old in self.replaced.pop(key, ()):
-            name = old.removesuffix("-damaged") + ("-stray" if keep else "-delete")
-            try:
-                self.disk.rename(f"{self.path}/{old}", f"{self.path}/{name}")
-                self.disk.sync_dir(self.path)  # without its files, no start could tell whose folder it is
-            except OSError as error:
-                logger.warning("not removed; the next start tries again", what=old, error=str(error))
-                continue
-            if keep:
-                logger.warning("folder put aside", why="no verified copy has all its offsets", folder=name)
-            else:
-                self._remove_folder(name, None)
-
-    # -- deleting
-
     def delete(self, tp: TopicPartition) -> None:
         """Delete a partition: gone at once under its name, its files after `file.delete.delay.ms`."""
         gone = self.logs.pop(tp, None)
-        delay_ms = 0
         if gone is not None:
             gone.delete()
-            self._strike(gone.topic_id, tp.partition)
-            delay_ms = gone.config.file_delete_delay_ms
-        self.checkpoints.remove(tp)
         self._unchecked.done(tp)
-        self._lost.discard(tp)
-        self.health.forget(tp)
-        if self.disk.exists(f"{self.path}/{tp}"):
-            self._doomed.add(tp)
-            self._delete_folder(tp, delay_ms, gone)
-
-    def _delete_folder(self, tp: TopicPartition, delay_ms: int = 0, gone: PartitionLog | None = None) -> None:
-        self._seen.pop(tp, None)
-        name = name_beside(tp, "-delete", self.random)
-        self.health.reserve.spend(partial(self.disk.rename, f"{self.path}/{tp}", f"{self.path}/{name}"))
-        self._doomed.discard(tp)
-        if gone is None:
-            return self._remove_folder(name, delay_ms)
-        gone.moved(f"{self.path}/{name}")
-        # Until its entries are void, the folder tells a replay that they are of a deleted log and not of a lost one.
-        self.journal.retire_entries_of(
-            gone.topic_id, tp.partition, lambda error: self._remove_folder(name, delay_ms, gone)
-        )
-
-    def _remove_folder(self, name: str, delay_ms: int | None, gone: PartitionLog | None = None) -> None:
-        self.removals.add_folder(f"{self.path}/{name}", delay_ms, partial(self._prepare_removal, gone))
-
-    def _prepare_removal(self, gone: PartitionLog | None) -> None:
-        if gone is not None:
-            gone.release()
-        # a partition that is named, and has no folder of any kind, is taken for lost
-        self.checkpoints.write_without_deleted()
+        self.folders.delete(tp, gone)
 
     # -- state
 
@@ -639,8 +468,7 @@ class LogDirectory:
 
     def _written_files(self) -> list[str]:
         """Return the journal, and the `.log`s that were written lately. Other logs notice at the next read or write."""
-        active = [each._active.paths[0] for each in self.logs.values() if each._active is not None]
-        return active + self.journal.paths
+        return [path for each in self.logs.values() if (path := each.active_path)] + self.journal.paths
 
     def _looked(self, missing: list[str] | None, _: BaseException | None) -> None:
         if not missing or self._lock is None:
@@ -650,15 +478,3 @@ class LogDirectory:
         gone = [path for path in missing if path in needed and presence.is_missing(self.disk, path)]
         if gone:
             self.health.file_removed(gone[0] if len(gone) == 1 else f"{gone[0]} (and {len(gone) - 1} more)")
-
-
-def _tell_of_strays(path: str, names: Sequence[str]) -> None:
-    """Log the folders that were put aside, at each start: they take room until somebody removes them."""
-    if names:
-        logger.warning(
-            "folders that were put aside take room",
-            path=path,
-            folders=",".join(names[:_STRAYS_NAMED_MAX]),
-            number=len(names),
-            cure="look into them with kbroker dump-log, then remove them",
-        )

@@ -1,7 +1,7 @@
 """Group commit: takes the logs that were written and has threads make them durable. One per log directory.
 
 The small writes of all logs share one sync of the journal. Any other flush syncs the log's own files.
-Knows logs as `FlushableLog`; threads get files, file names and bytes only.
+Knows each log by its `Unsynced`; threads get files, file names and bytes only.
 """
 
 from __future__ import annotations
@@ -9,22 +9,18 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol
 
 from kbroker.observe.meters import FlushMeter
 from kbroker.seams import Clock, Threads
-from kbroker.storage.journal.journal import Journal, NewGroup
+from kbroker.storage.journal.journal import Journal
+from kbroker.storage.unsynced import Unsynced
+from kbroker.storage.write_threads import LARGE_BYTES_MIN
 from kbroker.turn import Turn
-
-# Bytes of batches that logs keep for the journal's next group. Beyond them logs sync their own files.
-COPIES_BYTES_MAX = 8 << 20
 
 # Threads that sync logs' own files at the same time. Parallel syncs share the disk's own group commit:
 # four do twice the work of one, more gain nothing.
 FLUSH_THREADS_MAX = 4
 
-# A flush of at least this many bytes is large. Large flushes have threads of their own, so no small one waits for them.
-LARGE_BYTES_MIN = 128 << 10
 # Large and small flushes meet again in the disk. For this long after a small flush, large ones leave room there:
 CONSIDERATE_SECONDS = 1.0
 # none begins while this many bytes are being synced, and up to so many small flushes go between two large ones.
@@ -41,42 +37,6 @@ QUEUED_PART = 8
 BEGUN_PER_TURN_MAX = 200
 
 
-class FlushableLog(Protocol):
-    """The part of a `PartitionLog` that the flusher uses."""
-
-    @property
-    def deleted(self) -> bool: ...
-
-    @property
-    def unflushed_bytes(self) -> int:
-        """Bytes that were written since the last flush began."""
-
-    @property
-    def journal_bytes(self) -> int:
-        """These bytes, if the journal can do the next flush; else 0."""
-
-    def skip_journal(self) -> None:
-        """Keep no batches for the journal until the next flush has begun."""
-
-    def flush_begins_in_journal(self, group: NewGroup) -> None: ...
-
-    def flush_begins(self) -> list[Callable[[], object]]: ...
-
-    def flush_ended(self) -> bool: ...
-
-    def flush_again(self) -> bool:
-        """Take note that a file was missing. True when the log itself removed it: the flush begins anew."""
-
-    def flush_put_off(self) -> None:
-        """Take note that a file could not be opened: the flush begins anew later."""
-
-    def flush_failed(self, error: BaseException) -> None:
-        """Take out the records that were not flushed before."""
-
-    def failed(self, error: BaseException) -> None:
-        """Stop the log, which takes no more writes: one of its methods raised an error, which is a bug."""
-
-
 class Flusher:
     """Logs written since the last flush, and the flushes in progress.
 
@@ -87,7 +47,6 @@ class Flusher:
         "_asked",
         "_clock",
         "_considerate_until",
-        "_copies_bytes",
         "_grouping",
         "_in_group",
         "_journal",
@@ -126,16 +85,15 @@ class Flusher:
         self._large_threads = threads.pool("large-sync", FLUSH_THREADS_MAX)
         self._on_error = on_error
         self._later = later  # calls back after a while, unless the error is of a kind that stays: False
-        self._put_off: list[FlushableLog] = []  # until then
+        self._put_off: list[Unsynced] = []  # until then
         self._asked = False
-        self._grouping: list[FlushableLog] = []  # logs that wait for the journal's next group
-        self._in_group: list[FlushableLog] = []  # those of the group that is being written
-        self._copies_bytes = 0  # that logs have kept since that group began
+        self._grouping: list[Unsynced] = []  # logs that wait for the journal's next group
+        self._in_group: list[Unsynced] = []  # those of the group that is being written
         # logs that wait to sync their own files; one may have grown large since it came
-        self._small: deque[FlushableLog] = deque()
-        self._large: deque[FlushableLog] = deque()
+        self._small: deque[Unsynced] = deque()
+        self._large: deque[Unsynced] = deque()
         self._small_in_flight: dict[object, float] = {}  # when each began; the journal stands for its group
-        self._large_in_flight: dict[FlushableLog, tuple[float, int]] = {}  # when each began, and its bytes
+        self._large_in_flight: dict[Unsynced, tuple[float, int]] = {}  # when each began, and its bytes
         self._considerate_until = 0.0
         self._small_ended = SMALL_BETWEEN_MAX  # small flushes that ended after the last large one
         self._timer_set = False
@@ -166,24 +124,18 @@ class Flusher:
             began < before for began, _ in self._large_in_flight.values()
         )
 
-    def takes_copies(self, size: int) -> bool:
-        """Tell whether a log may keep `size` more bytes for the journal."""
-        if self._copies_bytes + size > COPIES_BYTES_MAX or not self._journal.is_ready():
-            return False
-        self._copies_bytes += size
-        return True
-
-    def add(self, log: FlushableLog) -> None:
-        """Flush `log` as soon as possible."""
-        if log.journal_bytes:
-            self._grouping.append(log)
+    def add(self, unsynced: Unsynced) -> None:
+        """Flush a log as soon as possible."""
+        unsynced.queued = True
+        if unsynced.journal_bytes:
+            self._grouping.append(unsynced)
         else:
-            self._add_own(log)
+            self._add_own(unsynced)
         self._ask_turn()
 
-    def _add_own(self, log: FlushableLog) -> None:
-        log.skip_journal()
-        self._small.append(log)
+    def _add_own(self, unsynced: Unsynced) -> None:
+        unsynced.skip_journal()
+        self._small.append(unsynced)
 
     def _ask_turn(self) -> None:
         if not self._asked:
@@ -198,7 +150,7 @@ class Flusher:
             return
         now = self._clock.monotonic()
         if not self._in_group:
-            self._copies_bytes = 0
+            self._journal.copies_bytes = 0
             if self._grouping:
                 self._begin_group(now)
         if self._small or self._large:
@@ -207,23 +159,23 @@ class Flusher:
     def _begin_group(self, now: float) -> None:
         """Have the journal sync the logs that wait for it. Those that it has no room for sync their own files."""
         waiting, members = self._grouping, self._in_group
-        sizes = [0 if log.deleted else log.journal_bytes for log in waiting]
+        sizes = [0 if unsynced.log.deleted else unsynced.journal_bytes for unsynced in waiting]
         group = self._journal.new_group(len(sizes), sum(sizes))
         others = []
-        for log, size in zip(waiting, sizes, strict=True):
+        for unsynced, size in zip(waiting, sizes, strict=True):
             if size and size <= group.room:
-                log.flush_begins_in_journal(group)
-                members.append(log)
+                unsynced.begin_in(group)
+                members.append(unsynced)
             else:
-                others.append(log)
+                others.append(unsynced)
         if members:
             steps: list[Callable[[], object]] = [self._journal.begin_write(group)]
             self._journal_threads.run(partial(_sync, steps, self._meter), self._group_done)
             self._small_in_flight[self._journal] = now
             self._considerate_until = now + CONSIDERATE_SECONDS
         self._grouping = []  # last: where the group cannot begin, its logs are told as all that wait
-        for log in others:
-            self._add_own(log)
+        for unsynced in others:
+            self._add_own(unsynced)
 
     def _group_done(self, times: tuple[float, float] | None, error: BaseException | None) -> None:
         members, self._in_group = self._in_group, []
@@ -232,12 +184,12 @@ class Flusher:
         failure = self._journal.write_ended(error)
         if failure is not None:
             self._note_failure(failure)
-        for log in members:
+        for unsynced in members:
             if error is not None and failure is None:
-                log.flush_put_off()
-                self._add_own(log)
+                unsynced.begin_again()
+                self._add_own(unsynced)
             else:
-                self._tell(log, times, failure)
+                self._tell(unsynced, times, failure)
         self._go_on_after_flush()
 
     def _begin_own(self, now: float) -> None:
@@ -247,7 +199,7 @@ class Flusher:
         if self._in_group:
             in_flight_max += 1
         while small and len(self._small_in_flight) < in_flight_max:
-            if small[0].unflushed_bytes >= LARGE_BYTES_MIN:
+            if small[0].size >= LARGE_BYTES_MIN:
                 large.append(small[0])
             else:
                 self._flush(small[0], self._small_threads)
@@ -260,7 +212,7 @@ class Flusher:
                     self._timer_set = True
                     self._clock.call_at(now + HOLDS_UP_SECONDS_MAX, self._on_timer)
                 return
-            size = large[0].unflushed_bytes
+            size = large[0].size
             self._flush(large[0], self._large_threads)
             self._large_in_flight[large.popleft()] = (now, size)
 
@@ -280,8 +232,8 @@ class Flusher:
         self._timer_set = False
         self._ask_turn()
 
-    def _flush(self, log: FlushableLog, threads: Threads) -> None:
-        threads.run(partial(_sync, log.flush_begins(), self._meter), partial(self._done, log))
+    def _flush(self, unsynced: Unsynced, threads: Threads) -> None:
+        threads.run(partial(_sync, unsynced.begin(), self._meter), partial(self._done, unsynced))
         self.own_syncs += 1
 
     def failed(self, error: BaseException) -> None:
@@ -291,25 +243,25 @@ class Flusher:
         self._refuse()
 
     def _done(
-        self, log: FlushableLog, times: tuple[float, float] | None, error: BaseException | None
+        self, unsynced: Unsynced, times: tuple[float, float] | None, error: BaseException | None
     ) -> None:
-        if self._small_in_flight.pop(log, None) is None:
-            del self._large_in_flight[log]
+        if self._small_in_flight.pop(unsynced, None) is None:
+            del self._large_in_flight[unsynced]
             self._small_ended = 0
         else:
             self._small_ended += 1
-        self._tell(log, times, error)
+        self._tell(unsynced, times, error)
         self._go_on_after_flush()
 
     def _tell(
-        self, log: FlushableLog, times: tuple[float, float] | None, error: BaseException | None
+        self, unsynced: Unsynced, times: tuple[float, float] | None, error: BaseException | None
     ) -> None:
         try:
-            self._end(log, error)
+            self._end(unsynced, error)
             if times is not None and self._meter is not None:
-                self._meter.flushed(log, times[0], times[1])
+                self._meter.flushed(unsynced.log, times[0], times[1])
         except Exception as raised:  # noqa: BLE001 - a door: the other logs go on
-            self._stop(log, raised)
+            self._stop(unsynced, raised)
 
     def _go_on_after_flush(self) -> None:
         if self.error is not None:
@@ -317,54 +269,55 @@ class Flusher:
         elif self._grouping or self._small or self._large:
             self._ask_turn()
 
-    def _end(self, log: FlushableLog, error: BaseException | None) -> None:
+    def _end(self, unsynced: Unsynced, error: BaseException | None) -> None:
         """End a log's flush: it went well, begins anew (now or later), or failed."""
         if error is None:
-            if log.flush_ended():
-                self.add(log)
-        elif log.deleted:  # its files may be gone in the middle of its flush
+            if unsynced.end():
+                self.add(unsynced)
+        elif unsynced.log.deleted:  # its files may be gone in the middle of its flush
             return
-        elif isinstance(error, FileNotFoundError) and log.flush_again():
-            self._add_own(log)
+        elif isinstance(error, FileNotFoundError) and unsynced.files_removed:  # by the log itself
+            unsynced.begin_again()
+            self._add_own(unsynced)
         elif self.error is None and self._later(self._go_on, error):
-            log.flush_put_off()
-            self._put_off.append(log)
+            unsynced.begin_again()
+            self._put_off.append(unsynced)
         else:
             self._note_failure(error)
-            log.flush_failed(error)
+            unsynced.fail(error)
 
     def _note_failure(self, error: BaseException) -> None:
         if self.error is None:
             self.error = error
             self._on_error(error)
 
-    def _stop(self, log: FlushableLog, error: BaseException) -> None:
+    def _stop(self, unsynced: Unsynced, error: BaseException) -> None:
         """Stop a log that raised an error when it was told how its flush ended. The other logs go on.
 
         Which requests it would have answered is unknown: all that wait learn that the partition is stopped.
         """
         try:
-            log.failed(error)
-            log.flush_failed(error)
+            unsynced.log.failed(error)
+            unsynced.fail(error)
         except Exception as raised:  # noqa: BLE001 - a door: as where an item of a turn cannot even fail
             if self._turn.on_broken is not None:
                 self._turn.on_broken(raised)
 
     def _go_on(self) -> None:
         logs, self._put_off = self._put_off, []
-        for log in logs:
-            if not log.deleted:
-                self.add(log)
+        for unsynced in logs:
+            if not unsynced.log.deleted:
+                self.add(unsynced)
 
     def _refuse(self) -> None:
         logs = [*self._grouping, *self._small, *self._large, *self._put_off]
         self._grouping, self._small, self._large, self._put_off = [], deque(), deque(), []
         assert self.error is not None
-        for log in logs:
+        for unsynced in logs:
             try:
-                log.flush_failed(self.error)
+                unsynced.fail(self.error)
             except Exception as raised:  # noqa: BLE001 - a door: the others are told
-                self._stop(log, raised)
+                self._stop(unsynced, raised)
 
 
 def _sync(steps: list[Callable[[], object]], meter: FlushMeter | None) -> tuple[float, float] | None:

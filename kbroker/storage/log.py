@@ -22,9 +22,9 @@ from kbroker.storage import lookup, retention, scan
 from kbroker.storage.derived.state import DerivedState
 from kbroker.storage.folder import LogFolder
 from kbroker.storage.log_start import LogStart
-from kbroker.storage.missing_segments import check_last_crc
+from kbroker.storage.recovery.verdict import Action, Verdict
 from kbroker.storage.region import Region, base_offset_at, find_region, offset_after
-from kbroker.storage.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment
+from kbroker.storage.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment, count_below
 from kbroker.storage.segments import Segments, has_room
 from kbroker.storage.unsynced import Unsynced, sync_and_close
 from kbroker.storage.unwritten import UnwrittenBatches
@@ -39,8 +39,7 @@ if TYPE_CHECKING:
     from kbroker.storage.derived.epochs import EpochCache
     from kbroker.storage.derived.producers import ProducerStates
     from kbroker.storage.derived.transactions import Transactions
-    from kbroker.storage.journal.journal import NewGroup
-    from kbroker.storage.recovery.tail import RecoveredLog
+    from kbroker.storage.recovery.listing import FoundLog
     from kbroker.storage.write_threads import Write
 
 logger = logs.get_logger("storage")
@@ -81,7 +80,6 @@ class PartitionLog:
 
     __slots__ = (
         "_active",
-        "_flushing",
         "_folder",
         "_segments",
         "_start",
@@ -96,7 +94,6 @@ class PartitionLog:
         "installation",
         "lost",
         "observer",
-        "queued",
         "saved_to",
         "tp",
         "truncations",
@@ -115,14 +112,12 @@ class PartitionLog:
         self.truncations = 0  # how often written bytes were taken out
         self.broken: BaseException | None = None  # we broke a promise here: no more writes
         self.lost = False  # it ends, or has a hole, below what was once flushed: the disk lost something
-        self.queued = False  # the flusher has it, or is syncing it
         # its recovery point on the disk, at least: what lies below needs no batch to be known
         self.saved_to = 0
         self.installation: Installation | None = None  # of a compacted segment
-        self._flushing = 0  # the end that the flush in progress will vouch for
         self._active: Segment | None = None  # the last segment, when it is loaded and takes batches
         self._unwritten = UnwrittenBatches(context)
-        self.unsynced = Unsynced(context)
+        self.unsynced = Unsynced(context, self)
         self._segments = Segments(context, self.unsynced)
         self._start = LogStart(self._folder, self.unsynced)
         self.derived = DerivedState(self._folder, self._segments, self)
@@ -163,6 +158,11 @@ class PartitionLog:
         return self._segments.all
 
     @property
+    def active_path(self) -> str | None:
+        """Path of the last segment, if that was written lately."""
+        return None if self._active is None else self._active.paths[0]
+
+    @property
     def size(self) -> int:
         """Bytes of all segments, batches that are not written yet included."""
         return self._segments.size
@@ -170,7 +170,7 @@ class PartitionLog:
     @property
     def may_have_gaps(self) -> bool:
         """Whether offsets may be missing between batches: the log is or was compacted, or is a copy of such a one."""
-        return self.config.compacted or self.tp in self.context.compacted.offsets
+        return self.context.gaps.possible(self.tp, self.config)
 
     def observe(self, observer: Observer) -> None:
         """Tell `observer` when written or flushed moves, and when records are taken back."""
@@ -199,49 +199,21 @@ class PartitionLog:
 
     # -- opening
 
-    def open(self, found: RecoveredLog, *, start: int, trusted: int) -> Work[None]:
-        """Take over what recovery found on the disk; everything below offset `trusted` is known to be synced."""
-        segments = found.segments
-        self._segments.open(segments)
-        self.end = found.end
-        self._unwritten.go_on_at(found.end)
-        self._start.open_at(max(start, segments[0].base if segments else 0))
-        self.lost = found.lost
-        trusted = self.saved_to = min(trusted, self.end)
+    def open(self, found: FoundLog, verdict: Verdict) -> Work[None]:
+        """Take over what recovery has found on the disk. The start has synced all of it (rule 17)."""
+        restarts = verdict.action is Action.RESTART
+        self._segments.open(found.segments)
+        self.end = self.flushed = found.end if restarts else verdict.end
+        self._unwritten.go_on_at(self.end)
+        self._start.open_at(verdict.start)
+        self.lost = bool(verdict.losses)
+        self.saved_to = found.trusted
         if found.checked:
-            written = yield from self.derived.recover(found, trusted)
-            self.unsynced.add_files(written)
-            # a segment may be new: behind a damaged one
+            self.unsynced.add_files([*found.written, *(yield from self.derived.recover(found))])
             self.unsynced.add_names()
-        yield from self.derived.load_transactions(
-            found, start=self.start, trusted=trusted, compacted=self.config.compacted
-        )
-        if self.start > self.end:
-            if self.size:
-                self._serve_despite_start()
-            else:
-                self.restart_at(self.start)
-        self.flushed = self.end  # rule 17: the start has synced it
-
-    def _serve_despite_start(self) -> None:
-        """Serve all there is of a log that ends before its start: its end is lost, or the start is another log's."""
-        noted, first = self.start, self.segments[0].base
-        self._start.open_at(first)
-        self.lost = True
-        logger.error(
-            "log ends before its start: all of it is served",
-            partition=str(self.tp),
-            start=noted,
-            end=self.end,
-        )
-        self.context.checkpoints.correct_start(self.tp, first)
-
-    def begin_at(self, offset: int) -> None:
-        """Begin an empty log at `offset`, which it had reached before its folder or its records were lost."""
-        self.lost = True
-        self._start.open_at(offset)
-        self.end = self.flushed = offset
-        self._unwritten.go_on_at(offset)
+        yield from self.derived.load_transactions(found, start=self.start, gaps=self.may_have_gaps)
+        if restarts:
+            self.restart_at(verdict.start)
 
     # -- appending
 
@@ -269,7 +241,7 @@ class PartitionLog:
             )
         if base > self.end:
             try:
-                self.context.compacted.note_gaps(self.tp, durable=not self.config.compacted)
+                self.context.gaps.note(self.tp, self.config)
             except OSError as error:
                 raise self.write_failed(error) from error
         self._add(batch, base, batch.epoch)
@@ -350,7 +322,7 @@ class PartitionLog:
             if not isinstance(error, NotOpened):
                 self.health.fsync_failed(error)
             raise
-        self.unsynced.cut_synced(by_flush=False)
+        self.unsynced.cut_synced()
         self.observer.log_moved()
 
     def roll(self, *, to_delete: bool = False) -> None:
@@ -402,9 +374,8 @@ class PartitionLog:
         written = self._unwritten.written
         if not context.fsync:
             self.flushed = written
-        elif not self.queued and self.flushed < written:
-            self.queued = True
-            context.flusher.add(self)
+        elif not self.unsynced.queued and self.flushed < written:
+            context.flusher.add(self.unsynced)
         self.observer.log_moved()
 
     def return_views(self) -> None:
@@ -518,68 +489,19 @@ class PartitionLog:
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} is stopped: {self.broken!r}")
         self.health.check_writable()
 
-    # -- flushing: the flusher's side
+    # -- flushing
 
-    @property
-    def unflushed_bytes(self) -> int:
-        """Bytes that were written since the last flush began."""
-        return self.unsynced.size
-
-    @property
-    def journal_bytes(self) -> int:
-        """Bytes of the next flush, if the journal can do it; else 0."""
-        return self.unsynced.journal_bytes
-
-    def skip_journal(self) -> None:
-        """Have the next flush sync the log's own files."""
-        self.unsynced.skip_journal()
-
-    def flush_begins_in_journal(self, group: NewGroup) -> None:
-        """Begin a flush by the journal: add all that is written now to a group."""
-        self._flushing = self._unwritten.written
-        self.unsynced.begin_in(group, self, self._flushing)
-
-    def flush_begins(self) -> list[Callable[[], object]]:
-        """Begin a flush: return the calls that sync, in a thread, all that is written now."""
-        self._flushing = self.written
-        return self.unsynced.begin(self.folder)
-
-    def flush_ended(self) -> bool:
-        """Take note that the flush went well. True when there is more to flush."""
-        self.unsynced.end()
-        if self._flushing > self.flushed:  # rule 15b: a truncation meanwhile has lowered it
-            self.flushed = self._flushing
+    def flushed_to(self, end: int, cut_synced: bool) -> bool:
+        """Take note of a flush that went well. Return whether more is written."""
+        if end > self.flushed or cut_synced:
+            self.flushed = max(self.flushed, end)
             self.observer.log_moved()
-        if self.unsynced.cut_synced(by_flush=True):
-            self.observer.log_moved()
-        self.queued = self.flushed < self.written or self.unsynced.names_new or self.unsynced.has_cut
-        return self.queued
-
-    def flush_again(self) -> bool:
-        """Take note that a file was missing. True when the log itself removed it: all that is not flushed waits again."""
-        unsynced = self.unsynced
-        if not unsynced.files_removed:
-            unsynced.end()
-            return False
-        for number, segment in enumerate(self.segments, 1):
-            end = self.segments[number].base if number < len(self.segments) else self.written
-            if end > self.flushed or (unsynced.has_cut and number == len(self.segments)):
-                unsynced.add_segment(segment)
-        unsynced.begin_again()
-        return True
-
-    def flush_put_off(self) -> None:
-        """Take note that a file could not be opened: the next flush syncs what this one had taken."""
-        self.unsynced.put_off(self.segments)
+        return self.flushed < self._unwritten.written
 
     def flush_failed(self, error: BaseException) -> None:
         """Take out the records that are not flushed: after a failed fsync they may not be on the disk."""
-        self.queued = False
-        self.unsynced.end()
-        self._flushing = self.flushed
         if self.flushed < self.end:
             self._drop_unwritten()
-            self.unsynced.forget_all_segments()
             self._active = None
             try:
                 self._segments.hide_from(self.flushed)
@@ -592,13 +514,11 @@ class PartitionLog:
     def _end_at(self, end: int) -> None:
         """Set the log's end after records were taken out. A flush in progress raises `flushed` no further than that."""
         self.truncations += 1
-        self.unsynced.files_went()
-        self.unsynced.skip_journal()
+        self.unsynced.end_at(end)
         self.end = end
         self._unwritten.go_on_at(end)
         self.flushed = min(self.flushed, end)
         self.saved_to = min(self.saved_to, end)
-        self._flushing = min(self._flushing, end)
 
     # -- cutting
 
@@ -639,9 +559,8 @@ class PartitionLog:
         if self.context.fsync and self.segments and self.written == self.end:
             self.unsynced.add_cut(self.segments[-1])
             self._active = None  # the next append passes `activate`
-            if not self.queued:
-                self.queued = True
-                self.context.flusher.add(self)
+            if not self.unsynced.queued:
+                self.context.flusher.add(self.unsynced)
 
     def _cut(
         self, last: Segment, end: int, position: int, producers: ProducerStates | None, *, sync: bool
@@ -695,7 +614,7 @@ class PartitionLog:
     def _empty_at(self, offset: int) -> None:
         self._end_at(offset)
         self._start.restart_at(offset)
-        self.flushed = self._flushing = offset
+        self.flushed = offset
         self.observer.log_moved()
 
     def delete_before(self, offset: int, done: Callable[[BaseException | None], None]) -> None:
@@ -705,25 +624,16 @@ class PartitionLog:
         self._save_start(done)
 
     def retain(self, now_ms: int, high_watermark: int, *, urgent: bool = False) -> int:
-        """Delete the oldest segments as the topic's retention settings say. Returns how many are to be deleted.
-
-        `urgent`: a replica's disk may be full. Then the last segment goes too if all its records are deleted, and the log
-        start moves into an expired segment whose end is not committed: full followers make room to copy that end.
-        """
+        """Delete the oldest segments as `retention.decide` says. Returns how many are to be deleted."""
         self.derived.expire_producers(now_ms)
         if self.broken is not None or self.health.failed is not None or not self.segments:
             return 0
-        limit, start = min(high_watermark, self.flushed), self.start
+        offsets = retention.Offsets(self.start, high_watermark, self.flushed, self.end)
+        check_on = None if self.context.alone or self.health.is_damaged(self.tp) else self.context.disk
         try:
-            count = self._deletable(now_ms, limit)
-            if count and self.context.roster is not None and not self.health.is_damaged(self.tp):
-                # Followers delete what their leader does, so a damaged timestamp must not decide.
-                for segment in self.segments[retention.below(self.segments, start) : count]:
-                    check_last_crc(self.context.disk, segment)
-            if urgent and start == self.end and self.segments[-1].size:
-                count = len(self.segments)
-            elif urgent and limit < self.flushed and self._deletable(now_ms, self.flushed) > count:
-                start = limit
+            count, start = retention.decide(
+                self._segments, self.config, now_ms, offsets, urgent=urgent, check_on=check_on
+            )
         except scan.Damaged as error:
             self.damaged(error)
             return 0
@@ -738,11 +648,6 @@ class PartitionLog:
             self._start.raise_to(max(start, self.segments[count].base))
             self._save_start()
         return count
-
-    def _deletable(self, now_ms: int, limit: int) -> int:
-        return retention.deletable(
-            self._segments, self.config, now_ms, start=self.start, end=self.end, limit=limit
-        )
 
     def save_found_start(self) -> None:
         """Save the log start offset if the checkpoint has a lower one.
@@ -766,11 +671,11 @@ class PartitionLog:
 
     def release_segments(self) -> None:
         """Remove the segments below the saved start as soon as they may go; after an installation in progress."""
-        if self.installation is None and retention.below(self.segments, self.saved_start):
+        if self.installation is None and count_below(self.segments, self.saved_start):
             self._start.release(self._remove_below)
 
     def _remove_below(self, start: int) -> None:
-        count = retention.below(self.segments, start)
+        count = count_below(self.segments, start)
         if not count or self.installation is not None:
             return
         try:
@@ -989,7 +894,7 @@ class PartitionLog:
     def _look(
         self, how: Callable[..., tuple[int, int, int] | None], *what: int
     ) -> tuple[int, int, int] | None:
-        first = retention.below(self.segments, self.start)
+        first = count_below(self.segments, self.start)
         try:
             found = how(self.segments[first:], self.context.indexes, *what)
         except scan.Damaged as error:
@@ -1007,6 +912,12 @@ class PartitionLog:
         )
         self.health.read_failed(self.tp, error, removed=removed)
         return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} cannot be read: {error}")
+
+    def hole_met(self, segment: Segment, offset: int, next_base: int) -> None:
+        """Report that a read has found no record from `offset` to the next segment, unless compaction explains that."""
+        if not self.may_have_gaps:
+            why = f"offsets {offset} to {next_base - 1} are missing: a segment was removed or shortened"
+            self.damaged(scan.Damaged(segment.size, why))
 
     def damaged(self, error: scan.Damaged) -> KafkaError:
         """Report damage in the middle of the log, which is never cut out. Returns the error for the client."""

@@ -1,12 +1,16 @@
-"""Finding offsets by time in a partition's log. Reads headers, and the records of one batch."""
+"""Finds offsets by time in a log, and the last batches of a segment. Reads headers, and the records of one batch."""
 
 from __future__ import annotations
 
+from collections import deque
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from kbroker.errors import KafkaError, ProtocolError
 from kbroker.protocol.records import RecordBatch, decode_records
+from kbroker.seams import Disk
 from kbroker.storage import scan
+from kbroker.storage.index import OFFSET_ENTRY_SIZE, OffsetIndex
 
 if TYPE_CHECKING:
     from kbroker.storage.indexes import IndexCache
@@ -100,3 +104,24 @@ def _load(segment: Segment, segments: list[Segment], indexes: IndexCache) -> Non
         segment.load()
     else:
         indexes.keep(segment)
+
+
+def last_batches(disk: Disk, log_path: str, index_path: str) -> list[scan.BatchHeader]:
+    """Return the headers of a segment's last two batches, without loading its index. Raises Damaged."""
+    with closing(disk.open(log_path)) as file:
+        with suppress(FileNotFoundError, scan.Damaged), closing(disk.open(index_path)) as index:
+            entry, at = bytearray(OFFSET_ENTRY_SIZE), index.size - 2 * OFFSET_ENTRY_SIZE
+            if at >= 0:
+                index.read_into(memoryview(entry), at)
+            position = max(0, OffsetIndex.parse(bytes(entry)).floor_position(file.size))
+            last = deque(scan.walk(file, position, file.size), 2)
+            if len(last) == 2 or not position:
+                return list(last)
+        return list(deque(scan.walk(file, 0, file.size), 2))  # the index alone may be wrong
+
+
+def check_last_crc(disk: Disk, segment: Segment) -> None:
+    """Raise Damaged unless a segment's last batch is whole."""
+    with suppress(OSError):  # retention may delete what cannot be read
+        for batch in last_batches(disk, *segment.paths[:2])[-1:]:
+            next(scan.check(segment.file, batch.position, batch.position + batch.size))

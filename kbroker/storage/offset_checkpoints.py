@@ -78,11 +78,6 @@ class OffsetCheckpoints:
         return self._watermarks.offsets
 
     @property
-    def adds_checksums(self) -> bool:
-        """Whether the next write gives the files their first checksums."""
-        return self._checksums and not self.had_checksums
-
-    @property
     def had_checksums(self) -> bool:
         """Whether the files had checksums at the start. Their writer has then listed the gaps of its compactions too."""
         return any(file.had_checksum for file in self._files)

@@ -19,6 +19,8 @@ class TruncatableLog(Protocol):
 
     truncations: int
 
+    def hole_met(self, segment: Segment, offset: int, next_base: int) -> None: ...
+
 
 class Region:
     """Whole batches in a segment file, to be read when they are sent."""
@@ -87,6 +89,8 @@ def find_region(
             return None
         if segment.damage is not None:
             raise segment.damage
+        if at < len(segments) and offset < end:
+            log.hole_met(segment, offset, end)
     return None
 
 

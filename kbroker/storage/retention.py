@@ -2,36 +2,65 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
+
+from kbroker.storage.lookup import check_last_crc
+from kbroker.storage.segment import count_below
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
-    from kbroker.storage.segment import Segment
+    from kbroker.seams import Disk
     from kbroker.storage.segments import Segments
 
 
-def below(segments: list[Segment], start: int) -> int:
-    """Count the segments that lie whole below offset `start`; the last one never does."""
-    count = 0
-    while count + 1 < len(segments) and segments[count + 1].base <= start:
-        count += 1
-    return count
+class Offsets(NamedTuple):
+    """The offsets of a log. Only records that are both committed and flushed may go."""
+
+    start: int
+    committed: int
+    flushed: int
+    end: int
 
 
-def deletable(
-    segments: Segments, config: TopicConfig, now_ms: int, *, start: int, end: int, limit: int
-) -> int:
-    """Count the oldest segments that may go: by `retention.ms`, by `retention.bytes`, or below the log's start.
+def decide(
+    segments: Segments,
+    config: TopicConfig,
+    now_ms: int,
+    offsets: Offsets,
+    *,
+    urgent: bool,
+    check_on: Disk | None,
+) -> tuple[int, int]:
+    """Return how many of the oldest segments go, and an offset that the log start must reach at least. Raises Damaged.
 
-    Only what lies whole below `limit`, up to where records are committed and flushed. It may be all of them: then the log
-    rolls first.
+    If all go, the log rolls first. `urgent`: a replica's disk may be full. Then the last segment goes too if all its
+    records are deleted, and the start moves into an expired segment whose end is not committed: full followers make
+    room to copy that end. `check_on`: followers delete what their leader does, so no damaged timestamp may decide.
     """
+    start, limit = offsets.start, min(offsets.committed, offsets.flushed)
+    count = _deletable(segments, config, now_ms, offsets, limit)
+    if check_on is not None:
+        for segment in segments.all[count_below(segments.all, start) : count]:
+            check_last_crc(check_on, segment)
+    if urgent and start == offsets.end and segments.all[-1].size:
+        return len(segments.all), start
+    if (
+        urgent
+        and limit < offsets.flushed
+        and _deletable(segments, config, now_ms, offsets, offsets.flushed) > count
+    ):
+        return count, limit
+    return count, start
+
+
+def _deletable(segments: Segments, config: TopicConfig, now_ms: int, offsets: Offsets, limit: int) -> int:
+    """Count the oldest segments below `limit` that may go: by `retention.ms`, `retention.bytes`, or the log's start."""
     each = segments.all
-    by_start = below(each, start)
+    by_start = count_below(each, offsets.start)
     if "delete" not in config.cleanup_policy:
         return by_start
     complete = 0
-    while complete < len(each) and segments.end_of(complete, end) <= limit and each[complete].size:
+    while complete < len(each) and segments.end_of(complete, offsets.end) <= limit and each[complete].size:
         complete += 1
     by_time = 0
     if config.retention_ms >= 0:

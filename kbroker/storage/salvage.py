@@ -8,11 +8,11 @@ from contextlib import closing, suppress
 from functools import partial
 
 from kbroker.seams import Disk, File
-from kbroker.storage import retention, scan
+from kbroker.storage import scan
 from kbroker.storage.folder import name_beside
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.removal import remove_tree
-from kbroker.storage.segment import STRAY, segment_name
+from kbroker.storage.segment import STRAY, count_below, segment_name
 
 _Span = tuple[int, File, int, int]  # a base offset, a segment's file, and two positions in it
 
@@ -21,7 +21,7 @@ def salvage(log: PartitionLog, offset: int, done: Callable[[str | None, BaseExce
     """Copy the batches from `offset` on in a thread. Call `done` with the new folder once it is durable."""
     context, spans = log.context, []
     try:
-        for segment in log.segments[retention.below(log.segments, offset) :]:
+        for segment in log.segments[count_below(log.segments, offset) :]:
             base, position = segment.base, 0
             if offset > base:
                 with suppress(scan.Damaged):

@@ -15,6 +15,7 @@ from kbroker.seams import File
 logger = logs.get_logger("storage")
 
 HEADER_SIZE = 61
+MAGIC_AT = 16
 _HEADER = struct.Struct(">qiibIhiqqqhii")
 _BOUNDS = struct.Struct(">qi4xb6xi")  # base offset, length, magic, last offset delta
 # base offset, length, epoch, magic, CRC, attributes, last offset delta, max timestamp

@@ -155,17 +155,30 @@ class Segment:
             except scan.Damaged:
                 self._load_from(OffsetIndex(), TimeIndex(), keep=True)
 
-    def recover_below(self, offset: int) -> tuple[int, int]:
-        """Load the indexes of the trusted batches below `offset`. Returns where these end: (offset, file position).
+    def read_end(self) -> int:
+        """Load the indexes and return the offset behind the last batch. Raises Damaged."""
+        if self.size <= self.interval:  # a segment within one index interval has no index entries
+            return self._load_from(OffsetIndex(), TimeIndex())[0]
+        return self.load()
 
-        The caller must check the next batches and give them to `note_batch`. Raises Damaged when the trusted part is
-        damaged.
+    def recover_below(self, offset: int) -> tuple[int, int]:
+        """Load the indexes of the batches below `offset`, up to any damage. Returns their end: (offset, file position).
+
+        The caller must check the next batches and give them to `note_batch`.
         """
         if offset <= self.base:
             self._forget()
             return self.base, 0
-        self.index = None
-        return self._load_below(offset)
+        try:
+            return self._load_below(offset)
+        except scan.Damaged:
+            end = self._load_from(OffsetIndex(), TimeIndex(), below=offset, keep=True)
+            self.damage = None
+            return end
+
+    def index_next_batch(self) -> None:
+        """Give the next batch an entry in the index."""
+        self.unindexed = self.interval + 1
 
     def _load_below(self, offset: int) -> tuple[int, int]:
         index = OffsetIndex.parse(self._read(self.paths[1]))
@@ -438,13 +451,17 @@ class Segment:
         """Rename the `.log` to `-stray`: its data is kept, not served. Removes the indexes. Returns the new name."""
         if self._file is not None:
             self._file.close()
-        path = self.paths[0]
-        number = 0
-        while self._disk.exists(kept := f"{path}.{number}{STRAY}"):
-            number += 1
-        self._disk.rename(path, kept)
+        kept = self.stray_path()
+        self._disk.rename(self.paths[0], kept)
         self.remove()
         return kept
+
+    def stray_path(self) -> str:
+        """Return a free name for bytes of the segment that are kept and not served."""
+        number = 0
+        while self._disk.exists(path := f"{self.paths[0]}.{number}{STRAY}"):
+            number += 1
+        return path
 
     def _save(self, path: str, at: int, raw: Buffer) -> list[File]:
         file = self._disk.open(path, create=True)
@@ -530,3 +547,11 @@ class Segment:
             return self._disk.read(path)
         except FileNotFoundError:
             return b""
+
+
+def count_below(segments: list[Segment], start: int) -> int:
+    """Count the segments that lie whole below offset `start`; the last one never does."""
+    count = 0
+    while count + 1 < len(segments) and segments[count + 1].base <= start:
+        count += 1
+    return count

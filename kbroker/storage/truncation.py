@@ -46,7 +46,7 @@ class Truncation:
 
     def _cut(self, *, restart: bool) -> Steps[None]:
         log, offset, context = self._log, self._offset, self._log.context
-        log.skip_journal()
+        log.unsynced.skip_journal()
         yield wait(context.journal.retire_entries_of, log.topic_id, log.tp.partition)
         point = min(offset, log.saved_start) if restart else offset
         yield wait(context.checkpoints.lower_in_background, log.tp, point)

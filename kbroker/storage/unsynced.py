@@ -1,4 +1,4 @@
-"""Files and folder names of one log that are written and not yet on the disk for good.
+"""The flush state of one log: the files and names that are written and not yet on the disk for good.
 
 The next flush syncs them, or gives copies of a few small batches to the journal.
 Threads get the returned calls; everything else runs on the event loop.
@@ -8,18 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kbroker.storage.checkpoints import METADATA_FILE, check_metadata
-from kbroker.storage.flusher import LARGE_BYTES_MIN
+from kbroker.storage.journal.segment_syncs import JournalledLog
 from kbroker.storage.scan import check_written
 from kbroker.storage.segment import DELETED
+from kbroker.storage.write_threads import LARGE_BYTES_MIN
 
 if TYPE_CHECKING:
     from kbroker.seams import File
-    from kbroker.storage.context import LogContext
+    from kbroker.storage.flush_context import FlushContext
     from kbroker.storage.journal.journal import NewGroup
-    from kbroker.storage.journal.segment_syncs import JournalledLog
     from kbroker.storage.segment import Segment
 
 # Without fsync the write-back learns of written bytes in steps of this size, so that a small write costs no call.
@@ -43,6 +43,25 @@ def sync_and_close(file: File) -> None:
         file.close()
 
 
+class FlushedLog(JournalledLog, Protocol):
+    """The part of a `PartitionLog` that its flushes use."""
+
+    @property
+    def folder(self) -> str: ...
+
+    @property
+    def written(self) -> int: ...
+
+    def flushed_to(self, end: int, cut_synced: bool) -> bool:
+        """Take note of a flush that went well. Return whether more is written."""
+
+    def flush_failed(self, error: BaseException) -> None:
+        """Take out the records that were not flushed before."""
+
+    def failed(self, error: BaseException) -> None:
+        """Stop the log, which takes no more writes: one of its methods raised an error, which is a bug."""
+
+
 class Unsynced:
     """Segments, other files and names to sync, and those that the flush in progress syncs."""
 
@@ -51,18 +70,24 @@ class Unsynced:
         "_copies",
         "_copying",
         "_cut",
+        "_end",
         "_folder_new",
         "_in_flight",
         "_others",
         "_position",
         "_segments",
         "files_removed",
+        "log",
         "names_new",
+        "queued",
         "size",
     )
 
-    def __init__(self, context: LogContext) -> None:
+    def __init__(self, context: FlushContext, log: FlushedLog) -> None:
         self._context = context
+        self.log = log
+        self.queued = False  # the flusher has it, or is syncing it
+        self._end = 0  # the offset that the flush in progress will vouch for
         # None where there are none, as mostly: an empty list costs 56 bytes
         self._segments: list[Segment] | None = None  # their `.log`s were written since the last flush began
         self._others: list[File] | None = None  # other files, likewise
@@ -110,7 +135,7 @@ class Unsynced:
             self.size >= LARGE_BYTES_MIN
             or self.names_new
             or (size > JOURNALLED_BATCH_BYTES_MAX and max(map(len, batches)) > JOURNALLED_BATCH_BYTES_MAX)
-            or not self._context.flusher.takes_copies(size)
+            or not self._context.journal.takes_copies(size)
         ):
             self.skip_journal()
             return
@@ -138,12 +163,15 @@ class Unsynced:
         self.add_segment(segment)
         self._cut = _CUT_WAITS
 
-    def cut_synced(self, *, by_flush: bool) -> bool:
-        """Take note that the last segment was synced just now, or by the flush that ends. Return whether a cut was."""
-        if self._cut == _CUT_IN_FLIGHT or (self._cut == _CUT_WAITS and not by_flush):
-            self._cut = _NO_CUT
-            return True
-        return False
+    def cut_synced(self) -> None:
+        """Take note that the last segment was synced just now."""
+        self._cut = _NO_CUT
+
+    def end_at(self, end: int) -> None:
+        """Take note that the records from `end` on were taken out. A flush in progress vouches for none (rule 15b)."""
+        self._end = min(self._end, end)
+        self.files_removed = True
+        self.skip_journal()
 
     def add_files(self, files: Iterable[File]) -> None:
         """Sync these files, which are not `.log`s, with the next flush."""
@@ -168,60 +196,61 @@ class Unsynced:
         """Take note that the log removed files, which a flush in progress may miss."""
         self.files_removed = True
 
-    def forget_all_segments(self) -> None:
-        """Sync no segment: an fsync failed."""
-        self.skip_journal()
-        self._segments = None
+    # -- a flush, as the flusher calls it
 
-    # -- a flush
-
-    def begin(self, folder: str) -> list[Callable[[], object]]:
-        """Begin a flush: return the calls for a thread. Their order matters."""
-        files = [segment.file for segment in self._segments or ()]
-        self._segments = self._copies = None
+    def begin(self) -> list[Callable[[], object]]:
+        """Begin a flush of all that is written now: return the calls for a thread. Their order matters."""
+        files = self.take()
+        self._begin(files)
         self._copying = True
-        files += self.take_others()
-        steps: list[Callable[[], object]] = [partial(sync_and_close, file) for file in files]
-        self._in_flight = files
         if self._cut:
             self._cut = _CUT_IN_FLIGHT
-        self.size = 0
-        self.files_removed = False
-        return steps + self.take_names(folder)
+        return [*(partial(sync_and_close, file) for file in files), *self.take_names(self.log.folder)]
 
-    def begin_in(self, group: NewGroup, log: JournalledLog, end: int) -> None:
-        """Begin a flush by the journal: add the copies, which end before offset `end`, to a group."""
-        segments, copies = self._segments, self._copies
+    def begin_in(self, group: NewGroup) -> None:
+        """Begin a flush by the journal: add the copies to a group."""
+        segments, copies, size = self._segments, self._copies, self.size
         assert segments is not None
         assert copies is not None
         (segment,) = segments  # a roll makes a new name, which the journal cannot sync
-        group.add(log, segment, self._position, end, copies, self.size)
-        self._in_flight = [segment.file]
         self._segments = self._copies = None
+        self._begin([segment.file])
+        group.add(self.log, segment, self._position, self._end, copies, size)
+
+    def _begin(self, files: list[File]) -> None:
+        self._in_flight, self._end = files, self.log.written
         self.size = 0
         self.files_removed = False
 
-    def end(self) -> None:
-        """End the flush: what it synced is on the disk, or lost."""
+    def end(self) -> bool:
+        """End a flush that went well. Return whether there is more to flush."""
         self._in_flight = None
+        cut_synced = self._cut == _CUT_IN_FLIGHT
+        if cut_synced:
+            self._cut = _NO_CUT
+        self.queued = self.log.flushed_to(self._end, cut_synced) or self.names_new or self.has_cut
+        return self.queued
 
     def begin_again(self) -> None:
-        """End a flush that came to nothing: what it had to sync beside the `.log`s waits again.
+        """End a flush that has missed a file, or could not open one: all that it had to sync waits again.
 
         Files marked as deleted are left out: they may go at any time.
         """
+        log = self.log
+        ends = [*(each.base for each in log.segments[1:]), log.written]
+        for segment, end in zip(log.segments, ends, strict=False):
+            if end > log.flushed or (self.has_cut and segment is log.segments[-1]):
+                self.add_segment(segment)
         self.add_files(file for file in self._in_flight or () if not file.path.endswith((".log", DELETED)))
         self._in_flight = None
         self.add_names(folder=True)  # perhaps they are new
 
-    def put_off(self, segments: Iterable[Segment]) -> None:
-        """End a flush that could not open a file: all that it had to sync waits again. `segments`: the log's."""
-        by_file = {segment.file: segment for segment in segments}
-        for file in self._in_flight or ():
-            segment = by_file.get(file)
-            if segment is not None:
-                self.add_segment(segment)
-        self.begin_again()
+    def fail(self, error: BaseException) -> None:
+        """End a flush whose fsync has failed, or refuse the one that waits. No segment is synced again."""
+        self.queued, self._in_flight, self._end = False, None, self.log.flushed
+        self.log.flush_failed(error)
+        self.skip_journal()
+        self._segments = None
 
     def moved(self, folder: str) -> None:
         """Follow the log's folder to its new name."""
@@ -257,8 +286,8 @@ class Unsynced:
         if self._folder_new:
             self._folder_new = False
             calls.append(partial(self._context.disk.sync_dir, self._context.path))
-            if self._context.roster is not None:
-                calls.append(partial(self._context.roster.add, folder))
+            if self._context.markers is not None:
+                calls.append(partial(self._context.markers.add, folder))
         return calls
 
     def others(self) -> list[File]:

@@ -16,7 +16,7 @@ from kbroker.turn import Borrower, Writer
 if TYPE_CHECKING:
     from kbroker.protocol.records import RecordBatch
     from kbroker.seams import File
-    from kbroker.storage.context import LogContext
+    from kbroker.storage.flush_context import FlushContext
 
 # Batches up to this size are copied and written at the turn's end, all of a segment in one writev. Copying a larger one
 # costs more than the call it saves: it stays in the buffer it came in, and is written, with its neighbours there, before
@@ -56,7 +56,7 @@ class UnwrittenBatches:
         "written",
     )
 
-    def __init__(self, context: LogContext) -> None:
+    def __init__(self, context: FlushContext) -> None:
         self._context = context
         self.written = 0  # all batches below are in the file
         self.in_flight: Write | None = None  # the oldest batches, handed to a thread

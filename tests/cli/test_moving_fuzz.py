@@ -3,7 +3,7 @@
 import random
 
 from kbroker.cli.moving.definitions import WrongDefinition, decode, encode
-from kbroker.cluster.kafka_acls import read_acls
+from kbroker.node.takeover.metadata_log import read_acls
 from kbroker.storage.disk import RealDisk
 from tests.cli.test_moving import EXAMPLE
 from tests.security.test_fuzz import ROUNDS, SEED, mutated

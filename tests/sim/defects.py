@@ -35,12 +35,13 @@ from kbroker.replication.transaction_rules import EndMarker
 from kbroker.share.partition import SharePartition
 from kbroker.share.stored import ACKNOWLEDGED
 from kbroker.share.window import Window
-from kbroker.storage import last_run
 from kbroker.storage.checks import spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.recovery import last_run
 from kbroker.storage.region import Region
+from kbroker.storage.unsynced import Unsynced
 from kbroker.transactions.hosted import HostedId
 from kbroker.transactions.machine import Status
 from kbroker.transactions.marker_sender import Delivery
@@ -108,9 +109,9 @@ def _send_votes_at_once(send, outbox, to, message):
     (Outbox.transmit if isinstance(message, messages.Vote) else send)(outbox, to, message)
 
 
-@_wraps("answer-before-fsync", PartitionLog, "flush_begins")
-def _count_a_flush_when_it_begins(flush_begins, log):
-    steps = flush_begins(log)
+@_wraps("answer-before-fsync", Unsynced, "begin")
+def _count_a_flush_when_it_begins(begin, unsynced):
+    steps, log = begin(unsynced), unsynced.log
     log.flushed = log.written
     log.observer.log_moved()
     return steps
@@ -216,7 +217,7 @@ def _apply_late_responses(forget, fetcher, following):
 
 @_wraps("15b", PartitionLog, "truncate_to")
 def _keep_the_end_of_the_running_flush(truncate_to, log, *arguments, **named):
-    with patch.object(log, "_flushing", log._flushing):
+    with patch.object(log.unsynced, "_end", log.unsynced._end):
         return truncate_to(log, *arguments, **named)
 
 

@@ -5,44 +5,48 @@ from __future__ import annotations
 import pytest
 
 from kbroker.storage.flusher import FLUSH_THREADS_MAX, Flusher
+from kbroker.storage.unsynced import Unsynced
 from kbroker.turn import Turn
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import Broker, ManualClock, ManualThreads
 
+CONTEXT = Broker(MemoryDisk()).directory.context
+
 
 class Log:
-    """A log that counts what the flusher does with it."""
+    """A log with one file to sync, which counts what the flusher does with it."""
 
     deleted = False
-    journal_bytes = 0
+    written = flushed = 0
+    path = "/"
 
     def __init__(self, unflushed_bytes: int = 100) -> None:
-        self.unflushed_bytes = unflushed_bytes
+        self.unsynced = Unsynced(CONTEXT, self)
+        self.unsynced.add_files([self])
+        self.unsynced.size = unflushed_bytes
         self.begun = self.ended = 0
         self.failures: list[BaseException] = []
         self.stopped: list[BaseException] = []
         self.error: BaseException | None = None
 
-    def skip_journal(self) -> None:
-        pass
+    @property
+    def folder(self) -> str:
+        self.flush_begins()
+        return self.path
 
-    def flush_begins(self):
+    def flush_begins(self) -> None:
         self.begun += 1
-        return [self._sync]
 
-    def _sync(self) -> None:
+    def sync(self, check: None) -> None:
         if self.error is not None:
             raise self.error
 
-    def flush_ended(self) -> bool:
+    def close(self) -> None:
+        pass
+
+    def flushed_to(self, end: int, cut_synced: bool) -> bool:
         self.ended += 1
         return False
-
-    def flush_again(self) -> bool:
-        return False
-
-    def flush_put_off(self) -> None:
-        raise AssertionError("nothing is put off here")
 
     def flush_failed(self, error: BaseException) -> None:
         self.failures.append(error)
@@ -74,7 +78,7 @@ class House:
     def flush(self, logs: list[Log]) -> int:
         """Add them all; returns the hand-overs that begin at once."""
         for log in logs:
-            self.flusher.add(log)
+            self.flusher.add(log.unsynced)
         self.turn.run()
         return len(self.threads.waiting)
 
@@ -198,7 +202,7 @@ def test_a_log_that_breaks_at_the_end_of_its_flush_is_stopped_and_its_group_is_a
     house = House()
     before, broken, behind = group_of(house, 3)
     fault = AssertionError("a promise")
-    broken.flush_ended = breaking(fault)
+    broken.flushed_to = breaking(fault)
 
     house.settle()
 
@@ -217,7 +221,7 @@ def test_a_log_that_raises_while_being_stopped_is_reported_and_the_other_flushes
     house.turn.on_broken = told.append
     broken, behind = group_of(house, 2)
     second = AssertionError("another promise")
-    broken.flush_ended = breaking(AssertionError("a promise"))
+    broken.flushed_to = breaking(AssertionError("a promise"))
     broken.failed = breaking(second)
 
     house.settle()

@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from kbroker.cooperative import run_now
 from kbroker.model import TopicPartition
+from kbroker.node.takeover import emptied_start
+from kbroker.node.takeover.steps import open_log
 from kbroker.protocol.records import decode_records, split_batches
-from kbroker.storage import emptied_start
 from kbroker.storage.disk import RealDisk
 from kbroker.storage.log import PartitionLog
 from tests.support.storage import Broker, batch, config, region_bytes
@@ -102,7 +104,7 @@ def empty_first_segments(broker: Broker) -> Path:
 def open_plain(broker: Broker, *, adopting: bool = True) -> PartitionLog:
     opened = broker.directory.open(1, None)
     if adopting:
-        broker.directory.adopt()
+        run_now(open_log(broker.directory, PLAIN, opened.partitions[PLAIN], config()))
     log = broker.directory.log(PLAIN, opened.partitions[PLAIN], config())
     broker.settle()
     return log

@@ -6,7 +6,7 @@ import random
 from itertools import count
 from uuid import UUID
 
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import RoundRobin, run_now
 from kbroker.model import TopicPartition
 from kbroker.protocol.records import decode_records, split_batches
 from kbroker.storage.journal import format
@@ -27,6 +27,7 @@ class Logs:
         self.disk = disk or MemoryDisk()
         self.config = config(**{"retention_ms": -1, "file_delete_delay_ms": 0, **topic})
         self.partitions = partitions
+        self.replicated = True
         self.order: random.Random | None = None  # of the threads' work; None: as it was handed over
         self.appended: list[dict[int, bytes]] = [{} for _ in range(partitions)]  # values by offset
         self.acknowledged = [0] * partitions  # the offsets below
@@ -44,6 +45,10 @@ class Logs:
         self.opened = self.directory.open(0, "cluster")
         self.directory.begin_writing()
         self.logs = [self._log(number, topic_id) for number in range(self.partitions)]
+        if self.directory.unsaved_losses:
+            self.directory.checkpoint()
+            self.settle()
+        self.directory.finish_recovery()
         self.settle()
         return self
 
@@ -54,9 +59,8 @@ class Logs:
         return self
 
     def _log(self, number: int, topic_id: UUID = TOPIC_ID) -> PartitionLog:
-        for _ in self.directory.opening(tp(number), topic_id, self.config, replaceable=True):
-            pass
-        return self.directory.logs[tp(number)]
+        expected = self.directory.expected(tp(number), topic_id, self.config, replaceable=self.replicated)
+        return run_now(self.directory.opening(tp(number), topic_id, self.config, expected=expected))
 
     def append(self, number: int, size: int = 20) -> bytes:
         self.directory.health.check_writable()

@@ -12,7 +12,7 @@ from itertools import islice
 from kbroker.storage import scan
 from kbroker.storage.checks.log_check import segment_number
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.missing_segments import last_batches
+from kbroker.storage.lookup import last_batches
 from kbroker.storage.region import Region, base_offset_at
 from kbroker.storage.segment import Segment
 

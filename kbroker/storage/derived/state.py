@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from kbroker.storage.derived.transaction_files import TransactionFiles
     from kbroker.storage.derived.transactions import Transactions
     from kbroker.storage.folder import LogFolder
-    from kbroker.storage.recovery.tail import RecoveredLog
+    from kbroker.storage.recovery.listing import FoundLog
     from kbroker.storage.segments import Segments
 
 
@@ -75,26 +75,22 @@ class DerivedState:
             snapshots = self._snapshots = Snapshots(self._folder, self._log)
         return snapshots
 
-    def recover(self, found: RecoveredLog, trusted: int) -> Work[list[File]]:
-        """Load epochs and producers after recovery has checked the batches from `trusted` on. Returns files to sync."""
-        folder, segments = self._folder, self._segments.all
+    def recover(self, found: FoundLog) -> Work[list[File]]:
+        """Load epochs and producers after recovery has checked the tail. Returns files to sync."""
+        folder, segments, trusted = self._folder, self._segments.all, found.trusted
         self._epochs = yield from recover_epochs(
             folder.context.disk, folder.path, segments, trusted, found.epochs
         )
         self.last_epoch = self._epochs.last
         # now, and not when a client waits for it: it may have to read much
         self._producers = yield from self.snapshots().load(segments, found.end)
-        if not segments:
-            return []
         return self.snapshots().replace_lost(self._producers, segments[-1].base, found.end, flushed=trusted)
 
-    def load_transactions(
-        self, found: RecoveredLog, *, start: int, trusted: int, compacted: bool
-    ) -> Work[None]:
+    def load_transactions(self, found: FoundLog, *, start: int, gaps: bool) -> Work[None]:
         """Load the transactions. Most logs have none: then no more is read than the newest producer snapshot."""
         segments, end = self._segments.all, found.end
         noted = None
-        if not found.checked and found.snapshot == end:
+        if not found.checked and found.snapshots[-1:] == [end]:
             noted = self.snapshots().transactions_at(end)
         if noted is None:
             if self._producers is None and segments and end > segments[0].base:
@@ -103,9 +99,8 @@ class DerivedState:
             noted = states.begun(), states.have_ended
         begun, have_ended = noted
         if begun or have_ended or found.aborted or found.had_aborted or found.markers:
-            compacted = compacted or self._folder.tp in self._folder.context.compacted.offsets
             loading = self._transaction_files(end).load(
-                found.aborted, begun, start=start, trusted=trusted, compacted=compacted
+                found.aborted, begun, start=start, trusted=found.trusted, compacted=gaps
             )
             self.transactions = (yield from loading) or None
 

@@ -7,7 +7,7 @@ segments that its entries stand in for, and then make the entries void. Knows fi
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
@@ -34,6 +34,8 @@ logger = logs.get_logger("storage")
 
 # Both files together (kbroker.journal.bytes). Each time that one is full, every busy log costs one sync.
 JOURNAL_BYTES: Final = 64 << 20
+# Bytes of batches that logs keep for the next group. Beyond them logs sync their own files.
+COPIES_BYTES_MAX = 8 << 20
 
 Done = Callable[[BaseException | None], None]
 
@@ -120,6 +122,10 @@ class Journal:
         self._retiring_to = 0  # the sequence number behind its groups
         # each waits for the groups before a sequence number to be void, or erased too
         self._waiters: list[tuple[int, bool, Done]] = []
+        # the last run's id, next sequence number and logs, until its entries are void
+        self._inherited: tuple[int, int, Collection[tuple[UUID, int]]] | None = None
+        self._after_take_over: list[Callable[[], None]] = []
+        self.copies_bytes = 0  # that logs have kept since the last group began
         self.syncs = 0  # of groups, since the start
 
     @property
@@ -149,7 +155,7 @@ class Journal:
 
     def is_ready(self) -> bool:
         """Tell whether groups can be written. The first call has a thread make the files (rule 10)."""
-        if self._state == _ABSENT:
+        if self._state == _ABSENT and self._inherited is None:
             self._state = _PAUSED
             if self._file_bytes <= BLOCK_BYTES:
                 return False
@@ -180,8 +186,22 @@ class Journal:
         elif not _is_released(error):
             self._health.not_written("journal", error)
 
-    def take_over(self, journal_id: int, sequence: int) -> None:
-        """Take over the files of the last run, whose entries were replayed and synced. The next group is `sequence`."""
+    def inherit(self, journal_id: int, sequence: int, logs: Collection[tuple[UUID, int]]) -> None:
+        """Take note of the last run's files, whose entries for `logs` were replayed. The next group is `sequence`."""
+        self._inherited = (journal_id, sequence, logs)
+
+    def when_taken_over(self, call: Callable[[], None]) -> None:
+        """Call `call` once no entry of the last run is live."""
+        if self._inherited is None:
+            call()
+        else:
+            self._after_take_over.append(call)
+
+    def take_over(self) -> None:
+        """Make the entries of the last run void, if there are any, and go on in its files. OSError."""
+        if self._inherited is None:
+            return
+        journal_id, sequence, _ = self._inherited
         files = self._files = self._open(journal_id)
         try:
             files.begin(sequence)
@@ -189,11 +209,14 @@ class Journal:
             self._files = None
             files.release()
             raise
-        self._made = True
+        self._made, self._inherited = True, None
         self._sequence = self._first = self._erased_to = sequence
+        while self._after_take_over:
+            self._after_take_over.pop(0)()
 
     def close(self) -> None:
         """Sync all segments, lower the mark and remove the files: the directory is Kafka's again (rule 9). OSError."""
+        self.take_over()
         files = self._files
         if files is not None:
             self.retire_now(erase=True)
@@ -209,6 +232,13 @@ class Journal:
             self._files.release()
 
     # -- groups, one at a time
+
+    def takes_copies(self, size: int) -> bool:
+        """Tell whether a log may keep `size` more bytes for the next group."""
+        if self.copies_bytes + size > COPIES_BYTES_MAX or not self.is_ready():
+            return False
+        self.copies_bytes += size
+        return True
 
     def new_group(self, entries: int, size: int) -> NewGroup:
         """Begin a group for so many entries with `size` bytes of batches. It may have room for fewer, or for none."""
@@ -342,6 +372,8 @@ class Journal:
 
         The loop waits for the disk if it has one. Callers that can wait themselves call `retire_entries_of` first.
         """
+        if self._inherited is not None and (topic_id, partition) in self._inherited[2]:
+            self.take_over()
         first = self.first_offset(topic_id, partition)
         if first is not None and (below is None or first < below):
             self.retire_now()

@@ -41,7 +41,7 @@ class Replayed:
 
     journal_id: int
     next_sequence: int
-    ends: dict[TopicPartition, int]  # these logs were flushed at least so far
+    ends: dict[tuple[UUID, int], int]  # by topic id and partition: these logs were flushed at least so far
 
 
 _Runs = dict[tuple[bytes, int, int], list[_Run]]  # by topic id, partition and the segment's base
@@ -53,6 +53,7 @@ def replay(
     journal_id: int,
     *,
     partitions: Mapping[TopicPartition, UUID],
+    starts: Mapping[TopicPartition, int],
     deleted: Collection[tuple[UUID, int]],
     reserve: Reserve,
     alone: bool,
@@ -75,22 +76,23 @@ def replay(
         _collect(group, runs)
         yield len(group.entries)
     names = {(topic_id.bytes, tp.partition): tp for tp, topic_id in partitions.items()}
-    ends: dict[TopicPartition, int] = {}
-    written = []
-    for (topic_id, partition, base), each in runs.items():
-        tp = names.get((topic_id, partition))
-        if tp is None:  # rule 5: the folder is not made again
-            if (UUID(bytes=topic_id), partition) not in deleted:
-                same = f"{contents.journal_id:016x}{contents.next_sequence:016x}"  # for a replay that is repeated
-                folder = f"{path}/{topic_id.hex()}-{partition}.{same}{STRAY}"
-                reserve.spend(partial(_put_aside, disk, folder, each))
+    same = f"{contents.journal_id:016x}{contents.next_sequence:016x}"  # for a replay that is repeated
+    ends: dict[tuple[UUID, int], int] = {}
+    written: list[str] = []
+    for (topic_id, partition, base), left in runs.items():
+        tp, key = names.get((topic_id, partition)), (UUID(bytes=topic_id), partition)
+        if tp is None and key in deleted:
             continue
-        file = f"{path}/{tp}/{segment_name(base)}.log"
-        if disk.exists(file) and reserve.spend(partial(_write, disk, file, each)):
-            written.append(file)
+        ends[key] = max(ends.get(key, 0), left[-1].end)
+        if tp is not None:
+            if disk.exists(file := f"{path}/{tp}/{segment_name(base)}.log"):
+                left = reserve.spend(partial(_write, disk, file, left, written))
+            left = [run for run in left if run.end > starts.get(tp, 0)]  # retention has deleted the others
+        if left:  # rule 5: neither a folder nor a segment is made again
+            reserve.spend(
+                partial(_put_aside, disk, f"{path}/{topic_id.hex()}-{partition}.{same}{STRAY}", left)
+            )
         yield 0
-        # A segment that is gone was deleted by retention, if later ones follow. Otherwise the log ends too early.
-        ends[tp] = max(ends.get(tp, 0), each[-1].end)
     yield from _sync(disk, written)
     if groups:
         logger.info("journal replayed", path=path, groups=len(groups), segments=len(written))
@@ -152,24 +154,23 @@ def _collect(group: format.Group, runs: _Runs) -> None:
         run.end = end
 
 
-def _write(disk: Disk, path: str, runs: list[_Run]) -> bool:
-    """Write the runs that the file reaches and the disk lacks. Return whether there were any.
+def _write(disk: Disk, path: str, runs: list[_Run], written: list[str]) -> list[_Run]:
+    """Write the runs that the disk lacks, and add the path to `written` then. Return those that the file does not reach.
 
-    Recovery finds that a file ends before a run. Where a file system copies on write, equal bytes would need room too.
+    Where a file system copies on write, equal bytes would need room too.
     """
-    written = False
     with closing(disk.open(path)) as file:
-        for run in runs:
+        for number, run in enumerate(runs):
             if run.position > file.size:
-                break
+                return runs[number:]
             if not _is_on_disk(disk, path, run):
-                if not written:
-                    disk.drop_cached(path)  # ext4 loses what is written into a page whose write has failed
+                if path not in written[-1:]:
+                    written.append(path)
+                    disk.drop_cached(path)  # a page whose write has failed may not be written again
                 file.write_at(run.batches, run.position)
-                written = True
-    if written:
+    if path in written[-1:]:
         disk.write_back(path)  # the disk works on all files at once, and the syncs find little left
-    return written
+    return []
 
 
 def _is_on_disk(disk: Disk, path: str, run: _Run) -> bool:
@@ -186,7 +187,7 @@ def _is_on_disk(disk: Disk, path: str, run: _Run) -> bool:
 
 
 def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:
-    """Keep the entries of a folder that is gone, or has lost its topic id: it may come back, and lack them."""
+    """Keep the entries that have no place: their folder or segment is gone or too short, or has lost its topic id."""
     first = RecordBatch(runs[0].batches[0]).base_offset
     if not disk.exists(folder):
         disk.mkdir(folder)

@@ -25,7 +25,7 @@ RULES = {
     "15a": "A truncation is on disk before anything is written after it.",
     "15b": "An fsync covers only bytes that were there when it began and were not truncated since.",
     "16": "A start reads epochs from the batches wherever the file of epochs may lag behind the log.",
-    "17": "A start fsyncs the recovered log before its end counts as flushed.",
+    "17": "A start fsyncs the log that it finds before its end counts as flushed.",
     "18": "A produce request that waits for the high watermark fails when the leader's epoch ends.",
     "19a": "Producer state is a function of the log: truncated with it, rebuilt at a start, kept by followers.",
     "19b": "A duplicate batch is answered only when the high watermark has passed the original.",

@@ -9,7 +9,7 @@ import pytest
 
 from kbroker.errors import StartError
 from kbroker.protocol.records import RecordBatch, build_batch, record
-from kbroker.storage import flusher, unwritten
+from kbroker.storage import unwritten
 from kbroker.storage.checkpoints import read_properties
 from kbroker.storage.journal import files, format
 from tests.support.compacting import compact, records
@@ -91,7 +91,7 @@ def test_batches_that_a_thread_has_written_go_through_the_journal_too(logs, monk
 
 
 def test_logs_keep_a_limited_number_of_bytes_for_a_journal_that_hangs(logs, monkeypatch):
-    monkeypatch.setattr(flusher, "COPIES_BYTES_MAX", 1000)
+    monkeypatch.setattr("kbroker.storage.journal.journal.COPIES_BYTES_MAX", 1000)
     logs.append(0)
     logs.broker.turn.run()
     logs.broker.threads.waiting.clear()

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from kbroker.cooperative import run_now
 from kbroker.errors import KafkaError
+from kbroker.node.takeover.steps import open_log
 from kbroker.protocol.records import split_batches
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config, region_bytes
@@ -129,13 +130,16 @@ def outcome(role, ending, policy, loss):
     LOSSES[loss](disk)
     disk.crash("all")
     directory = (broker := opened(disk, role)).directory
-    if role == "adopted":
-        directory.adopt()
-    log = run_now(directory.opening(TP, TOPIC_ID, topic(policy), replaceable=role == "replicated"))
+    if role == "adopted" and disk.exists(FOLDER):
+        run_now(open_log(directory, TP, TOPIC_ID, topic(policy)))
+    expected = directory.expected(TP, TOPIC_ID, topic(policy), replaceable=role == "replicated")
+    log = run_now(directory.opening(TP, TOPIC_ID, topic(policy), expected=expected))
     broker.settle()
     told = [f"{log.start}..{log.end}", f"reads {readable(log)}"]
-    told += ["lacks records"] * directory.lacks_records(TP)
-    told += ["stray"] * (disk.exists(FOLDER) and any("stray" in name for name in disk.list(FOLDER)))
+    told += ["lacks records"] * directory.logs[TP].lost
+    told += ["stray"] * any(
+        "stray" in name for each in ("/data", FOLDER) if disk.exists(each) for name in disk.list(each)
+    )
     return ", ".join(told)
 
 

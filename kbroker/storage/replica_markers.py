@@ -1,6 +1,6 @@
-"""`Roster`: the partitions that have a folder in a log directory, as one empty file each. Kept in a cluster only.
+"""`ReplicaMarkers`: the partitions that have a folder in a log directory, as one empty file each. Kept in a cluster only.
 
-Folders are made on first use, and checkpoints name them up to a minute later. Without the roster a replica whose folder was
+Folders are made on first use, and checkpoints name them up to a minute later. Without a marker, a replica whose folder was
 removed after a crash would pass for one that never had records, and could be elected. Flushes write the entries, so
 there are none with `kbroker.fsync.before.ack=false`.
 """
@@ -19,7 +19,7 @@ FOLDER = "replicas"
 _NAME = re.compile(r"([0-9a-f]{32})-(\d+)")
 
 
-class Roster:
+class ReplicaMarkers:
     """The files `replicas/TOPIC_ID-PARTITION`."""
 
     def __init__(self, disk: Disk, directory: str) -> None:

@@ -16,7 +16,7 @@ from kbroker.seams import Disk
 from kbroker.storage import scan
 from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, replace_file
 from kbroker.storage.derived.epochs import EpochCache
-from kbroker.storage.recovery.tail import segment_bases, tidy_up
+from kbroker.storage.recovery.listing import segment_bases, tidy_up
 from kbroker.storage.reserve import Reserve
 from kbroker.storage.segment import segment_name
 

@@ -45,7 +45,7 @@ def checked(
     if partitions and settings.cluster:
         return [], None  # such a broker forms no cluster, and one that it joins has its own ACLs
 
-    from kbroker.cluster.kafka_acls import read_acls
+    from kbroker.node.takeover.metadata_log import read_acls
 
     acls, fault = read_acls(disk, folder, partitions)
     if not settings.kbroker_adopt_without_acls:

@@ -6,10 +6,10 @@ from uuid import UUID
 
 import pytest
 
-from kbroker.cluster.adoption import KEPT_FOR_EVER, adopted_topics
 from kbroker.cluster.commands import AdoptedTopic
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition
+from kbroker.node.takeover.topics import KEPT_FOR_EVER, adopted_topics
 
 A, B = UUID(int=0xA), UUID(int=0xB)
 

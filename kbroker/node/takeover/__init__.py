@@ -1,0 +1,6 @@
+"""The takeover of a log directory that Apache Kafka wrote. Storage knows nothing of it.
+
+- `steps` does it, at the first start of a single broker
+- `topics` derives the topics from the folders; `emptied_start` keeps a start offset that recovery would lose
+- `acls` keeps the directory as protected as it was, with what `metadata_log` reads from Kafka's own log
+"""

@@ -1,0 +1,94 @@
+"""Creates the topics of a log directory of Apache Kafka, and opens their logs as Kafka may have left them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from uuid import UUID
+
+from kbroker.cluster.commands import AdoptTopics, AllocateProducerIds
+from kbroker.config import TopicConfig
+from kbroker.cooperative import Work
+from kbroker.errors import StartError
+from kbroker.model import TopicPartition
+from kbroker.node.startup import Progress, checkpointed
+from kbroker.node.takeover.emptied_start import fill_first_segment
+from kbroker.node.takeover.topics import adopted_topics
+from kbroker.observe import logs
+from kbroker.server.services import Services
+from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs
+from kbroker.storage.directory import LogDirectory
+from kbroker.storage.segment import CLEANED, DELETED, OFFSET_MAX, SWAP
+
+logger = logs.get_logger("node")
+
+# Producer ids skipped above those seen in a log directory of Apache Kafka. Its other brokers may have given out more, and
+# the records of two producers with one id pass for repeated ones. There are 2^63 ids.
+PRODUCER_IDS_SKIPPED = 1_000_000
+
+
+async def take_over(services: Services, folders: Mapping[TopicPartition, UUID]) -> None:
+    """Adopt the folders into a cluster state that no broker has registered in. A start that was cut short repeats it."""
+    directory, state = services.directory, services.cluster.state
+    topics = adopted_topics(
+        folders,
+        partial(_noted_epoch, directory),
+        path=directory.path,
+        transaction_partitions=services.settings.transaction_state_log_num_partitions,
+    )
+    await services.propose(AdoptTopics(services.node_id, topics))
+    logger.warning(
+        "log directory of Apache Kafka adopted without its topics' configs: nothing is deleted by age or size",
+        directory=directory.path,
+        topics=len(topics),
+        cure="set retention.ms, other topic configs and quotas (kbroker import), and SCRAM users (kbroker user create)",
+    )
+    progress = Progress(services.clock, directory.path, len(folders))
+    for number, (tp, topic_id) in enumerate(folders.items()):
+        if topic_id in state.topics_by_id:
+            config = services.settings.topic_config(state.topic_config(tp.topic))
+            for size in open_log(directory, tp, topic_id, config):
+                await progress.at(number, size)
+            await progress.at(number)
+    opened = directory.logs.values()
+    seen = max((max(each.producers.producers, default=0) for each in opened), default=0)
+    await services.propose(AllocateProducerIds(services.node_id, seen + PRODUCER_IDS_SKIPPED))
+    # A later start cuts a log at a gap above its recovery point.
+    if not await checkpointed(directory, [each for each in opened if each.may_have_gaps]):
+        raise StartError(
+            f"{directory.path} is not taken over, because its recovery points cannot be saved: "
+            "free some space, or mend the error that is logged above, and start again"
+        )
+
+
+def _noted_epoch(directory: LogDirectory, tp: TopicPartition) -> int:
+    """Return the newest epoch in a `leader-epoch-checkpoint`. It may have no records: Kafka notes one when it begins."""
+    with suppress(ValueError):  # the log itself says which epochs its batches have
+        pairs = read_epochs(directory.disk, f"{directory.path}/{tp}/{EPOCHS_FILE}")
+        return max((epoch for epoch, _ in pairs), default=0)
+    return 0
+
+
+def open_log(directory: LogDirectory, tp: TopicPartition, topic_id: UUID, config: TopicConfig) -> Work[None]:
+    """Open a log with gaps anywhere: Kafka replaces compacted segments before it writes its cleaner's checkpoint."""
+    folder, gaps = f"{directory.path}/{tp}", directory.gaps
+    was_named = gaps.possible(tp, config)
+    if _shows_compaction(directory.disk.list(folder)):  # now, since recovery removes those files
+        gaps.note(tp, config)
+    fill_first_segment(directory.disk, folder, config, directory.health.reserve)
+    expected = directory.expected(tp, topic_id, config)._replace(gaps=True, compacted_to=OFFSET_MAX)
+    log = yield from directory.opening(tp, topic_id, config, expected=expected)
+    log.save_found_start()  # Kafka saves only a start that lies inside a segment
+    if log.may_have_gaps and not was_named:
+        logger.warning(
+            "log treated as compacted, although Kafka's cleaner-offset-checkpoint does not name it",
+            partition=str(tp),
+            cure="none is needed if its topic is compacted. Otherwise records are missing between its offsets",
+        )
+
+
+def _shows_compaction(names: list[str]) -> bool:
+    """Tell whether a folder has the files of a compaction that was in progress, or had just replaced a segment."""
+    replaced = {name.removesuffix(DELETED) for name in names if name.endswith(f".log{DELETED}")}
+    return not replaced.isdisjoint(names) or any(name.endswith((CLEANED, SWAP)) for name in names)

@@ -1,0 +1,29 @@
+"""The part of a log directory's context that writes and flushes need."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from kbroker.seams import Clock, Disk
+    from kbroker.storage.journal.journal import Journal
+    from kbroker.storage.replica_markers import ReplicaMarkers
+    from kbroker.storage.write_back import WriteBack
+    from kbroker.storage.write_threads import WriteThreads
+    from kbroker.turn import Turn
+
+
+@dataclass(slots=True, kw_only=True)
+class FlushContext:
+    """The disk, the clock, and the services that put bytes on the disk."""
+
+    path: str
+    disk: Disk
+    clock: Clock
+    turn: Turn
+    fsync: bool  # False: files are synced by checkpoints only
+    journal: Journal
+    write_back: WriteBack
+    write_threads: WriteThreads
+    markers: ReplicaMarkers | None  # of a broker in a cluster

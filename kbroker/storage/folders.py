@@ -1,0 +1,282 @@
+"""`PartitionFolders`: the partitions' folders in a log directory, and the state of each.
+
+A folder is live (`orders-0`), lost (a checkpoint names it and it is gone), or renamed: `-stray` keeps data that is not
+served, `-damaged` waits for a verified copy, `-delete` waits for its removal. Knows nothing of the files in a folder.
+"""
+
+from __future__ import annotations
+
+import errno
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+from uuid import UUID
+
+from kbroker.cooperative import Work
+from kbroker.model import TopicPartition
+from kbroker.observe import logs
+from kbroker.storage.checkpoints import EPOCHS_FILE, METADATA_FILE, read_partition_metadata
+from kbroker.storage.folder import name_beside
+from kbroker.storage.identity import META_FILE
+from kbroker.storage.recovery.durable import drop_unwritten
+from kbroker.storage.recovery.last_run import NAMED_MAX
+
+if TYPE_CHECKING:
+    from kbroker.storage.context import LogContext
+    from kbroker.storage.log import PartitionLog
+
+logger = logs.get_logger("storage")
+
+FOLDERS_PER_SLICE = 100  # looked at in one go when the directory is opened: some milliseconds
+
+Key = tuple[UUID, int]  # a topic id and a partition's number
+
+_LIVE = re.compile(r"(.+)-(\d+)")
+_DELETED = re.compile(r".+-(\d+)\.[0-9a-f]{32}-delete")
+_REPLACED = re.compile(r".+-(\d+)\.[0-9a-f]{32}-damaged")
+_NOT_OURS = frozenset({"__cluster_metadata"})  # Kafka's own Raft log: no topic
+
+
+class PartitionFolders:
+    """Finds, renames and removes folders, and keeps the checkpoints and the replica markers in step with them."""
+
+    def __init__(self, context: LogContext) -> None:
+        self._context = context
+        self._disk = context.disk
+        self._path = context.path
+        self._checkpoints = context.checkpoints
+        self.ignores_case = False  # the file system takes `Orders-0` and `orders-0` for one name
+        self.lost: set[TopicPartition] = set()  # they had records, their folders are gone
+        self.replaced: dict[
+            Key, list[str]
+        ] = {}  # folders of damaged logs whose new copies are not verified yet
+        self._found: dict[TopicPartition, UUID] = {}  # by the start, until each is opened: not read again
+        self._nameless: list[TopicPartition] = []  # folders without a topic id, as a power cut may leave them
+        self._doomed: set[TopicPartition] = set()  # deleted, and their folders could not be renamed
+        self._holders: dict[str, TopicPartition] = {}  # by a folder's name in lower case, if case is ignored
+
+    # -- a start
+
+    def find(self, names: list[str], *, clean: bool) -> Work[dict[TopicPartition, UUID]]:
+        """Return the topic id of each live folder among the directory's names."""
+        disk = self._disk
+        self.ignores_case = META_FILE.upper() not in names and disk.exists(
+            f"{self._path}/{META_FILE.upper()}"
+        )
+        for number, name in enumerate(names, 1):
+            if not number % FOLDERS_PER_SLICE:
+                yield 0
+            match = _LIVE.fullmatch(name)
+            if match is None or match[1] in _NOT_OURS:
+                continue
+            tp, folder = TopicPartition(match[1], int(match[2])), f"{self._path}/{name}"
+            # The epochs are first written after a flush, which has synced the topic id.
+            if self._context.fsync and not clean and not disk.exists(f"{folder}/{EPOCHS_FILE}"):
+                yield from drop_unwritten(disk, f"{folder}/{METADATA_FILE}")
+            if (topic_id := read_partition_metadata(disk, folder)) is None:
+                self._nameless.append(tp)
+            else:
+                self._found[tp] = topic_id
+                self._holder(tp)
+        return dict(self._found)
+
+    def deleted(self, names: list[str]) -> set[Key]:
+        """Return the partitions whose folders wait for their removal."""
+        return {key for key, _ in self._renamed(_DELETED, names)}
+
+    def take_stock(self, names: list[str]) -> set[Key]:
+        """Note the lost and the damaged folders, and remove the deleted ones. Return the markers without a folder."""
+        for key, name in self._renamed(_REPLACED, names):
+            self.replaced.setdefault(key, []).append(name)
+        gone = [name for name in names if _DELETED.fullmatch(name)]
+        deleted = {name.rpartition(".")[0] for name in gone}
+        for tp in self._checkpoints.named() - self._found.keys():
+            if str(tp) in deleted:
+                self._checkpoints.remove(tp)
+            else:
+                self.lost.add(tp)
+        for name in gone:
+            self._remove(name, None)
+        if strays := [name for name in names if name.endswith("-stray")]:
+            logger.warning(
+                "folders that were put aside take room",
+                path=self._path,
+                folders=",".join(strays[:NAMED_MAX]),
+                number=len(strays),
+                cure="look into them with kbroker dump-log, then remove them",
+            )
+        markers = self._context.markers
+        if markers is None:
+            return set()
+        return markers.open(
+            {(each, tp.partition) for tp, each in self._found.items()}, fsync=self._context.fsync
+        )
+
+    def _renamed(self, pattern: re.Pattern[str], names: list[str]) -> list[tuple[Key, str]]:
+        return [
+            ((topic_id, int(match[1])), match[0])
+            for match in filter(None, map(pattern.fullmatch, names))
+            if (topic_id := read_partition_metadata(self._disk, f"{self._path}/{match[0]}"))
+        ]
+
+    def forget_lost(self, lost: Iterable[TopicPartition], missing: Iterable[Key]) -> None:
+        """Forget lost partitions that the cluster knows of: their logs begin empty, and are fetched anew."""
+        for tp in lost:
+            self.lost.discard(tp)
+            self._checkpoints.remove(tp)
+        self._checkpoints.write_without_deleted()
+        for topic_id, index in missing:
+            self._unmark(topic_id, index)
+
+    def clear_nameless(self) -> None:
+        """Put aside the folders that hold records and no topic id: their partitions may never be opened here again."""
+        for tp in self._nameless:
+            with suppress(FileNotFoundError, NotADirectoryError):  # only its name is like a partition's
+                if self._has_bytes(tp):
+                    self._clear(tp, None)
+
+    # -- opening a log
+
+    def claim(self, tp: TopicPartition, topic_id: UUID) -> bool:
+        """Free the partition's name for this topic id, and tell whether its folder exists. OSError."""
+        if (holder := self._holder(tp)) != tp:
+            raise FileExistsError(
+                errno.EEXIST,
+                f"{self._path} ignores case, and {holder} has this folder: delete one of the two topics, "
+                "or move the data directory to a volume that tells upper from lower case",
+            )
+        found_id = self._found.pop(tp, None)
+        if found_id is None:
+            if not self._disk.exists(f"{self._path}/{tp}"):
+                return False
+            found_id = read_partition_metadata(self._disk, f"{self._path}/{tp}")
+        if found_id != topic_id:
+            self._clear(tp, found_id)
+        return found_id == topic_id
+
+    def _holder(self, tp: TopicPartition) -> TopicPartition:
+        """Return the partition that has the folder of this name, which is the first that asks for it."""
+        return self._holders.setdefault(str(tp).lower(), tp) if self.ignores_case else tp
+
+    def _clear(self, tp: TopicPartition, found_id: UUID | None) -> None:
+        """Remove or put aside a folder that is not of the partition's topic id."""
+        if tp in self._doomed:
+            logger.warning("folder of a deleted topic removed", partition=str(tp), topic_id=str(found_id))
+            self._checkpoints.remove(tp)
+            self._delete_folder(tp)
+        elif found_id is not None:
+            self.put_aside(tp, f"its topic id is {found_id}")
+        elif self._has_bytes(tp):  # its metadata was lost, or nothing in it was ever flushed
+            self._rename_aside(tp, "it has no partition.metadata")
+        else:
+            self._delete_folder(tp)  # a crash just after it was made: nobody misses it
+
+    def _has_bytes(self, tp: TopicPartition) -> bool:
+        folder = f"{self._path}/{tp}"
+        return any(
+            self._disk.size(f"{folder}/{name}") for name in self._disk.list(folder) if name.endswith(".log")
+        )
+
+    # -- putting aside
+
+    def put_aside(self, tp: TopicPartition, why: str) -> None:
+        """Rename a folder of unknown origin to `-stray`, as Kafka does: its data is kept, and not served."""
+        self._rename_aside(tp, why)
+        self._context.health.forget(tp)
+        self._checkpoints.remove(tp)
+        self._checkpoints.write_without_deleted()  # a partition that is named and has no folder counts as lost
+
+    def _rename_aside(self, tp: TopicPartition, why: str) -> None:
+        name = self._rename(tp, "-stray")
+        logger.warning("folder put aside", partition=str(tp), why=why, folder=name)
+
+    def replace(self, log: PartitionLog) -> None:
+        """Rename a damaged log's folder to `-damaged`. OSError."""
+        self._context.journal.void_entries_of(log.topic_id, log.tp.partition)
+        if self._disk.exists(log.folder):
+            name = self._rename(log.tp, "-damaged")
+            log.moved(f"{self._path}/{name}")
+            self.replaced.setdefault((log.topic_id, log.tp.partition), []).append(name)
+
+    def drop_replaced(self, key: Key, *, keep: bool) -> None:
+        """Remove the `-damaged` folders of a partition; with `keep`, rename them to `-stray`."""
+        for old in self.replaced.pop(key, ()):
+            name = old.removesuffix("-damaged") + ("-stray" if keep else "-delete")
+            try:
+                self._move(f"{self._path}/{old}", f"{self._path}/{name}")
+                self._disk.sync_dir(self._path)  # without its files, no start could tell whose folder it is
+            except OSError as error:
+                logger.warning("not removed; the next start tries again", what=old, error=str(error))
+                continue
+            if keep:
+                logger.warning("folder put aside", why="no verified copy has all its offsets", folder=name)
+            else:
+                self._remove(name, None)
+
+    def _rename(self, tp: TopicPartition, kind: str) -> str:
+        self._found.pop(tp, None)
+        name = name_beside(tp, kind, self._context.random)
+        self._context.health.reserve.spend(partial(self._move, f"{self._path}/{tp}", f"{self._path}/{name}"))
+        return name
+
+    def _move(self, old: str, new: str) -> None:
+        """Rename a folder. One in a lower layer of overlayfs cannot be renamed, so its files go one by one."""
+        disk = self._disk
+        try:
+            return disk.rename(old, new)
+        except OSError as error:
+            if error.errno != errno.EXDEV:
+                raise
+        if not disk.exists(new):
+            disk.mkdir(new)
+        for name in sorted(
+            disk.list(old), key=METADATA_FILE.__eq__
+        ):  # until the last, a start knows the folder
+            if new.endswith("-delete") and name != METADATA_FILE:
+                disk.remove(f"{old}/{name}")  # a rename would copy it
+            else:
+                disk.rename(f"{old}/{name}", f"{new}/{name}")
+        disk.remove(old)
+
+    # -- deleting
+
+    def delete(self, tp: TopicPartition, log: PartitionLog | None) -> None:
+        """Free a partition's name at once. The files of an open `log` go after `file.delete.delay.ms`."""
+        if log is not None:
+            self._unmark(log.topic_id, tp.partition)
+        self._checkpoints.remove(tp)
+        self.lost.discard(tp)
+        self._context.health.forget(tp)
+        if self._holder(tp) != tp:
+            return
+        if self._disk.exists(f"{self._path}/{tp}"):
+            self._doomed.add(tp)
+            self._delete_folder(tp, log)
+        self._holders.pop(str(tp).lower(), None)
+
+    def _unmark(self, topic_id: UUID, index: int) -> None:
+        if self._context.markers is not None:
+            self._context.markers.remove(topic_id, index)
+
+    def _delete_folder(self, tp: TopicPartition, log: PartitionLog | None = None) -> None:
+        name = self._rename(tp, "-delete")
+        self._doomed.discard(tp)
+        if log is None:
+            return self._remove(name, 0)
+        log.moved(f"{self._path}/{name}")
+        remove = partial(self._remove, name, log.config.file_delete_delay_ms, log)
+        self._context.journal.retire_entries_of(log.topic_id, tp.partition, lambda error: remove())
+
+    def _remove(self, name: str, delay_ms: int | None, log: PartitionLog | None = None) -> None:
+        """Have a folder removed. Until its entries are void, it tells a replay that they are not of a lost log."""
+        prepare, context = partial(self._prepare_removal, log), self._context
+        context.journal.when_taken_over(
+            partial(context.removals.add_folder, f"{self._path}/{name}", delay_ms, prepare)
+        )
+
+    def _prepare_removal(self, log: PartitionLog | None) -> None:
+        if log is not None:
+            log.release()
+        self._checkpoints.write_without_deleted()

@@ -1,0 +1,164 @@
+"""`Gaps`: which offsets of a directory's logs may be missing because of compaction. Any other missing offset is a loss.
+
+A log may have gaps if its topic is compacted, or if Kafka's `cleaner-offset-checkpoint` names it. In a cluster, compaction
+also lists each gap between segments in the file `compacted-gaps` before it makes it: a leader would pass the loss of a
+closed segment on to its followers.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from itertools import pairwise
+from typing import TYPE_CHECKING
+
+from kbroker.cooperative import Work
+from kbroker.model import TopicPartition
+from kbroker.seams import Disk
+from kbroker.storage import scan
+from kbroker.storage.checkpoints import EPOCHS_FILE, encode_epochs, read_epochs, replace_file
+from kbroker.storage.lookup import last_batches
+from kbroker.storage.segment import CLEANED, GAP_IN_SEGMENT_MAX, OFFSET_MAX, count_below, segment_name
+
+if TYPE_CHECKING:
+    from kbroker.config import TopicConfig
+    from kbroker.storage.offset_checkpoints import OffsetCheckpoints
+    from kbroker.storage.recovery.listing import FoundLog
+
+GAPS_FILE = "compacted-gaps"  # rising pairs of numbers, in the format of the leader epochs
+
+Gap = tuple[int, int]  # the first offset without a record, and the base offset of the next segment
+
+
+class Gaps:
+    """Reads and writes all that tells compaction from loss. `lists`: the broker is in a cluster."""
+
+    def __init__(self, path: str, disk: Disk, checkpoints: OffsetCheckpoints, *, lists: bool) -> None:
+        self._path = path
+        self._disk = disk
+        self._checkpoints = checkpoints
+        self._compacted = checkpoints.compacted
+        self._lists = lists
+
+    def possible(self, tp: TopicPartition, config: TopicConfig) -> bool:
+        """Tell whether a log is or was compacted, or is a copy of such a log."""
+        return config.compacted or tp in self._compacted.offsets
+
+    def note(self, tp: TopicPartition, config: TopicConfig) -> None:
+        """Save that a log has a gap: durably, unless its topic's config says the same. OSError."""
+        self._compacted.note_gaps(tp, durable=not config.compacted)
+
+    def compacted_to(self, tp: TopicPartition) -> int:
+        """Return an offset beyond which a log was never compacted. Only what a checkpoint has saved is compacted."""
+        point = self._checkpoints.recovery.get(tp)
+        if point is None and self._disk.exists(f"{self._path}/{tp}/{EPOCHS_FILE}"):
+            return OFFSET_MAX  # it was saved, and the point is lost
+        return max(point or 0, self._compacted.offsets.get(tp, 0))
+
+    @property
+    def lists_are_due(self) -> bool:
+        """Whether each log must be opened before a clean stop, whose first checksums say that all gaps are listed."""
+        return self._lists and not self._checkpoints.had_checksums
+
+    def holes(
+        self, tp: TopicPartition, log: FoundLog, config: TopicConfig, *, start: int, wanted: bool
+    ) -> Work[list[Gap]]:
+        """Return the offsets from `start` on that no segment covers and compaction has not removed, if they are `wanted`.
+
+        In a cluster a compacted log gets its list in any case: it may get replicas later.
+        """
+        possible = self.possible(tp, config)
+        if start > log.end or not (wanted or (possible and self._lists)):
+            return []
+        segments = log.segments[count_below(log.segments, start) :]
+        gaps = [(start, segments[0].base)] if segments and start < segments[0].base else []
+        for segment, following in pairwise(segments):
+            yield 0
+            if (end := _end_of_file(self._disk, *segment.paths[:2], segment.base)) < following.base:
+                gaps.append((end, following.base))
+        return self._not_of_compaction(tp, log, gaps) if possible else gaps
+
+    def _not_of_compaction(self, tp: TopicPartition, log: FoundLog, gaps: list[Gap]) -> list[Gap]:
+        """Return the gaps that the list does not have.
+
+        A log without the list gets one. A list that names the offsets of a segment would hide its loss, and is made anew.
+        """
+        # The releases that wrote no checksums wrote no lists either, and their compacted offset may lag.
+        unlisted = max(
+            self._compacted.offsets.get(tp, 0), 0 if self._checkpoints.had_checksums else log.trusted
+        )
+        listed, bases = _listed(self._disk, log.folder), [each.base for each in log.segments]
+        covering = [(0, unlisted)] if listed is None else listed
+        made = [gap for gap in gaps if any(low <= gap[0] and gap[1] <= high for low, high in covering)]
+        too_wide = any(bisect_left(bases, low) < bisect_left(bases, high) for low, high in covering)
+        if too_wide or (listed is None and unlisted):
+            with suppress(OSError):  # a full disk: the next start writes it
+                _save(self._disk, log.folder, _merged(made))
+        # a follower begins a segment behind a gap that the index cannot span
+        return [gap for gap in gaps if gap[1] - gap[0] <= GAP_IN_SEGMENT_MAX and gap not in made]
+
+    def listing(
+        self, tp: TopicPartition, folder: str, bases: list[int], cleaned: tuple[int, int] | None = None
+    ) -> Callable[[], None] | None:
+        """Return the work of a thread that gives a log its list, durably. None on a single broker.
+
+        `cleaned`: the base offsets of a `.cleaned` segment and of the next segment. The gap between them is added.
+        """
+        if not self._lists:
+            return None
+        return partial(_list, self._disk, folder, bases, self._compacted.offsets.get(tp, 0), cleaned)
+
+
+def _list(
+    disk: Disk, folder: str, bases: list[int], unlisted_below: int, cleaned: tuple[int, int] | None
+) -> None:
+    listed = _listed(disk, folder)
+    if listed is None:  # until now, every gap below the compacted offset has counted as one of compaction
+        listed = []
+        for base, following in pairwise(each for each in bases if each <= unlisted_below):
+            stem = f"{folder}/{segment_name(base)}"
+            with suppress(FileNotFoundError):  # retention has deleted it meanwhile
+                if (end := _end_of_file(disk, f"{stem}.log", f"{stem}.index", base)) < following:
+                    listed.append((end, following))
+        _save(disk, folder, listed)
+    if cleaned is not None:
+        stem = f"{folder}/{segment_name(cleaned[0])}"
+        end = _end_of(last_batches(disk, f"{stem}.log{CLEANED}", f"{stem}.index{CLEANED}"), cleaned[0])
+        gaps = _merged([*listed, (end, cleaned[1])])
+        gaps = [(low, high) for low, high in gaps if any(low <= each <= high for each in bases)]
+        if gaps != listed:
+            _save(disk, folder, gaps)
+
+
+def _save(disk: Disk, folder: str, gaps: list[Gap]) -> None:
+    replace_file(disk, f"{folder}/{GAPS_FILE}", encode_epochs(gaps), fsync=True)
+
+
+def _end_of_file(disk: Disk, log_path: str, index_path: str, base: int) -> int:
+    try:
+        return _end_of(last_batches(disk, log_path, index_path), base)
+    except scan.Damaged:
+        return base
+
+
+def _end_of(batches: list[scan.BatchHeader], base: int) -> int:
+    return batches[-1].last + 1 if batches else base
+
+
+def _listed(disk: Disk, folder: str) -> list[Gap] | None:
+    with suppress(FileNotFoundError, ValueError):
+        if disk.size(f"{folder}/{GAPS_FILE}"):
+            return read_epochs(disk, f"{folder}/{GAPS_FILE}")
+    return None
+
+
+def _merged(gaps: list[Gap]) -> list[Gap]:
+    merged: list[Gap] = []
+    for low, high in sorted(gaps):
+        if merged and low <= merged[-1][1]:
+            merged[-1] = (merged[-1][0], max(high, merged[-1][1]))
+        elif low < high:
+            merged.append((low, high))
+    return merged

@@ -1,0 +1,216 @@
+"""`LastRun`: what the last run has left in a log directory, and the steps by which this run takes it over.
+
+`settle`, `replay`, `recover` for each log, `finish`. The journal's entries stay until `finish`: they may be the only sign
+of a loss.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+from uuid import UUID
+
+from kbroker.cooperative import Work
+from kbroker.model import TopicPartition
+from kbroker.observe import logs
+from kbroker.seams import Disk, NotOpened
+from kbroker.storage.failures import passes
+from kbroker.storage.health import RESERVE_FILE, DirectoryHealth
+from kbroker.storage.identity import LOCK_FILE, META_FILE, CleanStop, read_clean_stop
+from kbroker.storage.journal.format import FILES as JOURNAL_FILES
+from kbroker.storage.journal.journal import Journal
+from kbroker.storage.offset_checkpoints import OffsetCheckpoints
+from kbroker.storage.recovery import listing
+from kbroker.storage.recovery.durable import drop_unwritten, sync_found
+from kbroker.storage.recovery.gaps import Gaps
+from kbroker.storage.recovery.listing import FoundLog
+from kbroker.storage.recovery.verdict import Action, Expected, Found, Loss, Role, Verdict, decide
+from kbroker.storage.segment import OFFSET_MAX
+
+if TYPE_CHECKING:
+    from kbroker.config import TopicConfig
+
+logger = logs.get_logger("storage")
+
+NAMED_MAX = 10  # partitions or folders in one log line
+
+
+class LastRun:
+    """The end of the last run, the offsets of its journal, and the logs that were opened as replicas."""
+
+    def __init__(
+        self,
+        path: str,
+        *,
+        disk: Disk,
+        health: DirectoryHealth,
+        checkpoints: OffsetCheckpoints,
+        journal: Journal,
+        gaps: Gaps,
+        fsync: bool,
+    ) -> None:
+        self._path = path
+        self._disk = disk
+        self._health = health
+        self._checkpoints = checkpoints
+        self._journal = journal
+        self._gaps = gaps
+        self._fsync = fsync
+        self.clean = True  # it ended with a clean stop
+        self.journalled: dict[
+            tuple[UUID, int], int
+        ] = {}  # the logs' ends in the journal, by topic id and number
+        self._replicas: set[TopicPartition] = set()
+        self._beheaded: list[TopicPartition] = []  # only copies whose first segment begins above their start
+
+    def settle(self) -> Work[CleanStop | None]:
+        """Apply the rules of `durable` to the directory. Return the mark of a clean stop, if there is one."""
+        disk, path = self._disk, self._path
+        mark = read_clean_stop(disk, path)
+        self.clean = mark is not None
+        if self._fsync:
+            names = [name for name in disk.list(path) if name not in (LOCK_FILE, RESERVE_FILE)]
+            yield from sync_found(disk, path, names, synced_before_ns=mark.synced_before_ns if mark else 0)
+            for name in () if self.clean else names:
+                if name in (META_FILE, *JOURNAL_FILES) or name.endswith("-checkpoint"):
+                    yield from drop_unwritten(disk, f"{path}/{name}")
+        return mark
+
+    def replay(
+        self,
+        marked_id: int,
+        partitions: Mapping[TopicPartition, UUID],
+        deleted: Collection[tuple[UUID, int]],
+        *,
+        alone: bool,
+    ) -> Work[None]:
+        """Put into the segments what only the journal had synced. `marked_id` is its id in meta.properties, or 0."""
+        from kbroker.storage.journal.replay import replay
+
+        disk, replayed = self._disk, None
+        with self._failing_the_directory():
+            if marked_id or not self.clean:
+                replayed = yield from replay(
+                    disk,
+                    self._path,
+                    marked_id,
+                    partitions=partitions,
+                    starts=self._checkpoints.starts,
+                    deleted=deleted,
+                    reserve=self._health.reserve,
+                    alone=alone,
+                )
+            self.journalled = {} if replayed is None else replayed.ends
+            if replayed is not None and marked_id:
+                return self._journal.inherit(replayed.journal_id, replayed.next_sequence, self.journalled)
+            for name in JOURNAL_FILES:  # a crash came before the mark was raised, or after it was lowered
+                if disk.exists(f"{self._path}/{name}"):
+                    disk.remove(f"{self._path}/{name}")
+            disk.sync_dir(self._path)
+
+    def expected(
+        self, tp: TopicPartition, topic_id: UUID, config: TopicConfig, *, replaceable: bool
+    ) -> Expected:
+        """Gather what is known of a log. `replaceable`: other replicas can repair it."""
+        checkpoints = self._checkpoints
+        role = Role.REPLICA if replaceable else Role.REPORTED if tp in self._replicas else Role.ONLY_COPY
+        return Expected(
+            role,
+            self.clean,
+            checkpoints.recovery.get(tp, 0),
+            checkpoints.starts.get(tp, 0),
+            checkpoints.reached(tp),
+            0 if role is Role.REPORTED else self.journalled.get((topic_id, tp.partition), 0),
+            self._gaps.possible(tp, config),
+            self._gaps.compacted_to(tp),
+        )
+
+    def recover(
+        self, tp: TopicPartition, config: TopicConfig, expected: Expected, *, has_folder: bool
+    ) -> Work[tuple[FoundLog, Verdict]]:
+        """Find a log's segments, and change its files and checkpoints as the verdict says."""
+        log, found = FoundLog(f"{self._path}/{tp}"), Found()
+        if has_folder:
+            log, found = yield from self._look(tp, log.folder, config, expected)
+        verdict = decide(expected, found)
+        if verdict.losses:
+            _tell_of_losses(tp, expected, found, verdict)
+        if verdict.action is Action.ROLL:
+            listing.roll_at(self._disk, log, verdict.end, config)
+        if expected.role is Role.REPLICA:
+            self._replicas.add(tp)
+        elif verdict.start < expected.start:
+            self._checkpoints.correct_start(tp, verdict.start)
+        elif verdict.start > expected.start and not (verdict.losses or expected.gaps):
+            self._beheaded.append(tp)
+        return log, verdict
+
+    def _look(
+        self, tp: TopicPartition, folder: str, config: TopicConfig, expected: Expected
+    ) -> Work[tuple[FoundLog, Found]]:
+        disk, is_replica = self._disk, expected.role is Role.REPLICA
+        log = listing.after_clean_stop(disk, folder, config) if expected.clean else None
+        stopped_at = 0
+        if expected.clean:
+            stopped_at = self._checkpoints.recovery.get(tp, OFFSET_MAX) if log is None else log.end
+        # A clean stop saves the end as the recovery point. The last batch alone may have a wrong offset.
+        if log is None or (is_replica and log.end > expected.point):
+            from kbroker.storage.recovery.tail import TailCheck
+
+            log = listing.find_segments(disk, folder, config, known=max(expected.point, expected.start))
+            if log.segments:
+                yield from TailCheck(disk, self._health.reserve, log, expected, fsync=self._fsync).run()
+            if log.gap_seen:
+                self._gaps.note(tp, config)
+        log.trusted = min(expected.point, log.end) if log.checked else log.end
+        holes = yield from self._gaps.holes(tp, log, config, start=expected.start, wanted=is_replica)
+        return log, Found(
+            log.segments[0].base if log.segments else None,
+            log.end,
+            any(each.size for each in log.segments),
+            bool(log.checked),
+            log.damaged_at,
+            log.ends_damaged,
+            stopped_at,
+            holes[0][0] if holes else None,
+        )
+
+    def finish(self) -> None:
+        """Erase the journal's entries, once all logs are open. OSError."""
+        with self._failing_the_directory():
+            self._journal.take_over()
+        if self._beheaded:
+            logger.warning(
+                "logs begin above their saved start offset",
+                partitions=",".join(map(str, self._beheaded[:NAMED_MAX])),
+                number=len(self._beheaded),
+                cure="if their first segments were removed by hand, put them back, or confirm the start by DeleteRecords",
+            )
+        self.journalled, self._beheaded = {}, []
+
+    @contextmanager
+    def _failing_the_directory(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            if not passes(error) and not isinstance(error, NotOpened | PermissionError):
+                self._health.fsync_failed(error)
+            raise
+
+
+def _tell_of_losses(tp: TopicPartition, expected: Expected, found: Found, verdict: Verdict) -> None:
+    """Log the losses but for damage, of which the check has told."""
+    if Loss.ENDS_EARLY in verdict.losses:
+        flushed = max(expected.reached, expected.journalled)
+        logger.error("flushed records are lost", partition=str(tp), end=found.end, flushed=flushed)
+    if Loss.ENDS_BEFORE_START in verdict.losses:
+        event = "log ends before its start: all of it is served"
+        logger.error(event, partition=str(tp), start=expected.start, end=verdict.end)
+    if Loss.HOLE in verdict.losses:
+        logger.error(
+            "a segment is missing or too short",
+            partition=str(tp),
+            offset=found.hole_at,
+            cure="none is needed if another replica is whole. To free space, lower retention.bytes",
+        )
