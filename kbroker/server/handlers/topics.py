@@ -84,6 +84,7 @@ def _creating_topics(
     outcome: dict[str, NewTopic | KafkaError] = {}
     too_many = _partitions_asked_for(services, request.topics) > PARTITIONS_PER_REQUEST_MAX
     quota = services.quotas.mutations(call, strict=call.version >= 6)
+    spellings = _spellings(services)
     for name, topic in wanted.items():
         if too_many:
             outcome[name] = KafkaError(
@@ -95,7 +96,7 @@ def _creating_topics(
         elif not call.allows(Resource.TOPIC, name):
             outcome[name] = denial(Resource.TOPIC)
         else:
-            outcome[name] = behind or _checked(services, topic, quota)
+            outcome[name] = behind or _checked(services, topic, quota, spellings)
         if pace.over():
             yield None
     refused: dict[str, KafkaError] = {}
@@ -114,9 +115,13 @@ async def auto_create(services: Services, call: Call, names: Sequence[str]) -> d
     """Create missing topics of a Metadata request with the broker's defaults. Returns the errors of refused ones."""
     limit = PARTITIONS_PER_REQUEST_MAX // services.settings.num_partitions
     quota = services.quotas.mutations(call, strict=False)
+    spellings = _spellings(services)
     planned = {
         name: _checked(
-            services, CreatableTopic(name=name, num_partitions=DEFAULT, replication_factor=DEFAULT), quota
+            services,
+            CreatableTopic(name=name, num_partitions=DEFAULT, replication_factor=DEFAULT),
+            quota,
+            spellings,
         )
         for name in names[: max(limit, 1)]
     }
@@ -161,15 +166,24 @@ def _partitions_asked_for(services: Services, topics: Iterable[CreatableTopic]) 
     )
 
 
-def _checked(services: Services, topic: CreatableTopic, quota: Mutations) -> NewTopic | KafkaError:
-    """Return the topic to propose, or the error that refuses it."""
+def _spellings(services: Services) -> dict[str, str] | None:
+    """Return the topics by their names in lower case, if the log directory ignores case."""
+    if not services.directory.folders.ignores_case:
+        return None
+    return {name.lower(): name for name in services.cluster.state.topics}
+
+
+def _checked(
+    services: Services, topic: CreatableTopic, quota: Mutations, spellings: dict[str, str] | None
+) -> NewTopic | KafkaError:
+    """Return the topic to propose, which is added to `spellings`, or the error that refuses it."""
     state = services.cluster.state
     try:
         if topic.name == CLUSTER_METADATA_TOPIC:
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST, f"The name {topic.name} is taken by the cluster itself."
             )
-        _check_name(state, topic.name)
+        _check_name(state, topic.name, spellings or {})
         # of several values for one name the last counts, as in Kafka
         configs = check_topic(services.settings, {config.name: config.value for config in topic.configs})
         replicas = (
@@ -180,10 +194,12 @@ def _checked(services: Services, topic: CreatableTopic, quota: Mutations) -> New
         quota.take(len(replicas))
     except KafkaError as error:
         return error
+    if spellings is not None:
+        spellings[topic.name.lower()] = topic.name
     return NewTopic(topic.name, new_uuid(services.random), replicas, configs)
 
 
-def _check_name(state: ClusterState, name: str) -> None:
+def _check_name(state: ClusterState, name: str, spellings: dict[str, str]) -> None:
     check_topic_name(name)
     if name in state.topics:
         raise KafkaError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
@@ -191,6 +207,12 @@ def _check_name(state: ClusterState, name: str) -> None:
     if there is not None:
         raise KafkaError(
             ErrorCode.INVALID_TOPIC_EXCEPTION, f"Topic '{name}' collides with existing topic: {there}"
+        )
+    if (there := spellings.get(name.lower())) is not None:
+        raise KafkaError(
+            ErrorCode.INVALID_TOPIC_EXCEPTION,
+            f"Topic '{name}' collides with existing topic: {there}. The broker's data directory ignores case: "
+            "choose another name, or move the data to a volume that tells upper from lower case.",
         )
 
 

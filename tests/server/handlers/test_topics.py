@@ -157,6 +157,17 @@ async def test_a_name_that_collides_in_metrics_is_refused(house):
     ) == await refusal(house, topic("a_b"))
 
 
+async def test_a_name_that_differs_only_in_case_is_refused_where_the_directory_ignores_case(house):
+    await create(house, topic("Orders"), topic("ORDERS"))
+    house.services.directory.folders.ignores_case = True
+
+    results = await create(house, topic("orders"), topic("Fresh"), topic("fresh"))
+
+    assert ["Fresh", "ORDERS", "Orders"] == sorted(house.services.cluster.state.topics)
+    assert [17, 0, 17] == [each.error_code for each in results]
+    assert "data directory ignores case: choose another name" in results[0].error_message
+
+
 async def test_names_that_collide_in_one_request_leave_the_first(house):
     answers = await create(house, topic("q.b"), topic("q_b"))
 
