@@ -184,6 +184,13 @@ class SimBroker:
         self.lost_disks.append(self.disk)
         self.disk = self._copy_of(backup)
 
+    def move_directory(self) -> None:
+        """Replace the data directory by a copy of which nothing is synced, as a move to another volume does."""
+        assert not self.running
+        self._note("data directory moved")
+        self.lost_disks.append(self._copy_of(self.disk))
+        self.disk.restore(DATA_DIR)
+
     # -- files, by their names in the data directory. Damage is durable, and the broker may be running.
 
     def files(self, pattern: str = "*") -> list[str]:

@@ -6,7 +6,7 @@ import errno
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 
-from tests.sim.faults import damage, disks, losses, network, processes
+from tests.sim.faults import damage, disks, losses, network, processes, sequences
 from tests.sim.faults.strike import Strike
 
 GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
@@ -35,6 +35,11 @@ GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
         "failing write": partial(disks.fail, code=errno.EIO, operations=("append", "truncate", "rename")),
         "full disk": partial(disks.fail, code=errno.ENOSPC, operations=("append", "create", "mkdir")),
         "0 bytes free": disks.fill,
+    },
+    "sequences": {
+        "power cut after a kill of all": sequences.kill_of_all,
+        "power cut after a failed fsync": sequences.failed_fsync,
+        "power cut after a moved directory": sequences.moved_directory,
     },
     "losses": {
         "wiped disk": losses.wipe,
