@@ -6,7 +6,7 @@ import tarfile
 import pytest
 
 from kbroker.protocol.records import split_batches
-from kbroker.storage.checkpoint_file import CheckpointFile
+from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
 from kbroker.testing import StartError
 from tests.support.inside import Broker
 from tests.test_adoption import ARCHIVE

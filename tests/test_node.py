@@ -39,7 +39,7 @@ from kbroker.replication.partition import COMMITTED
 from kbroker.server.call import Call
 from kbroker.server.handlers.metadata import handle_metadata
 from kbroker.server.listeners import Listeners
-from kbroker.storage.checkpoints import partition_metadata
+from kbroker.storage.files.text_files import partition_metadata
 from kbroker.turn import Turn
 from tests.support.memory_disk import MemoryDisk
 from tests.support.services import CALLER
@@ -593,7 +593,7 @@ async def test_a_start_can_be_cancelled_at_any_pause_of_a_recovery(lives, disk, 
     await unclean(lives, disk, 3)
     monkeypatch.setattr("kbroker.node.startup.SLICE_SECONDS", 0)
     monkeypatch.setattr("kbroker.storage.recovery.SLICE_BYTES", 1)
-    monkeypatch.setattr("kbroker.storage.scan.SLICE_BYTES", 1)
+    monkeypatch.setattr("kbroker.storage.segments.scan.SLICE_BYTES", 1)
 
     ended, node = await ended_ever_later(
         lives, disk, lambda node, before: not before or port_is_free(node.endpoints[0].port)

@@ -25,8 +25,8 @@ from kbroker.protocol.messages.produce import (
     TopicProduceData,
 )
 from kbroker.protocol.records import build_batch, record
-from kbroker.storage import write_threads
-from kbroker.storage.unwritten import QUEUED_BYTES_MAX, SLOW_WRITE_SECONDS
+from kbroker.storage.flushing import write_threads
+from kbroker.storage.flushing.unwritten import QUEUED_BYTES_MAX, SLOW_WRITE_SECONDS
 from kbroker.turn import Turn
 from tests.support.long import long_except
 from tests.support.memory_disk import MemoryDisk

@@ -20,12 +20,12 @@ from tests.structure import parsed
 ROOT = Path(__file__).resolve().parent.parent
 MODULES = sorted((ROOT / "kbroker").rglob("*.py"))
 
-# Files in the data directory are opened by storage/disk.py, through the Disk seam; the rest reads what a user names.
+# Files in the data directory are opened by storage/files/disk.py, through the Disk seam; the rest reads what a user names.
 MAY_OPEN = {
     "kbroker/testing/cluster_broker.py": "the log lines of a child process",
-    "kbroker/storage/disk.py": "the Disk itself",
-    "kbroker/storage/locks.py": "the directory's lock, and the system's list of who holds it",
-    "kbroker/storage/page_cache.py": "the system's count of unsynced bytes",
+    "kbroker/storage/files/disk.py": "the Disk itself",
+    "kbroker/storage/files/locks.py": "the directory's lock, and the system's list of who holds it",
+    "kbroker/storage/files/page_cache.py": "the system's count of unsynced bytes",
     "kbroker/testing/host.py": "/dev/null",
     "kbroker/cli": "what the user names, read only",
     "kbroker/client/tokens.py": "the file of a token",

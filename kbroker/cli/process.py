@@ -24,7 +24,7 @@ from kbroker.node.node import Node
 from kbroker.observe import logs
 from kbroker.seams import Disk
 from kbroker.server.connections import sockets_of
-from kbroker.storage.disk import RealDisk, open_files_of
+from kbroker.storage.files.disk import RealDisk, open_files_of
 from kbroker.turn import Turn
 
 logger = logs.get_logger("node")

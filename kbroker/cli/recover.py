@@ -18,9 +18,9 @@ from kbroker.errors import StartError
 from kbroker.model import TopicPartition
 from kbroker.node.startup import CLUSTER_FOLDER
 from kbroker.seams import Disk
-from kbroker.storage.checkpoints import read_properties
-from kbroker.storage.disk import RealDisk
-from kbroker.storage.failures import cure_of
+from kbroker.storage.files.disk import RealDisk
+from kbroker.storage.files.failures import cure_of
+from kbroker.storage.files.text_files import read_properties
 from kbroker.storage.identity import LOCK_FILE, META_FILE
 
 # Topics that are listed by name; the rest is counted.

@@ -8,7 +8,7 @@ from typing import Final
 from kbroker.net.buffers import Buffers
 from kbroker.net.streams import Stream
 from kbroker.seams import Buffer, Threads
-from kbroker.storage.region import Region
+from kbroker.storage.segments.region import Region
 
 # From this size on a piece of a region is sent from a memory map, without a copy of ours.
 REGION_MAP_MIN: Final = 32 << 10

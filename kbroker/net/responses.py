@@ -18,7 +18,7 @@ from kbroker.observe.meters import RequestMeter
 from kbroker.protocol.frames import encode_response
 from kbroker.protocol.wire import Message
 from kbroker.seams import Buffer, Threads
-from kbroker.storage.region import Region
+from kbroker.storage.segments.region import Region
 from kbroker.turn import Turn
 
 # Bytes of responses in memory on one connection, above which it is not read from until they are sent. A slow reader

@@ -13,7 +13,7 @@ from kbroker.node.startup import Progress
 from kbroker.server.services import Services
 from kbroker.storage.checks.spot_checks import check_last_batch
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.scan import Damaged
+from kbroker.storage.segments.scan import Damaged
 
 
 async def damaged_replicas(

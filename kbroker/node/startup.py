@@ -22,7 +22,7 @@ from kbroker.observe import logs
 from kbroker.seams import Clock, Disk
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
-from kbroker.storage.failures import OF_DAMAGE, FoldersNotSynced, cure_of, passes
+from kbroker.storage.files.failures import OF_DAMAGE, FoldersNotSynced, cure_of, passes
 from kbroker.storage.identity import UNKNOWN_EPOCH
 from kbroker.storage.log import PartitionLog
 

@@ -20,14 +20,14 @@ from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Threads, Timer
-from kbroker.storage import scan
 from kbroker.storage.directory import LogDirectory
-from kbroker.storage.segment import count_below
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.segment import count_below
 
 if TYPE_CHECKING:
     from kbroker.storage.compaction.cleaner import Cleaned, Job
     from kbroker.storage.compaction.thread import Round
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.segments.segment import Segment
 
 logger = logs.get_logger("replication")
 

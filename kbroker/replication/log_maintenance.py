@@ -11,7 +11,7 @@ from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Timer
 from kbroker.storage.directory import LogDirectory
-from kbroker.storage.presence import LOOK_SECONDS
+from kbroker.storage.files.presence import LOOK_SECONDS
 
 logger = logs.get_logger("replication")
 

@@ -30,7 +30,7 @@ from kbroker.replication.recompression import (
 from kbroker.replication.transaction_rules import EndMarker, Permit, check_batch, check_marker
 from kbroker.seams import Clock
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.region import Region
+from kbroker.storage.segments.region import Region
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:

@@ -21,8 +21,8 @@ from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random
 from kbroker.security.acls import Resource
 from kbroker.server.call import Access
-from kbroker.storage.region import Region
-from kbroker.storage.scan import NotCached
+from kbroker.storage.segments.region import Region
+from kbroker.storage.segments.scan import NotCached
 
 # Bytes that must be left in the response for a partition to be watched when it had nothing.
 ROOM_MIN: Final = 1

@@ -13,7 +13,7 @@ from typing import Protocol
 from kbroker.net.regions import LOADS_MAX, read_threads
 from kbroker.seams import Timer
 from kbroker.server.services import Services
-from kbroker.storage.scan import NotCached
+from kbroker.storage.segments.scan import NotCached
 
 # A request waits no longer than this, whatever it says: while its connection is not read from nobody sees that the
 # client has gone, and its session's slot and what it follows stay taken. As long as systems keep their half of a closed

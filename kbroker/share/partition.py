@@ -22,7 +22,7 @@ from kbroker.share.state_client import StateClient
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
 from kbroker.share.time_search import TimeSearches
 from kbroker.share.window import RENEW, Acknowledgement, Acquired, Window
-from kbroker.storage.region import Region
+from kbroker.storage.segments.region import Region
 from kbroker.turn import Turn
 
 logger = logs.get_logger("groups")

@@ -10,9 +10,9 @@ from typing import NamedTuple
 from kbroker.protocol.records import CONTROL, TRANSACTIONAL
 from kbroker.replication.partition import Partition
 from kbroker.share.window import Offer
-from kbroker.storage import scan
 from kbroker.storage.checks.spot_checks import check_edges
-from kbroker.storage.region import Region
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.region import Region
 
 # Batches whose headers one read looks at: about a millisecond. The next fetch gets the others.
 BATCHES_MAX = 1000

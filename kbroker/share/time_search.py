@@ -11,7 +11,7 @@ from kbroker.net.regions import LOADS_MAX, read_threads
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
-from kbroker.storage.scan import NotCached
+from kbroker.storage.segments.scan import NotCached
 
 logger = logs.get_logger("groups")
 

@@ -5,19 +5,19 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from kbroker.storage.flush_context import FlushContext
+from kbroker.storage.flushing.context import FlushContext
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kbroker.seams import Random, Threads
-    from kbroker.storage.compacted_offsets import CompactedOffsets
-    from kbroker.storage.flusher import Flusher
+    from kbroker.storage.checkpoints.compacted_offsets import CompactedOffsets
+    from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
+    from kbroker.storage.flushing.flusher import Flusher
     from kbroker.storage.health import DirectoryHealth
-    from kbroker.storage.indexes import IndexCache
-    from kbroker.storage.offset_checkpoints import OffsetCheckpoints
     from kbroker.storage.recovery.gaps import Gaps
     from kbroker.storage.removal import Removals
+    from kbroker.storage.segments.index_cache import IndexCache
 
 # A producer that sent nothing for this long is forgotten (producer.id.expiration.ms).
 PRODUCER_EXPIRATION_MS = 24 * 3600 * 1000

@@ -16,11 +16,14 @@ from kbroker.errors import StartError
 from kbroker.model import TopicPartition, new_uuid
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Lock, Random, Threads
-from kbroker.storage import presence
-from kbroker.storage.checkpointer import Checkpointer
+from kbroker.storage.checkpoints.checkpointer import Checkpointer
+from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
-from kbroker.storage.flusher import Flusher
-from kbroker.storage.folders import PartitionFolders
+from kbroker.storage.files import presence
+from kbroker.storage.files.locks import NO_LOCKS
+from kbroker.storage.flushing.flusher import Flusher
+from kbroker.storage.flushing.write_back import WriteBack
+from kbroker.storage.flushing.write_threads import WriteThreads
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.identity import (
     CLEAN_FILE,
@@ -31,20 +34,17 @@ from kbroker.storage.identity import (
     mark_clean,
     write_identity,
 )
-from kbroker.storage.indexes import IndexCache
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.journal.journal import JOURNAL_BYTES, Journal
-from kbroker.storage.locks import NO_LOCKS
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.offset_checkpoints import OffsetCheckpoints
+from kbroker.storage.partition_folders import PartitionFolders
 from kbroker.storage.recovery.gaps import Gaps
 from kbroker.storage.recovery.last_run import LastRun
 from kbroker.storage.recovery.progress import RecoveryProgress
 from kbroker.storage.recovery.verdict import Expected
 from kbroker.storage.removal import Removals
 from kbroker.storage.replica_markers import ReplicaMarkers
-from kbroker.storage.write_back import WriteBack
-from kbroker.storage.write_threads import WriteThreads
+from kbroker.storage.segments.index_cache import IndexCache
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:

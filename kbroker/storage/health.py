@@ -13,8 +13,8 @@ from kbroker.errors import DiskFailed, ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, NotOpened
-from kbroker.storage.failures import OF_DAMAGE, SCARCE, cure_of, passes
-from kbroker.storage.reserve import Reserve
+from kbroker.storage.files.failures import OF_DAMAGE, SCARCE, cure_of, passes
+from kbroker.storage.files.reserve import Reserve
 
 logger = logs.get_logger("storage")
 

@@ -12,7 +12,7 @@ from uuid import UUID
 from kbroker.errors import StartError
 from kbroker.model import new_uuid, uuid_of, uuid_text
 from kbroker.seams import Disk, Random
-from kbroker.storage.checkpoints import read_properties, replace_file, write_properties
+from kbroker.storage.files.text_files import read_properties, replace_file, write_properties
 
 LOCK_FILE = ".lock"
 META_FILE = "meta.properties"

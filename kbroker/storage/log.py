@@ -18,16 +18,17 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
-from kbroker.storage import lookup, retention, scan
+from kbroker.storage import retention
 from kbroker.storage.derived.state import DerivedState
-from kbroker.storage.folder import LogFolder
+from kbroker.storage.flushing.unsynced import Unsynced, sync_and_close
+from kbroker.storage.flushing.unwritten import UnwrittenBatches
+from kbroker.storage.log_folder import LogFolder
 from kbroker.storage.log_start import LogStart
 from kbroker.storage.recovery.verdict import Action, Verdict
-from kbroker.storage.region import Region, base_offset_at, find_region, offset_after
-from kbroker.storage.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment, count_below
-from kbroker.storage.segments import Segments, has_room
-from kbroker.storage.unsynced import Unsynced, sync_and_close
-from kbroker.storage.unwritten import UnwrittenBatches
+from kbroker.storage.segment_list import Segments, has_room
+from kbroker.storage.segments import lookup, scan
+from kbroker.storage.segments.region import Region, base_offset_at, find_region, offset_after
+from kbroker.storage.segments.segment import GAP_IN_SEGMENT_MAX, INT32_MAX, Segment, count_below
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -39,8 +40,8 @@ if TYPE_CHECKING:
     from kbroker.storage.derived.epochs import EpochCache
     from kbroker.storage.derived.producers import ProducerStates
     from kbroker.storage.derived.transactions import Transactions
+    from kbroker.storage.flushing.write_threads import Write
     from kbroker.storage.recovery.listing import FoundLog
-    from kbroker.storage.write_threads import Write
 
 logger = logs.get_logger("storage")
 

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
-from kbroker.storage.segment import SNAPSHOT
-from kbroker.storage.unsynced import sync_and_close
+from kbroker.storage.flushing.unsynced import sync_and_close
+from kbroker.storage.segments.segment import SNAPSHOT
 
 if TYPE_CHECKING:
     from kbroker.seams import Disk, File
-    from kbroker.storage.folder import LogFolder
-    from kbroker.storage.unsynced import Unsynced
+    from kbroker.storage.flushing.unsynced import Unsynced
+    from kbroker.storage.log_folder import LogFolder
 
 logger = logs.get_logger("storage")
 

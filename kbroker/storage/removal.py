@@ -7,12 +7,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kbroker.observe import logs
-from kbroker.storage.failures import passes
+from kbroker.storage.files.failures import passes
 
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Disk, Threads, Timer
-    from kbroker.storage.reserve import Reserve
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.files.reserve import Reserve
+    from kbroker.storage.segments.segment import Segment
 
 logger = logs.get_logger("storage")
 

@@ -12,8 +12,8 @@ from contextlib import suppress
 from uuid import UUID
 
 from kbroker.seams import Disk, NotOpened
-from kbroker.storage.checkpoints import read_partition_metadata
-from kbroker.storage.failures import FULL
+from kbroker.storage.files.failures import FULL
+from kbroker.storage.files.text_files import read_partition_metadata
 
 FOLDER = "replicas"
 _NAME = re.compile(r"([0-9a-f]{32})-(\d+)")

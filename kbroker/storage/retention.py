@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from kbroker.storage.lookup import check_last_crc
-from kbroker.storage.segment import count_below
+from kbroker.storage.segments.lookup import check_last_crc
+from kbroker.storage.segments.segment import count_below
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
     from kbroker.seams import Disk
-    from kbroker.storage.segments import Segments
+    from kbroker.storage.segment_list import Segments
 
 
 class Offsets(NamedTuple):

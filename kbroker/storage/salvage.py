@@ -8,11 +8,11 @@ from contextlib import closing, suppress
 from functools import partial
 
 from kbroker.seams import Disk, File
-from kbroker.storage import scan
-from kbroker.storage.folder import name_beside
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.log_folder import name_beside
 from kbroker.storage.removal import remove_tree
-from kbroker.storage.segment import STRAY, count_below, segment_name
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.segment import STRAY, count_below, segment_name
 
 _Span = tuple[int, File, int, int]  # a base offset, a segment's file, and two positions in it
 

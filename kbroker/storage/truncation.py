@@ -13,9 +13,9 @@ from functools import partial
 from kbroker.cooperative import Done, Job, Resume, RoundRobin, Steps, wait
 from kbroker.errors import KafkaError
 from kbroker.seams import NotOpened
-from kbroker.storage import scan
 from kbroker.storage.derived.producers import ProducerStates
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments import scan
 
 
 class Truncation:

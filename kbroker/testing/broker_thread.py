@@ -34,7 +34,7 @@ from kbroker.protocol.records import decode_records, split_batches
 from kbroker.replication.partition import Partition
 from kbroker.server.call import Call
 from kbroker.server.handlers.topics import create_topics, delete_topics
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from kbroker.testing.messages import CALL_SECONDS_MAX
 from kbroker.testing.text import NOT_RUNNING, raise_if_refused
 from kbroker.turn import Turn

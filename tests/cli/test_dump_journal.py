@@ -4,7 +4,7 @@ import pytest
 from click.testing import CliRunner
 
 from kbroker.cli.dump_log import dump_log
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.journal.format import BLOCK_BYTES, FILES
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config
 

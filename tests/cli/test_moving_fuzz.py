@@ -4,7 +4,7 @@ import random
 
 from kbroker.cli.moving.definitions import WrongDefinition, decode, encode
 from kbroker.node.takeover.metadata_log import read_acls
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from tests.cli.test_moving import EXAMPLE
 from tests.security.test_fuzz import ROUNDS, SEED, mutated
 from tests.support.acls import allow

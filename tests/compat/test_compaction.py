@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kbroker.protocol.records import RecordBatch, build_batch, record
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from tests.compat.driver import Client, Record
 from tests.compat.scenario import eventually
 from tests.support.clients import require

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from kbroker.cluster.names import GROUPS_TOPIC
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from tests.support.clients import require
 from tests.support.groups import GroupHouse
 from tools import kafka

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from tests.support.clients import require
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config
 from tools import kafka

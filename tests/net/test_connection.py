@@ -13,7 +13,7 @@ from kbroker.net.receiver import TURN_RESPONSE_BYTES_MAX
 from kbroker.net.responses import UNANSWERED_MAX, UNSENT_BYTES_MAX, Slot
 from kbroker.net.split_frame import BUDGET_STEP, SplitFrame
 from kbroker.protocol.messages.api_versions import ApiVersionsResponse
-from kbroker.storage.region import Region
+from kbroker.storage.segments.region import Region
 from tests.support.fake_net import FakeSocket, Wire, frame
 
 ONE = b"request one"

@@ -11,7 +11,7 @@ from kbroker.config import ResourceType
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.replication.cleaner import CHECKPOINT_S, Cleaner
 from kbroker.replication.partition import COMMITTED, Partition
-from kbroker.storage.compacted_offsets import CompactedOffsets
+from kbroker.storage.checkpoints.compacted_offsets import CompactedOffsets
 from tests.support.hosted import HostedReplicas
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import region_bytes

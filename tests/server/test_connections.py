@@ -15,7 +15,7 @@ from kbroker.net.responses import UNANSWERED_MAX, Slot
 from kbroker.net.split_frame import FRAME_BYTES_PER_SECOND_MIN, FRAME_CHECK_SECONDS, FRAME_SECONDS_MAX
 from kbroker.server.connection_warnings import TELL_SECONDS, TOLD_AT_ONCE_MAX
 from kbroker.server.connections import IDLE_CHECKS, ConnectionLimits, Connections, sockets_of
-from kbroker.storage.disk import open_files_of
+from kbroker.storage.files.disk import open_files_of
 from kbroker.turn import Turn
 from tests.support.fake_net import FakeNet, FakeSocket, frame
 from tests.support.storage import ManualClock, ManualThreads

@@ -38,10 +38,10 @@ from kbroker.share.window import Window
 from kbroker.storage.checks import spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
+from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.recovery import last_run
-from kbroker.storage.region import Region
-from kbroker.storage.unsynced import Unsynced
+from kbroker.storage.segments.region import Region
 from kbroker.transactions.hosted import HostedId
 from kbroker.transactions.machine import Status
 from kbroker.transactions.marker_sender import Delivery

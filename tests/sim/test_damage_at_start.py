@@ -6,7 +6,7 @@ import pytest
 
 from kbroker.errors import StartError
 from kbroker.model import NO_BROKER
-from kbroker.storage.offset_checkpoints import RECOVERY_FILE, STARTS_FILE
+from kbroker.storage.checkpoints.offset_checkpoints import RECOVERY_FILE, STARTS_FILE
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 from tests.sim.damaged import (

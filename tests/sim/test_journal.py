@@ -2,8 +2,8 @@
 
 import pytest
 
+from kbroker.storage.files.presence import LOOK_SECONDS
 from kbroker.storage.journal.format import BLOCK_BYTES, FILES
-from kbroker.storage.presence import LOOK_SECONDS
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.damaged import VALUES, assert_all_serve, fill, flip, segment
 

@@ -5,7 +5,7 @@ import errno
 import pytest
 
 from kbroker.cluster import features
-from kbroker.storage.offset_checkpoints import STARTS_FILE
+from kbroker.storage.checkpoints.offset_checkpoints import STARTS_FILE
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 

@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from kbroker.model import TopicPartition
-from kbroker.storage.checkpoints import encode_offsets, read_checked_offsets, replace_file
+from kbroker.storage.files.text_files import encode_offsets, read_checked_offsets, replace_file
 from tests.support.memory_disk import MemoryDisk
 
 OFFSETS = {TopicPartition("orders", 0): 1000, TopicPartition("orders", 11): 7}

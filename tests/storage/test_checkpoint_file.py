@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from kbroker.model import TopicPartition
 from kbroker.seams import NotOpened
-from kbroker.storage.checkpoint_file import CheckpointFile
-from kbroker.storage.checkpoints import read_offsets
+from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
+from kbroker.storage.files.text_files import read_offsets
 from kbroker.storage.health import DirectoryHealth
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import ManualClock, ManualThreads

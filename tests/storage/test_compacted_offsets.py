@@ -10,9 +10,9 @@ import pytest
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.protocol.records import RecordBatch, build_batch, record
-from kbroker.storage.compacted_offsets import AGAIN_SECONDS
+from kbroker.storage.checkpoints.compacted_offsets import AGAIN_SECONDS
+from kbroker.storage.checkpoints.offset_checkpoints import COMPACTED_FILE
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.offset_checkpoints import COMPACTED_FILE
 from tests.support.compacting import NOW_MS, compact, job, records
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config

@@ -10,7 +10,7 @@ import pytest
 
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config
 

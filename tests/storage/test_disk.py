@@ -14,12 +14,13 @@ import pytest
 
 from kbroker.node.startup import disk_refusal
 from kbroker.seams import NotOpened
-from kbroker.storage import disk as disk_module
-from kbroker.storage import page_cache, scan
-from kbroker.storage.disk import RealDisk
-from kbroker.storage.failures import FoldersNotSynced
-from kbroker.storage.folder import LogFolder
-from kbroker.storage.unsynced import sync_and_close
+from kbroker.storage.files import disk as disk_module
+from kbroker.storage.files import page_cache
+from kbroker.storage.files.disk import RealDisk
+from kbroker.storage.files.failures import FoldersNotSynced
+from kbroker.storage.flushing.unsynced import sync_and_close
+from kbroker.storage.log_folder import LogFolder
+from kbroker.storage.segments import scan
 from tests.support.storage import TOPIC_ID, TP, Broker, batch
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from kbroker.errors import DiskFailed, ErrorCode, KafkaError
 from kbroker.model import TopicPartition
-from kbroker.storage.failures import cure_of, passes
+from kbroker.storage.files.failures import cure_of, passes
 from tests.support.memory_disk import MemoryDisk, MemoryFile
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kbroker.storage.flusher import FLUSH_THREADS_MAX, Flusher
-from kbroker.storage.unsynced import Unsynced
+from kbroker.storage.flushing.flusher import FLUSH_THREADS_MAX, Flusher
+from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.turn import Turn
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import Broker, ManualClock, ManualThreads

@@ -8,7 +8,7 @@ from itertools import pairwise
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kbroker.storage.index import OffsetIndex, TimeIndex
+from kbroker.storage.segments.index import OffsetIndex, TimeIndex
 
 SMALL = st.integers(0, 3)
 TIMES = SMALL | st.integers(-(2**63), 2**63 - 1) | st.sampled_from([1 << 31, (1 << 32) - 1, 1 << 32])

@@ -13,7 +13,7 @@ from kbroker.model import TopicPartition
 from kbroker.node.takeover import emptied_start
 from kbroker.node.takeover.steps import open_log
 from kbroker.protocol.records import decode_records, split_batches
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.log import PartitionLog
 from tests.support.storage import Broker, batch, config, region_bytes
 

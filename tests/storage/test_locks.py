@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from kbroker.errors import StartError
-from kbroker.storage import locks
-from kbroker.storage.locks import RealLock
+from kbroker.storage.files import locks
+from kbroker.storage.files.locks import RealLock
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import Broker
 

@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 
-from kbroker.storage.checkpoints import write_beside
-from kbroker.storage.reserve import PORTION_BYTES, Reserve
+from kbroker.storage.files.reserve import PORTION_BYTES, Reserve
+from kbroker.storage.files.text_files import write_beside
 from tests.support.memory_disk import MemoryDisk
 
 SIZE = 200_000

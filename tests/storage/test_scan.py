@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kbroker.storage import scan
+from kbroker.storage.segments import scan
 from tests.support.storage import batch
 
 BATCHES = [bytes(batch(b"x" * size).view) for size in (1, 700, 20, 20, 300)]

@@ -10,10 +10,10 @@ import pytest
 
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.seams import NotOpened
-from kbroker.storage import scan
 from kbroker.storage.compaction import install
 from kbroker.storage.compaction.cleaner import clean, remove_cleaned
 from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments import scan
 from tests.support.compacting import batches, compact, job, made, no_pace, records
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config, region_bytes

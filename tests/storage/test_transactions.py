@@ -9,10 +9,10 @@ import pytest
 
 from kbroker.errors import KafkaError
 from kbroker.protocol.records import split_batches
-from kbroker.storage.checkpoints import replace_file
 from kbroker.storage.derived import transaction_files
+from kbroker.storage.files.text_files import replace_file
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.segment import OFFSET_MAX
+from kbroker.storage.segments.segment import OFFSET_MAX
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config, region_bytes
 from tests.support.transactions import Writer, committed

@@ -9,7 +9,7 @@ import pytest
 
 from kbroker.cooperative import RoundRobin
 from kbroker.model import TopicPartition
-from kbroker.storage.offset_checkpoints import RECOVERY_FILE
+from kbroker.storage.checkpoints.offset_checkpoints import RECOVERY_FILE
 from kbroker.storage.truncation import Truncation
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.partitions import Stand

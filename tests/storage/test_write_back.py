@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from kbroker.storage import disk as real
-from kbroker.storage import page_cache
-from kbroker.storage.write_back import DIRTY_BYTES_MAX, FILE_DIRTY_BYTES_MAX, WriteBack
+from kbroker.storage.files import disk as real
+from kbroker.storage.files import page_cache
+from kbroker.storage.flushing.write_back import DIRTY_BYTES_MAX, FILE_DIRTY_BYTES_MAX, WriteBack
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, ManualThreads, batch, config
 

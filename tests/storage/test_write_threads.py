@@ -8,8 +8,8 @@ import mmap
 import pytest
 
 from kbroker.protocol.records import RecordBatch
-from kbroker.storage import write_threads
-from kbroker.storage.unwritten import QUICK_WRITES_MIN, THREAD_BATCH_BYTES_MIN
+from kbroker.storage.flushing import write_threads
+from kbroker.storage.flushing.unwritten import QUICK_WRITES_MIN, THREAD_BATCH_BYTES_MIN
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config, region_bytes
 

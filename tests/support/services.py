@@ -37,7 +37,7 @@ from kbroker.server.quotas.limits import Quotas, Windows
 from kbroker.server.services import Services
 from kbroker.server.share_sessions import ShareSessions
 from kbroker.server.unsupported_clients import UnsupportedClients
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from tests.support.storage import Broker, ManualClock, batch
 
 NODE = BrokerId(1)

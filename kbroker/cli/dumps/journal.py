@@ -11,10 +11,10 @@ from uuid import UUID
 from kbroker.cli.dumps.common import Damage, Depth, shown
 from kbroker.cli.dumps.segments import dump_batches
 from kbroker.model import uuid_text
-from kbroker.storage.checkpoints import read_partition_metadata
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
+from kbroker.storage.files.text_files import read_partition_metadata
 from kbroker.storage.journal import format
-from kbroker.storage.segment import segment_name
+from kbroker.storage.segments.segment import segment_name
 
 
 def dump_journal(path: str, depth: Depth) -> Iterator[str]:

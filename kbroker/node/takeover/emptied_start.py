@@ -13,12 +13,12 @@ from kbroker.config import TopicConfig
 from kbroker.observe import logs
 from kbroker.protocol.records import build_batch
 from kbroker.seams import Disk
-from kbroker.storage import scan
-from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs, replace_file
 from kbroker.storage.derived.epochs import EpochCache
+from kbroker.storage.files.reserve import Reserve
+from kbroker.storage.files.text_files import EPOCHS_FILE, read_epochs, replace_file
 from kbroker.storage.recovery.listing import segment_bases, tidy_up
-from kbroker.storage.reserve import Reserve
-from kbroker.storage.segment import segment_name
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.segment import segment_name
 
 logger = logs.get_logger("storage")
 

@@ -19,7 +19,7 @@ from kbroker.protocol.messages.metadata_records import (
 from kbroker.protocol.records import RecordBatch, decode_records
 from kbroker.seams import Disk
 from kbroker.security.acls import Acl, Operation, Pattern, Permission, Resource
-from kbroker.storage import scan
+from kbroker.storage.segments import scan
 
 # A record's value begins with three varints, each of one byte so far: this frame, the record's type, its version.
 _FRAME = 1

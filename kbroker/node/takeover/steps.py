@@ -17,9 +17,9 @@ from kbroker.node.takeover.emptied_start import fill_first_segment
 from kbroker.node.takeover.topics import adopted_topics
 from kbroker.observe import logs
 from kbroker.server.services import Services
-from kbroker.storage.checkpoints import EPOCHS_FILE, read_epochs
 from kbroker.storage.directory import LogDirectory
-from kbroker.storage.segment import CLEANED, DELETED, OFFSET_MAX, SWAP
+from kbroker.storage.files.text_files import EPOCHS_FILE, read_epochs
+from kbroker.storage.segments.segment import CLEANED, DELETED, OFFSET_MAX, SWAP
 
 logger = logs.get_logger("node")
 

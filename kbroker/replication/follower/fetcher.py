@@ -29,8 +29,8 @@ from kbroker.replication.frames import (
     frame_of,
 )
 from kbroker.replication.throttle import PORTION_SECONDS
+from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.unwritten import COPIED_BATCH_BYTES_MAX
 
 # Ticks of the link between two tries of a partition whose records could not be appended.
 RETRY_TICKS: Final = 2

@@ -36,7 +36,7 @@ from kbroker.replication.leader.divergence import Fetch, check_grounds, correcti
 from kbroker.replication.leader.role import Feed, Leading, role_of
 from kbroker.replication.leader.tombstones import admit
 from kbroker.storage.checks.spot_checks import check_edges
-from kbroker.storage.region import Region, base_offset_at
+from kbroker.storage.segments.region import Region, base_offset_at
 
 logger = logs.get_logger("replication")
 

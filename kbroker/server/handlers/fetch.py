@@ -29,7 +29,7 @@ from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.large_requests import DECODED_TIMES, Answer, Awaited, in_slices
 from kbroker.server.read_step import ReadStep
 from kbroker.server.services import Services
-from kbroker.storage.region import Region
+from kbroker.storage.segments.region import Region
 
 logger = logs.get_logger("server")
 

@@ -25,7 +25,7 @@ from kbroker.server.services import Services
 from kbroker.server.share_sessions import PARTITIONS_MAX, FollowedPartition, ShareSession, too_many_partitions
 from kbroker.share.partition import Delivery, SharePartition
 from kbroker.share.stored import ShareKey
-from kbroker.storage.scan import NotCached
+from kbroker.storage.segments.scan import NotCached
 
 logger = logs.get_logger("server")
 

@@ -11,9 +11,9 @@ from typing import NamedTuple
 from kbroker.storage.checks.verification import Stretch, Verified
 from kbroker.storage.derived.epochs import EpochCache
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.region import base_offset_at
-from kbroker.storage.scan import Damaged
-from kbroker.storage.segment import Segment
+from kbroker.storage.segments.region import base_offset_at
+from kbroker.storage.segments.scan import Damaged
+from kbroker.storage.segments.segment import Segment
 
 
 class Place(NamedTuple):

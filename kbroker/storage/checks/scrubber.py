@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, TypeVar
 from kbroker.cooperative import Job, Resume, Steps, in_thread
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
-from kbroker.storage.checkpoints import replace_file
 from kbroker.storage.checks.log_check import LogCheck, Place, segment_number
 from kbroker.storage.checks.verification import READ_BYTES, verify
+from kbroker.storage.files.text_files import replace_file
 
 if TYPE_CHECKING:
     from kbroker.config import Settings

@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import islice
 
-from kbroker.storage import scan
 from kbroker.storage.checks.log_check import segment_number
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.lookup import last_batches
-from kbroker.storage.region import Region, base_offset_at
-from kbroker.storage.segment import Segment
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.lookup import last_batches
+from kbroker.storage.segments.region import Region, base_offset_at
+from kbroker.storage.segments.segment import Segment
 
 
 def check_edges(log: PartitionLog, region: Region, offset: int, *, gaps: bool) -> None:

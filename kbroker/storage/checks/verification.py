@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from kbroker.seams import Disk
 from kbroker.storage.derived.epochs import EpochCache
-from kbroker.storage.failures import passes
-from kbroker.storage.scan import Damaged, check_by, check_place
+from kbroker.storage.files.failures import passes
+from kbroker.storage.segments.scan import Damaged, check_by, check_place
 
 # Bytes read at once. Their check holds the interpreter for about a millisecond where batches are smallest.
 READ_BYTES = 64 << 10

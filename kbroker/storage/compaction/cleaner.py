@@ -20,8 +20,6 @@ import msgspec
 from kbroker.errors import KafkaError
 from kbroker.protocol.records import CONTROL, DELETE_HORIZON, HEADER_BYTES, TRANSACTIONAL, RecordBatch
 from kbroker.seams import Disk, File
-from kbroker.storage import scan
-from kbroker.storage.checkpoints import write_beside
 from kbroker.storage.compaction.records import (
     Malformed,
     decompressed_records,
@@ -32,7 +30,9 @@ from kbroker.storage.compaction.records import (
     rebuild_batch,
 )
 from kbroker.storage.derived.aborted import AbortedIndex, AbortedTxn
-from kbroker.storage.segment import ABORTED, CLEANED, INT32_MAX, OFFSET_MAX, Segment, segment_name
+from kbroker.storage.files.text_files import write_beside
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.segment import ABORTED, CLEANED, INT32_MAX, OFFSET_MAX, Segment, segment_name
 
 # Memory that one key takes in the first pass: a dictionary's entry, its hash table's share, the key's object (up to 32
 # bytes of it) and the offset's. Measured: 115 to 150, and up to 50 more while the dictionary grows or the offsets are

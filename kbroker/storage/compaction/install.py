@@ -18,14 +18,14 @@ from kbroker.cooperative import Job, Resume, Steps, in_thread
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
-from kbroker.storage.segment import ABORTED, CLEANED, SWAP, Segment, segment_name
+from kbroker.storage.segments.segment import ABORTED, CLEANED, SWAP, Segment, segment_name
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
     from kbroker.storage.compaction.cleaner import Cleaned
     from kbroker.storage.derived.state import DerivedState
-    from kbroker.storage.folder import LogFolder
-    from kbroker.storage.segments import Segments
+    from kbroker.storage.log_folder import LogFolder
+    from kbroker.storage.segment_list import Segments
 
 logger = logs.get_logger("storage")
 

@@ -18,7 +18,7 @@ import msgspec
 
 from kbroker.storage.compaction.cleaner import Cleaned, Finished, Job, Outcome, Stopped, Uncleanable, clean
 from kbroker.storage.compaction.thread import Pacer
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 
 # Added to the niceness of the process: the broker, which serves clients, goes first.
 NICENESS = 5

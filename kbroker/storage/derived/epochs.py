@@ -7,15 +7,21 @@ from typing import TYPE_CHECKING
 
 from kbroker.cooperative import Work
 from kbroker.observe import logs
-from kbroker.storage import scan
-from kbroker.storage.checkpoints import EPOCHS_FILE, encode_epochs, put_in_place, read_epochs, write_beside
-from kbroker.storage.scan import SLICE_BYTES
+from kbroker.storage.files.text_files import (
+    EPOCHS_FILE,
+    encode_epochs,
+    put_in_place,
+    read_epochs,
+    write_beside,
+)
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.scan import SLICE_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kbroker.seams import Disk, File
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.segments.segment import Segment
 
 logger = logs.get_logger("storage")
 

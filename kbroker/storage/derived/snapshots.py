@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kbroker.cooperative import Work
 from kbroker.observe import logs
 from kbroker.protocol.markers import marker_in
-from kbroker.storage import scan
 from kbroker.storage.derived.producers import SEQUENCES, ProducerBatch, ProducerStates, transactions_in
-from kbroker.storage.scan import SLICE_BYTES
-from kbroker.storage.segment import SNAPSHOT, segment_name
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.scan import SLICE_BYTES
+from kbroker.storage.segments.segment import SNAPSHOT, segment_name
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from kbroker.protocol.records import RecordBatch
     from kbroker.seams import File
-    from kbroker.storage.folder import LogFolder
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.log_folder import LogFolder
+    from kbroker.storage.segments.segment import Segment
 
 logger = logs.get_logger("storage")
 

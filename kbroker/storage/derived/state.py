@@ -12,16 +12,16 @@ from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.storage.derived.epochs import EpochCache, load_epochs, recover_epochs
 from kbroker.storage.derived.producers import ProducerStates
 from kbroker.storage.derived.snapshots import ScannedLog, Snapshots, took_batch
-from kbroker.storage.segment import OFFSET_MAX
+from kbroker.storage.segments.segment import OFFSET_MAX
 
 if TYPE_CHECKING:
     from kbroker.protocol.records import RecordBatch
     from kbroker.seams import File
     from kbroker.storage.derived.transaction_files import TransactionFiles
     from kbroker.storage.derived.transactions import Transactions
-    from kbroker.storage.folder import LogFolder
+    from kbroker.storage.log_folder import LogFolder
     from kbroker.storage.recovery.listing import FoundLog
-    from kbroker.storage.segments import Segments
+    from kbroker.storage.segment_list import Segments
 
 
 class DerivedState:

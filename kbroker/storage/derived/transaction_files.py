@@ -16,18 +16,18 @@ from kbroker.cooperative import Work
 from kbroker.observe import logs
 from kbroker.protocol.markers import ABORT, marker_in
 from kbroker.protocol.records import CONTROL, TRANSACTIONAL
-from kbroker.storage import scan
-from kbroker.storage.checkpoints import replace_file
 from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
 from kbroker.storage.derived.transactions import Transactions
-from kbroker.storage.scan import SLICE_BYTES
-from kbroker.storage.segment import ABORTED, ABORTED_CHECKSUMS, OFFSET_MAX, Segment, segment_name
+from kbroker.storage.files.text_files import replace_file
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.scan import SLICE_BYTES
+from kbroker.storage.segments.segment import ABORTED, ABORTED_CHECKSUMS, OFFSET_MAX, Segment, segment_name
 
 if TYPE_CHECKING:
     from kbroker.seams import File
     from kbroker.storage.derived.snapshots import Snapshots
-    from kbroker.storage.folder import LogFolder
-    from kbroker.storage.segments import Segments
+    from kbroker.storage.log_folder import LogFolder
+    from kbroker.storage.segment_list import Segments
 
 logger = logs.get_logger("storage")
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from kbroker.protocol.markers import ABORT, marker_in
 from kbroker.protocol.records import CONTROL
 from kbroker.storage.derived.aborted import AbortedIndex, AbortedTxn
-from kbroker.storage.segment import OFFSET_MAX
+from kbroker.storage.segments.segment import OFFSET_MAX
 
 if TYPE_CHECKING:
     from kbroker.protocol.records import RecordBatch

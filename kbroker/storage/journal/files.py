@@ -8,7 +8,8 @@ from functools import partial
 from threading import Lock
 
 from kbroker.seams import Disk, File
-from kbroker.storage.failures import OF_DAMAGE
+from kbroker.storage.files.failures import OF_DAMAGE
+from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.journal.format import (
     BLOCK_BYTES,
     FILES,
@@ -18,7 +19,6 @@ from kbroker.storage.journal.format import (
     encode_group,
     encode_header,
 )
-from kbroker.storage.reserve import Reserve
 
 # A file grows by its own size, up to this much at a time. A sync within the file then writes no metadata.
 GROWTH_BYTES_MAX = 256 << 10

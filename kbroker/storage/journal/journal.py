@@ -14,7 +14,7 @@ from uuid import UUID
 
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
-from kbroker.storage.failures import passes
+from kbroker.storage.files.failures import passes
 from kbroker.storage.journal.files import JournalFiles, NotWritten
 from kbroker.storage.journal.format import (
     BLOCK_BYTES,
@@ -28,7 +28,7 @@ from kbroker.storage.journal.segment_syncs import JournalledLog, sync_in_threads
 if TYPE_CHECKING:
     from kbroker.seams import Disk, Random, Threads
     from kbroker.storage.health import DirectoryHealth
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.segments.segment import Segment
 
 logger = logs.get_logger("storage")
 

@@ -17,10 +17,10 @@ from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.protocol.records import RecordBatch
 from kbroker.seams import Disk
-from kbroker.storage.failures import OF_DAMAGE
+from kbroker.storage.files.failures import OF_DAMAGE
+from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.journal import format
-from kbroker.storage.reserve import Reserve
-from kbroker.storage.segment import STRAY, segment_name
+from kbroker.storage.segments.segment import STRAY, segment_name
 
 logger = logs.get_logger("storage")
 

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
 from kbroker.cooperative import Done, Steps, fan_out, in_thread
-from kbroker.storage.scan import check_written
+from kbroker.storage.segments.scan import check_written
 
 if TYPE_CHECKING:
     from kbroker.errors import KafkaError
     from kbroker.model import TopicPartition
     from kbroker.seams import Disk, File, Threads
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.segments.segment import Segment
 
 # Threads that sync segments. More would be done sooner, and leave the journal's own syncs less room in the disk.
 THREADS_MAX = 2

@@ -17,14 +17,20 @@ from typing import TYPE_CHECKING
 from kbroker.cooperative import Work
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk
-from kbroker.storage import scan
-from kbroker.storage.checkpoints import EPOCHS_FILE, encode_epochs, read_epochs, replace_file
-from kbroker.storage.lookup import last_batches
-from kbroker.storage.segment import CLEANED, GAP_IN_SEGMENT_MAX, OFFSET_MAX, count_below, segment_name
+from kbroker.storage.files.text_files import EPOCHS_FILE, encode_epochs, read_epochs, replace_file
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.lookup import last_batches
+from kbroker.storage.segments.segment import (
+    CLEANED,
+    GAP_IN_SEGMENT_MAX,
+    OFFSET_MAX,
+    count_below,
+    segment_name,
+)
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
-    from kbroker.storage.offset_checkpoints import OffsetCheckpoints
+    from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
     from kbroker.storage.recovery.listing import FoundLog
 
 GAPS_FILE = "compacted-gaps"  # rising pairs of numbers, in the format of the leader epochs

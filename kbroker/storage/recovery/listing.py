@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from kbroker.storage import scan
-from kbroker.storage.segment import (
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.segment import (
     ABORTED,
     ABORTED_CHECKSUMS,
     CLEANED,

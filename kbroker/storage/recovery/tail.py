@@ -15,13 +15,13 @@ from kbroker.cooperative import Work
 from kbroker.observe import logs
 from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.seams import Disk
-from kbroker.storage import scan
+from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.recovery.durable import drop_unwritten
 from kbroker.storage.recovery.listing import FoundLog
 from kbroker.storage.recovery.verdict import Expected
-from kbroker.storage.reserve import Reserve
-from kbroker.storage.scan import HEADER_SIZE, SLICE_BYTES, Damaged
-from kbroker.storage.segment import (
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.scan import HEADER_SIZE, SLICE_BYTES, Damaged
+from kbroker.storage.segments.segment import (
     GAP_IN_SEGMENT_MAX,
     INT32_MAX,
     SNAPSHOT,

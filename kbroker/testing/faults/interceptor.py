@@ -20,7 +20,7 @@ from kbroker.protocol.wire import Message
 from kbroker.server.call import NO_RESPONSE, Call, NoResponse
 from kbroker.server.large_requests import Large
 from kbroker.server.services import Services
-from kbroker.storage.region import Region
+from kbroker.storage.segments.region import Region
 from kbroker.testing.faults.events import begin_rebalance
 from kbroker.testing.faults.notes import Arrival, End, Response
 from kbroker.testing.faults.places import Outline

@@ -20,7 +20,7 @@ from kbroker.server.dispatch import Dispatcher, Peer
 from kbroker.server.fetch_sessions import FetchSessions
 from kbroker.server.handlers.fetch import WAITING_PARTITIONS_MAX, handle_fetch
 from kbroker.server.read_step import WAIT_MS_MAX
-from kbroker.storage.unwritten import COPIED_BATCH_BYTES_MAX
+from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
 from tests.support.fake_net import Wire
 from tests.support.services import CALLER, FakeConnection, House
 from tests.support.storage import region_bytes

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from kbroker.storage.flusher import FLUSH_THREADS_MAX
+from kbroker.storage.flushing.flusher import FLUSH_THREADS_MAX
 from tests.sim.world.scheduler import Process
 
 COMMON_THREADS_MAX = 6

@@ -13,7 +13,7 @@ from kbroker.model import TopicPartition
 from kbroker.storage.checks.scrubber import POSITION_FILE, SAVE_SECONDS, Scrubber
 from kbroker.storage.checks.verification import READ_BYTES, Stretch, verify
 from kbroker.storage.derived.epochs import EpochCache
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config
 

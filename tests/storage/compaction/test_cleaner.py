@@ -14,7 +14,7 @@ from kbroker.protocol.records import Record, RecordBatch, build_batch, decode_re
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.compaction.cleaner import BYTES_PER_KEY, Finished, Stopped, Uncleanable, clean
 from kbroker.storage.log import PartitionLog
-from kbroker.storage.segment import INT32_MAX
+from kbroker.storage.segments.segment import INT32_MAX
 from tests.support.compacting import NOW_MS, batches, compact, job, naive, no_pace, records
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config

@@ -14,7 +14,7 @@ from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.storage.compaction.cleaner import Cleaned, Finished, Job, Stopped, Uncleanable
 from kbroker.storage.compaction.process import ProcessRound, Task, command
 from kbroker.storage.compaction.thread import Pacer, ThreadRound
-from kbroker.storage.disk import RealDisk
+from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.log import PartitionLog
 from tests.support.compacting import job, records
 from tests.support.storage import TOPIC_ID, TP, Broker, config

@@ -9,8 +9,8 @@ import pytest
 
 from kbroker.errors import StartError
 from kbroker.protocol.records import RecordBatch, build_batch, record
-from kbroker.storage import unwritten
-from kbroker.storage.checkpoints import read_properties
+from kbroker.storage.files.text_files import read_properties
+from kbroker.storage.flushing import unwritten
 from kbroker.storage.journal import files, format
 from tests.support.compacting import compact, records
 from tests.support.journalled import JOURNAL_BYTES, JOURNAL_FILES, LARGE, Logs, segment, tp

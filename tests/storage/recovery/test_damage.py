@@ -11,9 +11,9 @@ from itertools import count
 
 import pytest
 
-from kbroker.storage import scan
-from kbroker.storage.checkpoint_file import CheckpointFile
+from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
 from kbroker.storage.recovery import tail
+from kbroker.storage.segments import scan
 from kbroker.testing import StartError
 from tests.support.inside import Broker
 from tests.support.journalled import LARGE, Logs, segment, tp

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from kbroker.model import new_uuid
-from kbroker.storage.checkpoints import METADATA_FILE, partition_metadata, put_in_place, write_beside
+from kbroker.storage.files.text_files import METADATA_FILE, partition_metadata, put_in_place, write_beside
 
 if TYPE_CHECKING:
     from kbroker.model import TopicPartition

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from kbroker.observe import logs
-from kbroker.storage.segment import INT32_MAX, Segment
+from kbroker.storage.segments.segment import INT32_MAX, Segment
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
     from kbroker.seams import Clock, Random
     from kbroker.storage.context import LogContext
-    from kbroker.storage.unsynced import Unsynced
+    from kbroker.storage.flushing.unsynced import Unsynced
 
 logger = logs.get_logger("storage")
 

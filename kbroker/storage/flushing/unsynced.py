@@ -10,17 +10,17 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kbroker.storage.checkpoints import METADATA_FILE, check_metadata
+from kbroker.storage.files.text_files import METADATA_FILE, check_metadata
+from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from kbroker.storage.journal.segment_syncs import JournalledLog
-from kbroker.storage.scan import check_written
-from kbroker.storage.segment import DELETED
-from kbroker.storage.write_threads import LARGE_BYTES_MIN
+from kbroker.storage.segments.scan import check_written
+from kbroker.storage.segments.segment import DELETED
 
 if TYPE_CHECKING:
     from kbroker.seams import File
-    from kbroker.storage.flush_context import FlushContext
+    from kbroker.storage.flushing.context import FlushContext
     from kbroker.storage.journal.journal import NewGroup
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.segments.segment import Segment
 
 # Without fsync the write-back learns of written bytes in steps of this size, so that a small write costs no call.
 WRITE_BACK_STEP_BYTES: Final = 64 << 10

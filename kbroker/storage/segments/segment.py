@@ -10,13 +10,13 @@ from bisect import bisect_left, bisect_right
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kbroker.storage import scan
-from kbroker.storage.failures import FULL
-from kbroker.storage.index import OFFSET_ENTRY_SIZE, TIME_ENTRY_SIZE, OffsetIndex, TimeIndex
+from kbroker.storage.files.failures import FULL
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.index import OFFSET_ENTRY_SIZE, TIME_ENTRY_SIZE, OffsetIndex, TimeIndex
 
 if TYPE_CHECKING:
     from kbroker.seams import Buffer, Disk, File
-    from kbroker.storage.reserve import Reserve
+    from kbroker.storage.files.reserve import Reserve
 
 INT32_MAX: Final = 2**31 - 1
 # Offsets that may be missing between the base of a new segment and its first batch. The rest of the index is for records.

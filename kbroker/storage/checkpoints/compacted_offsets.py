@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Clock, Timer
-from kbroker.storage.checkpoint_file import CheckpointFile
+from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
 from kbroker.storage.health import DirectoryHealth
 
 logger = logs.get_logger("storage")

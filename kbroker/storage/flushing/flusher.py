@@ -12,9 +12,9 @@ from functools import partial
 
 from kbroker.observe.meters import FlushMeter
 from kbroker.seams import Clock, Threads
+from kbroker.storage.flushing.unsynced import Unsynced
+from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from kbroker.storage.journal.journal import Journal
-from kbroker.storage.unsynced import Unsynced
-from kbroker.storage.write_threads import LARGE_BYTES_MIN
 from kbroker.turn import Turn
 
 # Threads that sync logs' own files at the same time. Parallel syncs share the disk's own group commit:

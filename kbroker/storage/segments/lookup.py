@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 from kbroker.errors import KafkaError, ProtocolError
 from kbroker.protocol.records import RecordBatch, decode_records
 from kbroker.seams import Disk
-from kbroker.storage import scan
-from kbroker.storage.index import OFFSET_ENTRY_SIZE, OffsetIndex
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.index import OFFSET_ENTRY_SIZE, OffsetIndex
 
 if TYPE_CHECKING:
-    from kbroker.storage.indexes import IndexCache
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.segments.index_cache import IndexCache
+    from kbroker.storage.segments.segment import Segment
 
 OffsetAtTime = tuple[int, int, int]  # offset, timestamp, leader epoch
 

@@ -17,9 +17,9 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
 from kbroker.seams import Buffer, File, NotOpened
-from kbroker.storage import page_cache
-from kbroker.storage.failures import FoldersNotSynced
-from kbroker.storage.locks import RealLock
+from kbroker.storage.files import page_cache
+from kbroker.storage.files.failures import FoldersNotSynced
+from kbroker.storage.files.locks import RealLock
 
 T = TypeVar("T")
 

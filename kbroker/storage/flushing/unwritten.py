@@ -10,13 +10,13 @@ from functools import partial
 from mmap import mmap
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kbroker.storage.write_threads import SMALL_WRITE_BYTES_MAX, Write
+from kbroker.storage.flushing.write_threads import SMALL_WRITE_BYTES_MAX, Write
 from kbroker.turn import Borrower, Writer
 
 if TYPE_CHECKING:
     from kbroker.protocol.records import RecordBatch
     from kbroker.seams import File
-    from kbroker.storage.flush_context import FlushContext
+    from kbroker.storage.flushing.context import FlushContext
 
 # Batches up to this size are copied and written at the turn's end, all of a segment in one writev. Copying a larger one
 # costs more than the call it saves: it stays in the buffer it came in, and is written, with its neighbours there, before

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from kbroker.seams import File
-    from kbroker.storage.indexes import IndexCache
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.segments.index_cache import IndexCache
+    from kbroker.storage.segments.segment import Segment
 
 _base_of = attrgetter("base")
 

@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from typing import TypeVar
 
 from kbroker.seams import Disk
-from kbroker.storage.failures import FULL
+from kbroker.storage.files.failures import FULL
 
 T = TypeVar("T")
 

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Disk
+    from kbroker.storage.flushing.write_back import WriteBack
+    from kbroker.storage.flushing.write_threads import WriteThreads
     from kbroker.storage.journal.journal import Journal
     from kbroker.storage.replica_markers import ReplicaMarkers
-    from kbroker.storage.write_back import WriteBack
-    from kbroker.storage.write_threads import WriteThreads
     from kbroker.turn import Turn
 
 

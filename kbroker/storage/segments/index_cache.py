@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import TYPE_CHECKING
 
-from kbroker.storage.index import OFFSET_ENTRY_SIZE, TIME_ENTRY_SIZE
+from kbroker.storage.segments.index import OFFSET_ENTRY_SIZE, TIME_ENTRY_SIZE
 
 if TYPE_CHECKING:
-    from kbroker.storage.segment import Segment
+    from kbroker.storage.segments.segment import Segment
 
 # Bytes of indexes of closed segments kept in memory. A full segment of 1 GiB with the default interval has up to 5 MB;
 # one that is not kept costs reading and checking its two files again (about 10 ms when full).

@@ -13,7 +13,7 @@ from functools import partial
 from kbroker.cooperative import Done, Job, Steps, in_thread
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, NotOpened, Threads
-from kbroker.storage.checkpoints import (
+from kbroker.storage.files.text_files import (
     TEMPORARY,
     encode_offsets,
     prepare_file,

@@ -13,8 +13,8 @@ from kbroker.cooperative import Done
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Threads
-from kbroker.storage.checkpoint_file import CheckpointFile
-from kbroker.storage.compacted_offsets import CompactedOffsets
+from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
+from kbroker.storage.checkpoints.compacted_offsets import CompactedOffsets
 from kbroker.storage.health import DirectoryHealth
 
 logger = logs.get_logger("storage")

@@ -14,10 +14,10 @@ from typing import Protocol
 from kbroker.cooperative import Job, Steps, Wait, fan_out, in_thread, wait
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, File, NotOpened, Threads
+from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
+from kbroker.storage.flushing.unsynced import sync_and_close
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.journal.journal import Journal
-from kbroker.storage.offset_checkpoints import OffsetCheckpoints
-from kbroker.storage.unsynced import sync_and_close
 
 # Logs saved on the loop before their files are handed to a thread: 200 take about 10 ms when all have something new.
 LOGS_PER_STEP = 200

@@ -1,0 +1,5 @@
+"""The way of an appended batch to the disk. Knows a log only by protocols.
+
+- `unwritten` has the batches that are not in the file yet; `write_threads` write the large ones; `write_back` follows
+- `unsynced` knows which files the next fsync must cover; `flusher` has threads do it
+"""
