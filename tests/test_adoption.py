@@ -9,7 +9,6 @@ import pytest
 
 from kbroker.cluster.local import LocalLog
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.node import startup
 from kbroker.node.takeover.steps import PRODUCER_IDS_SKIPPED
 from kbroker.testing import StartError
 from tests.support.inside import Broker
@@ -63,7 +62,16 @@ def test_a_leader_epoch_without_records_counts(directory: Path) -> None:
         broker.stop()
 
 
-@pytest.mark.parametrize("where", ["adopt", "open_partitions", "skip_producer_ids", "register"])
+@pytest.mark.parametrize(
+    "where",
+    [
+        "takeover.steps.AdoptTopics",
+        "takeover.steps.open_log",
+        "takeover.steps.AllocateProducerIds",
+        "startup.open_partitions",
+        "startup.register",
+    ],
+)
 def test_a_start_that_was_cut_short_is_done_again(
     directory: Path, where: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -71,7 +79,7 @@ def test_a_start_that_was_cut_short_is_done_again(
         raise StartError("the power went")
 
     with monkeypatch.context() as broken:
-        broken.setattr(startup, where, fail)
+        broken.setattr(f"kbroker.node.{where}", fail)
         with pytest.raises(StartError, match="the power went"):
             start(directory)
 

@@ -70,7 +70,7 @@ class Opened(NamedTuple):
 
 
 class LogDirectory:
-    """The partitions' folders under one path."""
+    """The logs under one path."""
 
     identity: Identity  # once it is open
 
@@ -316,16 +316,15 @@ class LogDirectory:
         if known is not None:
             assert known.topic_id == topic_id, f"{tp} is open with another topic id"
             return known
-        opened, has_folder = (
-            PartitionLog(self.context, tp, topic_id, config),
-            self.folders.claim(tp, topic_id),
-        )
+        has_folder = self.folders.claim(tp, topic_id)
+        opened = PartitionLog(self.context, tp, topic_id, config)
         if has_folder or tp in self.folders.lost:
             expected = expected or self.expected(tp, topic_id, config)
             found, verdict = yield from self._last_run.recover(tp, config, expected, has_folder=has_folder)
             yield from opened.open(found, verdict)
             self.folders.lost.discard(tp)
-            self.unsaved_losses += [opened] * verdict.needs_point
+            if verdict.needs_point:
+                self.unsaved_losses.append(opened)
         self.checkpoints.compacted.lower(tp, opened.end)  # a cleaner offset beyond the log end is stale
         self.logs[tp] = opened
         self._unchecked.done(tp)

@@ -38,6 +38,7 @@ from kbroker.server.services import Services
 from kbroker.server.share_sessions import ShareSessions
 from kbroker.server.unsupported_clients import UnsupportedClients
 from kbroker.storage.files.disk import RealDisk
+from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import Broker, ManualClock, batch
 
 NODE = BrokerId(1)
@@ -105,6 +106,7 @@ class House:
             "settings": self.settings,
             "cluster": self.log,
             "random": self.random,
+            "directory": Broker(MemoryDisk()).directory,
             "propose": self.propose,
             "producer_ids": ProducerIds(NODE),
             "quotas": self.quotas,
