@@ -103,7 +103,7 @@ class Life:
 
     def open(self) -> None:
         self.broker = Broker(self.disk, clock=self.clock)
-        self.broker.directory.random = self.random  # folders of one name are put aside more than once
+        self.broker.directory.context.random = self.random  # folders of one name are put aside more than once
         self.clock = self.broker.clock
         self.clock.timers.clear()
         self.broker.directory.open(0, "cluster")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable
 from uuid import UUID
 
@@ -378,7 +377,7 @@ def _lose_the_folder(disk: MemoryDisk, how: str) -> None:
 
 def _go_on(disk: MemoryDisk, acked: list[int]) -> None:
     broker = Broker(disk)
-    broker.directory.random = random.Random(2)
+    broker.directory.random.seed(2)
     broker.directory.open(0, "cluster")
     log = broker.directory.log(TP, TOPIC_ID, CONFIG)
     for number in range(4):
@@ -413,7 +412,7 @@ def _lose_crash_check(crash_at: int, keep: str, how: str) -> None:
         _go_on(disk, acked)
     disk.crash(keep)
     broker = Broker(disk)
-    broker.directory.random = random.Random(3)
+    broker.directory.random.seed(3)
     broker.directory.open(0, "cluster")
     log = broker.directory.log(TP, TOPIC_ID, CONFIG)
     broker.settle()

@@ -129,7 +129,7 @@ class Lives:
         self.life += 1
         self.clock.timers.clear()
         self.broker = Broker(self.disk, clock=self.clock)
-        self.broker.directory.random = random.Random(self.life)  # no life may make the names of another
+        self.broker.directory.random.seed(self.life)  # no life may make the names of another
         self.broker.directory.open(0, "cluster")
         self.log = self.broker.directory.log(TP, TOPIC_ID, self.config)
         self.log.observer = self

@@ -71,7 +71,7 @@ class GroupHouse:
         self.clock = self.broker.clock
         self.state = state or ClusterState()
         lives = 0 if not self.state.brokers else self.state.brokers[NODE].epoch
-        self.broker.directory.random = random.Random(lives)  # no start may make the names of another
+        self.broker.directory.random.seed(lives)  # no start may make the names of another
         self.broker.directory.open(NODE, "cluster")
         self.partitions = Replicas(
             NODE,

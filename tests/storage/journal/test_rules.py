@@ -223,7 +223,7 @@ def test_a_segment_that_ends_before_its_entry_is_damaged_and_gets_no_hole(logs, 
 
     logs.power_cut()
 
-    assert logs.directory.lacks_records(tp(0))
+    assert logs.logs[0].lost
     assert "flushed records are lost" in caplog.text
     assert ("write", segment(0)) not in logs.disk.log
 
@@ -334,7 +334,7 @@ def test_a_lost_segment_is_not_made_again_from_its_entries(logs):
 
     logs.power_cut()
 
-    assert logs.directory.lacks_records(tp(0))
+    assert logs.logs[0].lost
     assert not logs.disk.exists(segment(0, 1))
 
 
@@ -451,7 +451,7 @@ def test_a_bad_group_before_a_good_one_is_damage_and_the_log_counts_as_incomplet
 
     assert "journal damaged" in caplog.text
     assert "1 of its 2 groups" in caplog.text
-    assert [True, False] == [logs.directory.lacks_records(tp(number)) for number in (0, 1)]
+    assert [True, False] == [logs.logs[number].lost for number in (0, 1)]
     assert [1, 2] == [log.end for log in logs.logs[:2]]
 
 
