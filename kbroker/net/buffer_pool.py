@@ -10,6 +10,7 @@ import mmap as system
 from contextlib import suppress
 from functools import partial
 from mmap import mmap
+from sys import getrefcount
 
 from kbroker.seams import Threads
 
@@ -39,7 +40,7 @@ class BufferPool:
         free = self._free.get(size)
         if free:
             for index in range(len(free) - 1, -1, -1):
-                if not _is_viewed(free[index]):
+                if _references(free, index) == _REFERENCES_UNUSED:
                     self.kept_bytes -= size
                     buffer = free.pop(index)
                     self._needless[size] = min(self._needless[size], len(free))
@@ -51,7 +52,10 @@ class BufferPool:
         return buffer
 
     def release(self, buffer: mmap) -> None:
-        """Take back a buffer from `allocate`. It is not reused while a view of it exists: a thread may be writing it."""
+        """Take back a buffer from `allocate`. It is not reused while a view of it exists: a thread may be writing it.
+
+        The caller keeps no reference to the buffer, because that counts as a view.
+        """
         size = len(buffer)
         if size > BUFFER_SIZE_MAX or self.kept_bytes + size > KEPT_BYTES_MAX:
             return self._give_back([buffer])
@@ -91,12 +95,13 @@ def _ignore(result: None, error: BaseException | None) -> None:
     """Do nothing: nobody waits for the memory."""
 
 
-def _is_viewed(buffer: mmap) -> bool:
-    """Return whether a view of the buffer is still in use."""
-    try:
-        buffer.resize(len(buffer))
-    except BufferError:
-        return True
-    except SystemError:
-        pass  # no view is in use; that this system cannot resize a map does not matter
-    return False
+def _references(buffers: list[mmap], index: int) -> int:
+    """Return the reference count of a buffer in a list. It is higher while a view of the buffer exists.
+
+    Only `close` and `resize` of an mmap ask for its views. The one destroys it, and macOS lacks the other.
+    """
+    return getrefcount(buffers[index])
+
+
+# The count of a buffer that only its list holds. Measured, because it depends on the interpreter and on compilation.
+_REFERENCES_UNUSED = _references([mmap(-1, 1)], 0)
