@@ -1,0 +1,76 @@
+"""`Machines`: brokers that each have a loop device of their own, and lose their power together."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import ExitStack
+from pathlib import Path
+
+from kbroker.testing import Cluster, ExternalBroker
+from tests.support.mounts import run
+from tests.support.small_disk import SmallDisk, mounted
+
+
+class Machines:
+    """The brokers of `cluster` are not started. A single one is standalone, as `kbroker start` makes it."""
+
+    def __init__(self, stack: ExitStack, folder: Path, file_system: str, brokers: int) -> None:
+        self._folder = folder
+        self.disks: list[SmallDisk] = []
+        for node_id in range(brokers):
+            (folder / f"disk-{node_id}").mkdir()
+            disk = mounted(folder / f"disk-{node_id}", file_system, thin=True)  # in memory, for speed
+            stack.callback(disk.unmount)
+            (disk.path / "data").mkdir()
+            (folder / f"broker-{node_id}").symlink_to(disk.path / "data")
+            self.disks.append(disk)
+        self.cluster = Cluster(
+            brokers,
+            {"kbroker.cluster.voters": None} if brokers == 1 else {},
+            data_dir=folder,
+            offsets_topic_num_partitions=2,
+            transaction_state_log_num_partitions=2,
+        )
+        stack.callback(self.cluster.stop)
+        stack.callback(self.cluster.kill)
+
+    def start(self, *, fsync: bool = True) -> None:
+        self.cluster.config["kbroker.fsync.before.ack"] = fsync
+        self.cluster.start()
+
+    def stop(self) -> None:
+        """Stop all brokers cleanly."""
+        self.cluster.stop(*range(len(self.disks)))
+
+    def cut_power(self) -> None:
+        """End all brokers at one moment, and lose what their file systems have not written."""
+        self.cluster.pause()
+        for disk in self.disks:
+            disk.cut_off()
+        self.cluster.kill()
+        for disk in self.disks:
+            disk.reboot()
+
+    def restore_from_tar(self) -> None:
+        """Replace each stopped broker's directory by a backup of it. Nothing syncs the new files."""
+        backup = self._folder / "backup.tar"
+        for disk in self.disks:
+            data = disk.path / "data"
+            run("tar", "-cf", backup, "-C", data, ".")
+            shutil.rmtree(data)
+            data.mkdir()
+            disk.sync()
+            run("tar", "-xf", backup, "-C", data)
+            backup.unlink()
+
+    def segment_sizes(self, topic: str) -> list[int]:
+        """Return the sizes of a topic's segments on all disks."""
+        return [
+            path.stat().st_size for disk in self.disks for path in disk.path.glob(f"data/{topic}-*/*.log")
+        ]
+
+    def admin(self) -> ExternalBroker:
+        return ExternalBroker(self.cluster.bootstrap_servers)
+
+    def logs(self) -> list[str]:
+        return [broker.log() for broker in self.cluster.brokers]

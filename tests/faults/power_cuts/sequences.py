@@ -1,0 +1,104 @@
+"""`Sequences`: writes, an ending of the brokers, a start, acknowledged writes, a power cut, a start, the check."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections import Counter
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.faults.power_cuts.load import Load
+from tests.faults.power_cuts.machines import Machines
+
+KILL = "a kill"
+KILL_IN_FOLDERS = "a kill while folders are made"
+STOP = "a clean stop"
+CUT = "a power cut"
+FSYNC_OFF = "a run with fsync off"
+RESTORE = "a restore from tar"
+
+# Each history draws these. The short interval puts checkpoints, and the small journal its reuse, between the cuts.
+JOURNAL_BYTES = (64 << 20, 64 << 20, 1 << 20, 0)
+CHECKPOINT_MS = (60_000, 60_000, 300)
+
+NEW_PARTITIONS = 16
+# The brokers run in steps of this length until a folder is half made. If that is missed, a further topic is tried.
+STEP_SECONDS = 0.0003
+STEPPING_SECONDS_MAX = 10
+TOPICS_TRIED_MAX = 3
+
+
+class Sequences:
+    """One history: the same disks and clients through several sequences."""
+
+    def __init__(self, stack: ExitStack, folder: Path, file_system: str, brokers: int, seed: int) -> None:
+        self._chance = random.Random(seed)
+        self.cuts: Counter[str] = Counter()  # by the ending before them
+        self.machines = Machines(stack, folder, file_system, brokers)
+        stack.callback(self._print_logs)
+        self.machines.cluster.config |= {
+            "kbroker.journal.bytes": self._chance.choice(JOURNAL_BYTES),
+            "log.flush.offset.checkpoint.interval.ms": self._chance.choice(CHECKPOINT_MS),
+        }
+        self.machines.start()
+        self.load = Load(stack, folder, self.machines, self._chance)
+        self.load.connect()
+
+    def play(self, ending: str) -> list[str]:
+        """Play one sequence, and return the promises that it has broken."""
+        self.load.write()
+        ending = self._end(ending)
+        self.start()
+        self.load.write()
+        self.machines.cut_power()
+        self.cuts[ending] += 1
+        self.start()
+        return self.load.violations()
+
+    def start(self, *, fsync: bool = True) -> None:
+        self.load.disconnect()
+        self.machines.start(fsync=fsync)
+        self.load.connect()
+
+    def _end(self, ending: str) -> str:
+        """End all brokers. Return the ending that took place."""
+        if ending == FSYNC_OFF:
+            self.machines.cluster.kill()
+            self.start(fsync=False)
+            self.load.write()
+            self._chance.choice([self.machines.stop, self.machines.cluster.kill])()
+        elif ending == KILL_IN_FOLDERS:
+            is_half_made = any(self._pause_in_new_folders() for _ in range(TOPICS_TRIED_MAX))
+            self.machines.cluster.kill()
+            return ending if is_half_made else KILL
+        elif ending == RESTORE:
+            self.machines.stop()
+            self.machines.restore_from_tar()
+        else:
+            {KILL: self.machines.cluster.kill, STOP: self.machines.stop, CUT: self.machines.cut_power}[
+                ending
+            ]()
+        return ending
+
+    def _pause_in_new_folders(self) -> bool:
+        """Write to a new topic, and pause the brokers while it has an empty segment. Return whether that was met."""
+        cluster = self.machines.cluster
+        topic = self.load.create_topic(partitions=NEW_PARTITIONS)
+        self.load.send_to_each_partition(topic)
+        deadline = time.monotonic() + STEPPING_SECONDS_MAX
+        while time.monotonic() < deadline:
+            cluster.pause()
+            sizes = self.machines.segment_sizes(topic)
+            if 0 in sizes:
+                return True
+            cluster.resume()
+            if len(sizes) >= NEW_PARTITIONS * len(cluster.brokers):
+                break
+            time.sleep(STEP_SECONDS)
+        return False
+
+    def _print_logs(self) -> None:
+        print(self.machines.cluster.config)
+        for node_id, log in enumerate(self.machines.logs()):
+            print(f"--- broker {node_id}\n{log[-6000:]}")
