@@ -24,10 +24,10 @@ from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import BrokerId
 from kbroker.observe import logs
 from kbroker.seams import Disk, File, NotOpened, Threads
+from kbroker.storage.files.durable import drop_unwritten
 from kbroker.storage.files.failures import passes
 from kbroker.storage.files.presence import is_missing
 from kbroker.storage.files.reserve import Reserve
-from kbroker.storage.recovery.durable import drop_unwritten
 
 logger = logs.get_logger("cluster")
 

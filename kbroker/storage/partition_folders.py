@@ -17,10 +17,10 @@ from uuid import UUID
 from kbroker.cooperative import Work
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
+from kbroker.storage.files.durable import drop_unwritten
 from kbroker.storage.files.text_files import EPOCHS_FILE, METADATA_FILE, read_partition_metadata
 from kbroker.storage.identity import META_FILE
 from kbroker.storage.log_folder import name_beside
-from kbroker.storage.recovery.durable import drop_unwritten
 from kbroker.storage.recovery.last_run import NAMED_MAX
 
 if TYPE_CHECKING:

@@ -20,9 +20,9 @@ from kbroker.cluster.raft.mark import Synced, SyncMark
 from kbroker.cooperative import run_now
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, NotOpened, Threads
+from kbroker.storage.files.durable import drop_unwritten
 from kbroker.storage.files.failures import cure_of, passes
 from kbroker.storage.files.reserve import Reserve
-from kbroker.storage.recovery.durable import drop_unwritten
 
 logger = logs.get_logger("cluster")
 

@@ -1,1 +1,1 @@
-"""The file system: the real disk, locks, the page cache, its errors, a reserve of space, and the small text files."""
+"""The file system: the real disk, locks, the page cache, what is durable, errors, a reserve, small text files."""

@@ -11,12 +11,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from uuid import UUID
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import Work, run_now
 from kbroker.errors import StartError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.protocol.records import RecordBatch
 from kbroker.seams import Disk
+from kbroker.storage.files.durable import drop_unwritten
 from kbroker.storage.files.failures import OF_DAMAGE
 from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.journal import format
@@ -166,7 +167,7 @@ def _write(disk: Disk, path: str, runs: list[_Run], written: list[str]) -> list[
             if not _is_on_disk(disk, path, run):
                 if path not in written[-1:]:
                     written.append(path)
-                    disk.drop_cached(path)  # a page whose write has failed may not be written again
+                    run_now(drop_unwritten(disk, path, run.position))
                 file.write_at(run.batches, run.position)
     if path in written[-1:]:
         disk.write_back(path)  # the disk works on all files at once, and the syncs find little left

@@ -16,13 +16,13 @@ from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.seams import Disk, NotOpened
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
+from kbroker.storage.files.durable import drop_unwritten, sync_found
 from kbroker.storage.files.failures import passes
 from kbroker.storage.health import RESERVE_FILE, DirectoryHealth
 from kbroker.storage.identity import LOCK_FILE, META_FILE, CleanStop, read_clean_stop
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 from kbroker.storage.journal.journal import Journal
 from kbroker.storage.recovery import listing
-from kbroker.storage.recovery.durable import drop_unwritten, sync_found
 from kbroker.storage.recovery.gaps import Gaps
 from kbroker.storage.recovery.listing import FoundLog
 from kbroker.storage.recovery.verdict import Action, Expected, Found, Loss, Role, Verdict, decide

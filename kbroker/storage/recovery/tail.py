@@ -15,8 +15,8 @@ from kbroker.cooperative import Work
 from kbroker.observe import logs
 from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.seams import Disk
+from kbroker.storage.files.durable import drop_unwritten
 from kbroker.storage.files.reserve import Reserve
-from kbroker.storage.recovery.durable import drop_unwritten
 from kbroker.storage.recovery.listing import FoundLog
 from kbroker.storage.recovery.verdict import Expected
 from kbroker.storage.segments import scan

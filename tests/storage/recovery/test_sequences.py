@@ -135,3 +135,23 @@ def test_a_replay_needs_no_room_on_a_disk_that_copies_on_write_if_the_segments_h
     logs.power_cut("all")
 
     logs.check()
+
+
+@pytest.mark.parametrize("journalled", [False, True], ids=["", "behind entries of the journal"])
+def test_bytes_that_the_disk_refuses_to_read_after_a_failed_fsync_are_written_again(journalled):
+    logs = new_logs(segment_bytes=1 << 20).start()
+    logs.write(0, size=20 if journalled else LARGE)
+    logs.disk.fail = lambda what, path: errno.EIO if what == "sync" and path == segment(0) else None
+    logs.write(0, size=LARGE)
+    logs.disk.kill()
+    read, synced = logs.disk.read_uncached, len(logs.disk.find(segment(0)).stable)
+
+    def read_unless_failed(path, at, size):
+        if path == segment(0) and at + size > synced:
+            raise OSError(errno.EIO, "Input/output error")
+        return read(path, at, size)
+
+    logs.disk.read_uncached = read_unless_failed
+    goes_on_and_survives_a_power_cut(logs)
+
+    assert 5 == logs.logs[0].end

@@ -12,7 +12,8 @@ from collections.abc import Iterable
 from contextlib import closing, suppress
 
 from kbroker.cooperative import Work
-from kbroker.seams import Disk, NotOpened
+from kbroker.seams import Disk, File, NotOpened
+from kbroker.storage.files.failures import OF_DAMAGE
 
 # A sync of the whole file system also writes what other programs have left unsynced. It is chosen if that is less than
 # a disk writes while one folder is looked through, or while one file is synced, times their number.
@@ -70,20 +71,32 @@ def _changed(disk: Disk, paths: Iterable[str], since_ns: int) -> list[str]:
 
 
 def drop_unwritten(disk: Disk, path: str, at: int = 0) -> Work[None]:
-    """Have reads of a file, if it exists, show what the disk has from position `at` on (rule S2). Writes nothing.
+    """Have reads of a file, if it exists, show what the disk has from position `at` on (rule S2). OSError.
 
     After a failed fsync Linux keeps the bytes in the page cache and counts them as written, also for the next process.
     """
     with suppress(FileNotFoundError, NotADirectoryError), closing(disk.open(path)) as file:
         for position in range(at, file.size, _COMPARED_BYTES):
-            cached = bytearray(min(_COMPARED_BYTES, file.size - position))
-            try:
-                file.read_into(memoryview(cached), position, wait=False)
-                same = cached == disk.read_uncached(path, position, len(cached))
-            except NotOpened:
-                raise
-            except OSError:  # not cached, as after a power cut, or unreadable: the file's reader finds out
-                same = False
-            if not same:
+            if not _disk_has_cached(disk, file, position, min(_COMPARED_BYTES, file.size - position)):
                 return disk.drop_cached(path)
-            yield len(cached)
+            yield _COMPARED_BYTES
+
+
+def _disk_has_cached(disk: Disk, file: File, at: int, size: int) -> bool:
+    """Tell whether the page cache has these bytes, and the disk the same."""
+    cached = bytearray(size)
+    try:
+        file.read_into(memoryview(cached), at, wait=False)
+    except NotOpened:
+        raise
+    except OSError:  # not cached, as after a power cut, or unreadable: the file's reader finds out
+        return False
+    try:
+        return cached == disk.read_uncached(file.path, at, size)
+    except OSError as error:
+        if error.errno not in OF_DAMAGE:
+            raise
+    # Some versions of ext4 refuse to read a block whose write has failed, until it is written again.
+    file.write_at([cached], at)
+    file.sync()
+    return True
