@@ -34,6 +34,7 @@ from kbroker.net.loop import LoopClock
 from kbroker.node import startup
 from kbroker.node.changes import Changes
 from kbroker.node.node import Node
+from kbroker.node.takeover import acls
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.replication.partition import COMMITTED
 from kbroker.server.call import Call
@@ -513,7 +514,7 @@ async def test_a_port_in_use_ends_the_start_before_the_disk_is_touched(lives, di
 @pytest.mark.parametrize(
     "owner, step",
     [
-        (startup, "adopt"),
+        (acls, "take_over"),
         (Changes, "load_configs"),
         (startup, "open_partitions"),
         (startup, "register"),
@@ -592,7 +593,7 @@ async def ended_ever_later(lives, disk, holds):
 async def test_a_start_can_be_cancelled_at_any_pause_of_a_recovery(lives, disk, monkeypatch):
     await unclean(lives, disk, 3)
     monkeypatch.setattr("kbroker.node.startup.SLICE_SECONDS", 0)
-    monkeypatch.setattr("kbroker.storage.recovery.SLICE_BYTES", 1)
+    monkeypatch.setattr("kbroker.storage.recovery.tail.SLICE_BYTES", 1)
     monkeypatch.setattr("kbroker.storage.segments.scan.SLICE_BYTES", 1)
 
     ended, node = await ended_ever_later(
@@ -622,7 +623,7 @@ async def test_a_cancelled_start_after_a_clean_stop_leaves_the_directory_clean(l
     await produce(node, "orders", b"1", 1)
     await first.stop()
     monkeypatch.setattr("kbroker.node.startup.SLICE_SECONDS", 0)
-    monkeypatch.setattr("kbroker.storage.directory.FOLDERS_PER_SLICE", 1)
+    monkeypatch.setattr("kbroker.storage.partition_folders.FOLDERS_PER_SLICE", 1)
 
     ended, node = await ended_ever_later(lives, disk, lambda *_: disk.exists(MARKER))
 
@@ -801,6 +802,7 @@ async def test_a_node_calls_on_failure_when_the_clusters_log_fails(lives, disk):
 
 async def test_a_disk_that_fails_at_the_start_ends_it(lives, disk):
     await unclean(lives, disk, 1)
+    disk.restore("/data")
     disk.fail = lambda did, path: errno.EIO if did == "sync" and path.endswith(".log") else None
     with pytest.raises(StartError, match="log directory /data failed"):
         await lives().start()

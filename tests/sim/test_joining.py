@@ -1,5 +1,6 @@
 """A broker's start and stop in a cluster: what it may touch and answer before it has caught up, and restored copies."""
 
+import asyncio
 from uuid import UUID
 
 import pytest
@@ -8,6 +9,7 @@ from kbroker.cluster import commands as c
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.config import ConfigOp, ResourceType
 from kbroker.errors import KafkaError, StartError
+from kbroker.node import startup
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 
@@ -152,17 +154,23 @@ def test_catching_up_on_an_old_deletion_spares_the_newer_topic_of_that_name(sim)
     assert [b"new"] == sim.wait(sim.client.values("t"))
 
 
-def test_a_topic_that_is_replaced_while_its_log_is_recovered_begins_empty(sim):
+def test_a_topic_that_is_replaced_while_its_log_is_recovered_begins_empty(sim, monkeypatch):
+    replaced, open_partitions = asyncio.Event(), startup.open_partitions
+
+    async def slowly(*arguments):
+        await open_partitions(*arguments)
+        await replaced.wait()
+
+    monkeypatch.setattr(startup, "open_partitions", slowly)
     write(sim, "t", 2, b"old")
     sim[2].kill()
     sim[2].start()
-    sim[2].threads.pools["sync"].work.hold()
     sim.until(lambda: sim[2].node.directory.logs)
 
     sim.wait(sim.client.delete_topic("t", at=sim[0]))
     sim.propose(sim[0], c.CreateTopics([c.NewTopic("t", UUID(int=1), [(2,)])]))
     assert not sim[2].serving
-    sim[2].threads.pools["sync"].work.release()
+    replaced.set()
 
     assert 0 == sim.wait(sim.client.produce("t", 0, b"new"))
 

@@ -139,7 +139,7 @@ def load_epochs(disk: Disk, folder: str, segments: Sequence[Segment], below: int
 
 
 def recover_epochs(
-    disk: Disk, folder: str, segments: Sequence[Segment], below: int, checked: list[tuple[int, int]]
+    disk: Disk, folder: str, segments: Sequence[Segment], below: int, checked: Sequence[tuple[int, int]]
 ) -> Work[EpochCache]:
     """Load the epochs below offset `below`, and take those of the batches from there on, which were checked."""
     epochs = yield from load_epochs(disk, folder, segments, below)

@@ -90,7 +90,7 @@ class DerivedState:
         """Load the transactions. Most logs have none: then no more is read than the newest producer snapshot."""
         segments, end = self._segments.all, found.end
         noted = None
-        if not found.checked and found.snapshots[-1:] == [end]:
+        if not found.checked and end in found.snapshots[-1:]:
             noted = self.snapshots().transactions_at(end)
         if noted is None:
             if self._producers is None and segments and end > segments[0].base:

@@ -9,6 +9,7 @@ for each segment with entries: its base offset and `AbortedIndex.checksum`. Wher
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from struct import Struct, error
 from typing import TYPE_CHECKING
 
@@ -51,7 +52,7 @@ class TransactionFiles:
         self._end = end
 
     def load(
-        self, bases: list[int], begun: dict[int, int], *, start: int, trusted: int, compacted: bool
+        self, bases: Sequence[int], begun: dict[int, int], *, start: int, trusted: int, compacted: bool
     ) -> Work[Transactions]:
         """Load what the log knows of transactions. Its files are right afterwards, up to offset `trusted`.
 

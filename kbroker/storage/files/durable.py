@@ -79,7 +79,7 @@ def drop_unwritten(disk: Disk, path: str, at: int = 0) -> Work[None]:
         for position in range(at, file.size, _COMPARED_BYTES):
             if not _disk_has_cached(disk, file, position, min(_COMPARED_BYTES, file.size - position)):
                 return disk.drop_cached(path)
-            yield _COMPARED_BYTES
+            yield 0
 
 
 def _disk_has_cached(disk: Disk, file: File, at: int, size: int) -> bool:

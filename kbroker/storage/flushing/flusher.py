@@ -126,7 +126,7 @@ class Flusher:
 
     def add(self, unsynced: Unsynced) -> None:
         """Flush a log as soon as possible."""
-        unsynced.queued = True
+        unsynced.enqueued()
         if unsynced.journal_bytes:
             self._grouping.append(unsynced)
         else:
@@ -150,7 +150,7 @@ class Flusher:
             return
         now = self._clock.monotonic()
         if not self._in_group:
-            self._journal.copies_bytes = 0
+            self._journal.copies_taken()
             if self._grouping:
                 self._begin_group(now)
         if self._small or self._large:

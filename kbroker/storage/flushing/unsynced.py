@@ -198,6 +198,10 @@ class Unsynced:
 
     # -- a flush, as the flusher calls it
 
+    def enqueued(self) -> None:
+        """Take note that the flusher has it, until `end` or `fail`."""
+        self.queued = True
+
     def begin(self) -> list[Callable[[], object]]:
         """Begin a flush of all that is written now: return the calls for a thread. Their order matters."""
         files = self.take()

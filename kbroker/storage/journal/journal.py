@@ -125,7 +125,7 @@ class Journal:
         # the last run's id, next sequence number and logs, until its entries are void
         self._inherited: tuple[int, int, Collection[tuple[UUID, int]]] | None = None
         self._after_take_over: list[Callable[[], None]] = []
-        self.copies_bytes = 0  # that logs have kept since the last group began
+        self._copies_bytes = 0  # that logs have kept since the last group began
         self.syncs = 0  # of groups, since the start
 
     @property
@@ -235,10 +235,14 @@ class Journal:
 
     def takes_copies(self, size: int) -> bool:
         """Tell whether a log may keep `size` more bytes for the next group."""
-        if self.copies_bytes + size > COPIES_BYTES_MAX or not self.is_ready():
+        if self._copies_bytes + size > COPIES_BYTES_MAX or not self.is_ready():
             return False
-        self.copies_bytes += size
+        self._copies_bytes += size
         return True
+
+    def copies_taken(self) -> None:
+        """Take note that the next group gets all copies so far."""
+        self._copies_bytes = 0
 
     def new_group(self, entries: int, size: int) -> NewGroup:
         """Begin a group for so many entries with `size` bytes of batches. It may have room for fewer, or for none."""

@@ -69,8 +69,10 @@ class LastRun:
         disk, path = self._disk, self._path
         mark = read_clean_stop(disk, path)
         self.clean = mark is not None
-        if self._fsync:
-            names = [name for name in disk.list(path) if name not in (LOCK_FILE, RESERVE_FILE)]
+        if not self._fsync:
+            return mark
+        names = [name for name in disk.list(path) if name not in (LOCK_FILE, RESERVE_FILE)]
+        with self._failing_the_directory():
             yield from sync_found(disk, path, names, synced_before_ns=mark.synced_before_ns if mark else 0)
             for name in () if self.clean else names:
                 if name in (META_FILE, *JOURNAL_FILES) or name.endswith("-checkpoint"):
@@ -130,14 +132,14 @@ class LastRun:
         self, tp: TopicPartition, config: TopicConfig, expected: Expected, *, has_folder: bool
     ) -> Work[tuple[FoundLog, Verdict]]:
         """Find a log's segments, and change its files and checkpoints as the verdict says."""
-        log, found = FoundLog(f"{self._path}/{tp}"), Found()
+        log, found = FoundLog(f"{self._path}/{tp}", []), Found()
         if has_folder:
             log, found = yield from self._look(tp, log.folder, config, expected)
         verdict = decide(expected, found)
         if verdict.losses:
             _tell_of_losses(tp, expected, found, verdict)
         if verdict.action is Action.ROLL:
-            listing.roll_at(self._disk, log, verdict.end, config)
+            log = listing.roll_at(self._disk, log, verdict.end, config)
         if expected.role is Role.REPLICA:
             self._replicas.add(tp)
         elif verdict.start < expected.start:
@@ -160,16 +162,15 @@ class LastRun:
 
             log = listing.find_segments(disk, folder, config, known=max(expected.point, expected.start))
             if log.segments:
-                yield from TailCheck(disk, self._health.reserve, log, expected, fsync=self._fsync).run()
+                log = yield from TailCheck(disk, self._health.reserve, log, expected, fsync=self._fsync).run()
             if log.gap_seen:
                 self._gaps.note(tp, config)
-        log.trusted = min(expected.point, log.end) if log.checked else log.end
         holes = yield from self._gaps.holes(tp, log, config, start=expected.start, wanted=is_replica)
         return log, Found(
             log.segments[0].base if log.segments else None,
             log.end,
             any(each.size for each in log.segments),
-            bool(log.checked),
+            log.checked,
             log.damaged_at,
             log.ends_damaged,
             stopped_at,

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.segment import (
@@ -24,20 +24,19 @@ if TYPE_CHECKING:
 _LEFT_OVER = (DELETED, CLEANED, ".tmp", ".rewrite")
 
 
-@dataclass(slots=True)
-class FoundLog:
+class FoundLog(NamedTuple):
     """The files of a partition's log, and what the check of its tail has learned."""
 
     folder: str
-    segments: list[Segment] = field(default_factory=list)
-    snapshots: list[int] = field(default_factory=list)  # offsets of the producer snapshots, rising
-    aborted: list[int] = field(default_factory=list)  # offsets in the names of its `.txnindex` files
+    segments: list[Segment]
+    snapshots: Sequence[int] = ()  # offsets of the producer snapshots, rising
+    aborted: Sequence[int] = ()  # offsets in the names of its `.txnindex` files
     had_aborted: bool = False  # the checksums of these files are there
     end: int = 0
     trusted: int = 0  # indexes, epochs and transactions are saved up to this offset
-    checked: list[Segment] = field(default_factory=list)  # those read from the recovery point on
-    written: list[File] = field(default_factory=list)  # index files made anew, not synced
-    epochs: list[tuple[int, int]] = field(default_factory=list)  # as the checked batches begin them
+    checked: bool = False  # the batches from there on were read
+    written: Sequence[File] = ()  # index files made anew, not synced
+    epochs: Sequence[tuple[int, int]] = ()  # as the checked batches begin them
     markers: bool = False  # transactions end, or go on, in the checked batches
     gap_seen: bool = False  # compaction has left a gap between the checked batches
     damaged_at: int | None = None  # the offset of the last damage that was kept
@@ -58,13 +57,10 @@ def after_clean_stop(disk: Disk, folder: str, config: TopicConfig) -> FoundLog |
         segments.pop().remove()
     last = segments[-1]
     end = end_of(last) if last.size else last.base
-    if end is None:
-        return None
-    found.end = end
-    return found
+    return None if end is None else found._replace(end=end, trusted=end)
 
 
-def roll_at(disk: Disk, found: FoundLog, offset: int, config: TopicConfig) -> None:
+def roll_at(disk: Disk, found: FoundLog, offset: int, config: TopicConfig) -> FoundLog:
     """Go on in a new segment at `offset`, durably. An empty last one goes."""
     fresh = Segment(disk, found.folder, offset, 0, config)
     fresh.create(0)
@@ -72,7 +68,7 @@ def roll_at(disk: Disk, found: FoundLog, offset: int, config: TopicConfig) -> No
         found.segments.pop().remove()
     disk.sync_dir(found.folder)
     found.segments.append(fresh)
-    found.end = offset
+    return found._replace(end=offset)
 
 
 def end_of(segment: Segment) -> int | None:

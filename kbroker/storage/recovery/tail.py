@@ -40,7 +40,7 @@ PIECE_BYTES_MAX = 16 << 20
 
 
 class TailCheck:
-    """The check of one log that has segments. It fills in `found`."""
+    """The check of one log that has segments. It changes the list of segments in `found`."""
 
     def __init__(
         self, disk: Disk, reserve: Reserve, found: FoundLog, expected: Expected, *, fsync: bool
@@ -50,62 +50,78 @@ class TailCheck:
         self._found = found
         self._expected = expected
         self._fsync = fsync
+        self._end = 0  # behind the last whole batch so far
+        self._checked: list[Segment] = []
+        self._epochs: list[tuple[int, int]] = []
+        self._markers = self._gap_seen = self._ends_damaged = False
+        self._damaged_at: int | None = None
         self._misplaced = False  # the last fault is a batch with a good CRC
 
-    def run(self) -> Work[None]:
+    def run(self) -> Work[FoundLog]:
         """Check the segments from the one with the recovery point on. Those below the log's start are left out."""
         found, segments, point = self._found, self._found.segments, self._expected.point
         # an empty one says nothing: a roll that failed may have left it, and those before it went on
         first = max((at for at, each in enumerate(segments) if each.size and each.base <= point), default=0)
         first = max(first, count_below(segments, self._expected.start))  # some of those below may be gone
-        found.end = segments[first].base
+        self._end = segments[first].base
         for at, segment in enumerate(segments[first:], first):
             if not self._follows(segment):
-                self._put_aside_from(at, f"its first offset is {segment.base}, {found.end} is next")
+                self._put_aside_from(at, f"its first offset is {segment.base}, {self._end} is next")
                 break
-            found.checked.append(segment)
+            self._checked.append(segment)
             if (torn := (yield from self._check_segment(segment))) is not None:
                 yield from self._cut(segment, torn)
                 self._put_aside_from(at + 1, "the segment before it was cut")
                 break
-        if self._fsync and (found.end > point or not segments[-1].size):
+        if self._fsync and (self._end > point or not segments[-1].size):
             for offset in (each for each in found.snapshots if each >= point):
                 yield from drop_unwritten(self._disk, f"{found.folder}/{segment_name(offset)}{SNAPSHOT}")
-        for segment in found.checked:
+        written = []
+        for segment in self._checked:
             yield 0
-            found.written += segment.save_if_room(closing=segment is not segments[-1])
+            written += segment.save_if_room(closing=segment is not segments[-1])
             segment.unload()
             segment.release()
+        return found._replace(
+            end=self._end,
+            trusted=min(point, self._end),
+            checked=True,
+            written=written,
+            epochs=self._epochs,
+            markers=self._markers,
+            gap_seen=self._gap_seen,
+            damaged_at=self._damaged_at,
+            ends_damaged=self._ends_damaged,
+        )
 
     def _follows(self, segment: Segment) -> bool:
         """Tell whether the log goes on in a segment, and move its end there if so."""
-        found, expected = self._found, self._expected
-        if segment.base != found.end:
+        expected = self._expected
+        if segment.base != self._end:
             # a follower begins a segment at its log's end, unless the index cannot span the gap
-            may_skip = found.end < segment.base <= expected.compacted_to
-            if expected.gaps and (may_skip or segment.base - found.end > GAP_IN_SEGMENT_MAX):
-                found.gap_seen = True
-            elif found.end >= expected.kept_below:  # a power cut took the end of the segment before
+            may_skip = self._end < segment.base <= expected.compacted_to
+            if expected.gaps and (may_skip or segment.base - self._end > GAP_IN_SEGMENT_MAX):
+                self._gap_seen = True
+            elif self._end >= expected.kept_below:  # a power cut took the end of the segment before
                 return False
-            elif not found.ends_damaged:
+            elif not self._ends_damaged:
                 self._keep(
-                    found.checked[-1], Damaged(found.checked[-1].size, f"offset {segment.base} is next")
+                    self._checked[-1], Damaged(self._checked[-1].size, f"offset {segment.base} is next")
                 )
-        found.end, found.ends_damaged = segment.base, False
+        self._end, self._ends_damaged = segment.base, False
         return True
 
     def _check_segment(self, segment: Segment) -> Work[Damaged | None]:
         """Check a segment from the recovery point on. Return the place where it is torn."""
-        found = self._found
-        found.end, position = segment.recover_below(self._expected.point)
+        self._end, position = segment.recover_below(self._expected.point)
         if self._fsync:
             yield from drop_unwritten(self._disk, segment.paths[0], position)
         for resumptions in range(RESUMPTIONS_MAX):
             fault = yield from self._check_batches(segment, position, resumes=resumptions > 0)
-            if fault is None or found.end >= self._expected.kept_below:
+            if fault is None or self._end >= self._expected.kept_below:
                 return fault
             self._keep(segment, fault)
-            if (following := (yield from _next_header(segment, fault.position, found.end))) is None:
+            if (following := (yield from _next_header(segment, fault.position, self._end))) is None:
                 break
             position = following
             segment.index_next_batch()  # so that readers get past the damage
@@ -116,9 +132,9 @@ class TailCheck:
         found, stop = self._found, position + SLICE_BYTES
         # In the last segment a batch ends at the recovery point. A gap across that point is a wrong offset.
         gaps = self._expected.gaps and (
-            found.end >= self._expected.point or segment is not found.segments[-1]
+            self._end >= self._expected.point or segment is not found.segments[-1]
         )
-        expected, newest = found.end, found.epochs[-1][0] if found.epochs else -1
+        expected, newest = self._end, self._epochs[-1][0] if self._epochs else -1
         self._misplaced = False
         try:
             for at, size, base, last, epoch, max_timestamp, attributes in scan.check(
@@ -138,12 +154,12 @@ class TailCheck:
                         epoch_before=newest,
                     )
                     self._misplaced = False
-                    found.gap_seen |= base > expected and not skips
+                    self._gap_seen |= base > expected and not skips
                     if epoch != newest:
-                        found.epochs.append((epoch, base))
+                        self._epochs.append((epoch, base))
                         newest = epoch
                 if attributes & TRANSACTIONAL:
-                    found.markers = True
+                    self._markers = True
                 segment.note_batch(last, at, size, max_timestamp)
                 expected = last + 1
                 if at >= stop:
@@ -152,12 +168,12 @@ class TailCheck:
         except Damaged as fault:
             return fault
         finally:
-            found.end = expected
+            self._end = expected
         return None
 
     def _keep(self, segment: Segment, damage: Damaged) -> None:
         found = self._found
-        if not found.ends_damaged:
+        if not self._ends_damaged:
             logger.error(
                 "log damaged below its recovery point",
                 folder=found.folder,
@@ -166,19 +182,19 @@ class TailCheck:
                 recovery_point=self._expected.kept_below,
                 why=damage.why,
             )
-        found.damaged_at, found.ends_damaged = found.end, True
+        self._damaged_at, self._ends_damaged = self._end, True
 
     def _cut(self, segment: Segment, torn: Damaged) -> Work[None]:
         """End a segment at its last whole batch. Durable before anything is written behind it."""
         size, kept = segment.size - torn.position, {}
-        if self._misplaced or (yield from _next_header(segment, torn.position, self._found.end)) is not None:
+        if self._misplaced or (yield from _next_header(segment, torn.position, self._end)) is not None:
             kept["kept"] = yield from self._move_tail(segment, torn.position)
         else:
             segment.truncate(torn.position, fsync=self._fsync)
         logger.warning(
             "torn tail cut",
             folder=self._found.folder,
-            offset=self._found.end,
+            offset=self._end,
             bytes=size,
             why=torn.why,
             **kept,
@@ -211,7 +227,7 @@ class TailCheck:
             logger.warning(
                 "segment truncated",
                 folder=found.folder,
-                offset=found.end,
+                offset=self._end,
                 base=segment.base,
                 bytes=segment.size,
                 why=why,
