@@ -52,6 +52,7 @@ def test_a_cut_refuses_the_loop_device_of_another_image(calls, disk, tmp_path):
 
 def test_a_cut_refuses_the_mount_point_of_a_disk_that_is_unmounted(calls, disk):
     disk.unmount()
+    disk.path.mkdir()
 
     with pytest.raises(NotOurDeviceError):
         disk.cut_off()
@@ -73,6 +74,16 @@ def test_a_cut_keeps_what_was_synced_and_loses_the_rest(tmp_path, kind):
         assert b"synced" == (disk.path / "file").read_bytes()
     finally:
         disk.unmount()
+
+
+def test_a_disk_reboots_while_another_mount_namespace_has_a_copy_of_it(disk):
+    command = ["unshare", "--mount", "sh", "-c", "echo; read -r _"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as container:
+        assert b"\n" == container.stdout.readline()
+        disk.cut_off()
+        disk.reboot()
+
+        (disk.path / "file").write_bytes(b"works again")
 
 
 def test_a_killed_test_leaves_no_mount_and_no_loop_device(tmp_path):

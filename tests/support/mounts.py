@@ -15,7 +15,7 @@ _JANITOR = 'read -r _ || umount --lazy "$0"'
 
 
 class Mount:
-    """Mounts at `path`, which it makes. `arguments` are those of mount(8), up to the source."""
+    """Mounts at `path`, which it makes and removes. `arguments` are those of mount(8), up to the source."""
 
     def __init__(self, path: Path, *arguments: str | Path) -> None:
         self.path = path
@@ -35,6 +35,8 @@ class Mount:
             done = b"\n"
         finally:
             self._janitor.communicate(done, LIMIT_S)
+        # A container that started meanwhile has a copy of the mount. Linux unmounts all copies when their folder goes.
+        self.path.rmdir()
 
 
 def require_file_system(kind: str) -> None:
