@@ -23,6 +23,8 @@ PYTEST_ARGS ?=
 PEER ?= kbroker
 # Random runs of `make sim`.
 SEEDS ?= 200
+# Cuts of `make power-cuts`.
+CUTS ?= 8
 # Seconds after which a stage is given up.
 UNIT_LIMIT ?= 900
 SIM_LIMIT ?= 1800
@@ -77,7 +79,7 @@ UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
 WITH_CLIENTS := compiled-tenth compiled-compat compiled-cluster-tenth browser
-WITH_FAULTS := compiled-faults+more-seeds
+WITH_FAULTS := compiled-faults+more-seeds compiled-power-cuts
 WITH_CONTAINERS := kubernetes+containers
 # The Python of Debian 13, which docker/Dockerfile builds on.
 IMAGE_PYTHON := 3.13
@@ -87,11 +89,11 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help run test integration everything style format types unit sim fuzz compiled faults failover compat \
+.PHONY: help run test integration everything style format types unit sim fuzz compiled faults failover power-cuts compat \
 	integration-clients integration-faults integration-containers browser screenshot oldest docs image containers kubernetes dist bench clean
 
 help:  ## this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo '  ARGS="--port 9093" is passed to the broker, PYTEST_ARGS="-k fetch" to pytest, PYTHON=... picks the Python'
 
 # A port that is taken is told with what to type here in place of kbroker's own --port.
@@ -116,7 +118,7 @@ integration-containers: $(DEV_STAMP)
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
 	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest aimed many-seeds spec fuzz recipes-and-chaos faults failover \
-		compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
+		many-power-cuts compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
 		image containers kubernetes dist
 
 style: $(DEV_STAMP)  ## ruff (lint and layout) and the direction of imports
@@ -159,6 +161,9 @@ faults: $(DEV_STAMP) $(BUILT)  ## processes killed, stopped, without space on th
 
 failover: $(DEV_STAMP) $(BUILT)  ## the long faults of a cluster: 50 kills, pauses, partitions, a full disk, an upgrade (some need root)
 	$(PYTEST) tests/faults -m long -rs $(PYTEST_ARGS)
+
+power-cuts: $(DEV_STAMP) $(BUILT)  ## brokers on ext4 and xfs lose their power after kills, stops and restores (CUTS=8; needs root)
+	KBROKER_POWER_CUTS=$(CUTS) $(PYTEST) tests/faults/power_cuts/cuts.py -rfEs -n 4 --dist worksteal $(PYTEST_ARGS)
 
 compat: $(DEV_STAMP) $(BUILT)  ## stock clients against the broker; one that is not installed is a visible skip (PEER=kafka)
 	KBROKER_COMPAT_PEER=$(PEER) $(if $(LIMIT),$(LIMIT) $(COMPAT_LIMIT)) $(PYTEST) $(COMPAT_TESTS) $(SELECTED) -rfEs $(SIDE_BY_SIDE) $(PYTEST_ARGS)
@@ -223,6 +228,9 @@ few-seeds:
 
 more-seeds:
 	@$(MAKE) seeds SEEDS=40
+
+many-power-cuts:
+	@$(MAKE) power-cuts CUTS=100
 
 many-seeds:
 	@$(MAKE) seeds SEEDS=2000 SIM_LIMIT=7200
