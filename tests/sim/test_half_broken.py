@@ -291,6 +291,7 @@ def test_a_leader_that_resumes_after_its_session_sends_no_consumer_back(sim, rol
     sim.run(0.1)  # the responses wait in its sockets
     sim.isolate(broker)
     sim.until(lambda: sim.leader_of("t") in others)
+    sim.run(0.1)  # both others know it: no request goes to the paused broker, which would append it later
     sim.client.forget_routes()
     sim.wait(sim.client.produce("t", 0, b"second", b"third"))
     sim.wait(sim.client.commit("g", "t", 0, 9))

@@ -14,6 +14,7 @@ from kbroker.storage.derived.snapshots import took_batch
 from kbroker.storage.flushing import unwritten as module
 from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
 from kbroker.storage.log import PartitionLog
+from tests.support.long import long_except
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config, region_bytes
 from tests.support.transactions import Writer, shown, stable_end, told_by
@@ -177,7 +178,9 @@ def _operations(scenario: Callable[[Life], None]) -> int:
     return disk.operations
 
 
-@pytest.mark.parametrize("copied_max", [COPIED_BATCH_BYTES_MAX, 150], ids=["copied", "lent"])
+@pytest.mark.parametrize(
+    "copied_max", long_except([COPIED_BATCH_BYTES_MAX, 150], 150), ids=["copied", "lent"]
+)
 @pytest.mark.parametrize("scenario", [scenario, transactional])
 def test_nothing_flushed_is_lost_whenever_the_power_goes(
     scenario: Callable[[Life], None], copied_max: int, monkeypatch: pytest.MonkeyPatch

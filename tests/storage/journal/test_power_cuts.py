@@ -9,6 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.support.journalled import JOURNAL_FILES, LARGE, Logs
+from tests.support.long import long_except
 from tests.support.memory_disk import Crashed, MemoryDisk
 
 
@@ -66,7 +67,7 @@ def with_power(dead: Logs, keep: str, seed: int) -> Logs:
     return logs
 
 
-@pytest.mark.parametrize("order", [None, 1], ids=["threads in order", "threads shuffled"])
+@pytest.mark.parametrize("order", long_except([None, 1], 1), ids=["threads in order", "threads shuffled"])
 @pytest.mark.parametrize("scenario", [writing, removing])
 def test_no_acknowledged_record_is_lost_and_no_removed_one_returns_whenever_the_power_goes(
     scenario: Callable[[Logs], None], order: int | None, caplog: pytest.LogCaptureFixture
@@ -88,7 +89,7 @@ def test_no_acknowledged_record_is_lost_and_no_removed_one_returns_whenever_the_
     assert "journal replayed" in caplog.text
 
 
-@pytest.mark.parametrize("first", ["none", "torn", "all"])
+@pytest.mark.parametrize("first", long_except(["none", "torn", "all"], "torn"))
 @pytest.mark.parametrize("scenario", [writing, removing])
 def test_a_replay_may_be_interrupted_at_any_point(
     scenario: Callable[[Logs], None], first: str, caplog: pytest.LogCaptureFixture
