@@ -149,7 +149,7 @@ def test_ten_thousand_names_match_as_in_re2_across_batches():
         (r"((\pL?){40}){40}|\é|\p{Unknown}", {"orders", "payments"}),  # RE2/J alone takes each of these
         ("(" * 4000 + "orders" + ")" * 4000, {"orders"}),
     ],
-    ids=lambda each: str(each)[:30],
+    ids=lambda each: each[:30] if isinstance(each, str) else len(each),
 )
 def test_a_pattern_matches_whole_names(pattern, expected):
     assert expected == matches(pattern, ["orders", "orders.eu", "my-orders", "payments"])
