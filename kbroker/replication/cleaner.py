@@ -317,7 +317,7 @@ class _Cleaning:
             seconds=round(self._clock.monotonic() - began, 3),
         )
         # In a cluster the log now gets a list of gaps, also if the round has changed no segment.
-        listing = log.context.gaps.listing(log.tp, log.folder, [each.base for each in log.segments])
+        listing = log.context.gaps.list_work(log.tp, log.folder, [each.base for each in log.segments])
         if listing is not None and self.partition.gone is None:
             yield in_thread(self._threads, listing)
         self._end = outcome.end
@@ -328,7 +328,7 @@ class _Cleaning:
         bases = [each.base for each in log.segments]
         next_base = next((base for base in bases if base > cleaned.replaced[-1][0]), None)
         if next_base is not None and self.wanted:
-            listing = log.context.gaps.listing(log.tp, log.folder, bases, (cleaned.base, next_base))
+            listing = log.context.gaps.list_work(log.tp, log.folder, bases, (cleaned.base, next_base))
             if listing is not None:
                 yield in_thread(self._threads, listing)
 

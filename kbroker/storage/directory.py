@@ -236,7 +236,7 @@ class LogDirectory:
                 f"{error}: restore it, or remove it (records deleted before may then be seen again)"
             ) from error
         names = disk.list(path)
-        partitions = yield from self.folders.find(names, clean=clean)
+        partitions = yield from self.folders.find(names, past_cache=self._last_run.is_careful and not clean)
         if self.identity.journal_id or any(name in names for name in JOURNAL_FILES):
             deleted = self.folders.deleted(names)
             yield from self._last_run.replay(self.identity.journal_id, partitions, deleted, alone=self._alone)
@@ -337,7 +337,7 @@ class LogDirectory:
         self._unchecked.done(tp)
 
     def release_log(self, tp: TopicPartition) -> None:
-        """Forget a log that is recovered and flushed, and not in use yet. Its files stay."""
+        """Forget a log that is recovered and not in use yet. Its files stay."""
         log = self.logs.pop(tp, None)
         if log is not None:
             log.release()

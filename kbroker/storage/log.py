@@ -210,7 +210,8 @@ class PartitionLog:
         self.lost = bool(verdict.losses)
         self.saved_to = found.trusted
         if found.checked:
-            self.unsynced.add_files([*found.written, *(yield from self.derived.recover(found))])
+            snapshots = yield from self.derived.recover(found)
+            self.unsynced.add_files([*found.written, *snapshots])
             self.unsynced.add_names()
         yield from self.derived.load_transactions(found, start=self.start, gaps=self.may_have_gaps)
         if restarts:
@@ -318,7 +319,7 @@ class PartitionLog:
     def _sync_cut(self, segment: Segment) -> None:
         """Sync a truncation before anything is written behind it (rule 15a). A follower waits for the flush instead."""
         try:
-            segment.file.sync()
+            segment.file.sync(scan.check_written)
         except OSError as error:
             if not isinstance(error, NotOpened):
                 self.health.fsync_failed(error)

@@ -49,9 +49,7 @@ class PartitionFolders:
         self._checkpoints = context.checkpoints
         self.ignores_case = False  # the file system takes `Orders-0` and `orders-0` for one name
         self.lost: set[TopicPartition] = set()  # they had records, their folders are gone
-        self.replaced: dict[
-            Key, list[str]
-        ] = {}  # folders of damaged logs whose new copies are not verified yet
+        self.replaced: dict[Key, list[str]] = {}  # `-damaged` folders, until the new copy is verified
         self._found: dict[TopicPartition, UUID] = {}  # by the start, until each is opened: not read again
         self._nameless: list[TopicPartition] = []  # folders without a topic id, as a power cut may leave them
         self._doomed: set[TopicPartition] = set()  # deleted, and their folders could not be renamed
@@ -59,8 +57,8 @@ class PartitionFolders:
 
     # -- a start
 
-    def find(self, names: list[str], *, clean: bool) -> Work[dict[TopicPartition, UUID]]:
-        """Return the topic id of each live folder among the directory's names."""
+    def find(self, names: list[str], *, past_cache: bool) -> Work[dict[TopicPartition, UUID]]:
+        """Return the topic id of each live folder among the directory's names. `past_cache`: rule S2 applies."""
         disk = self._disk
         self.ignores_case = META_FILE.upper() not in names and disk.exists(
             f"{self._path}/{META_FILE.upper()}"
@@ -73,7 +71,7 @@ class PartitionFolders:
                 continue
             tp, folder = TopicPartition(match[1], int(match[2])), f"{self._path}/{name}"
             # The epochs are first written after a flush, which has synced the topic id.
-            if self._context.fsync and not clean and not disk.exists(f"{folder}/{EPOCHS_FILE}"):
+            if past_cache and not disk.exists(f"{folder}/{EPOCHS_FILE}"):
                 yield from drop_unwritten(disk, f"{folder}/{METADATA_FILE}")
             if (topic_id := read_partition_metadata(disk, folder)) is None:
                 self._nameless.append(tp)
@@ -168,6 +166,7 @@ class PartitionFolders:
             self._delete_folder(tp)
         elif found_id is not None:
             self.put_aside(tp, f"its topic id is {found_id}")
+            self._holder(tp)
         elif self._has_bytes(tp):  # its metadata was lost, or nothing in it was ever flushed
             self._rename_aside(tp, "it has no partition.metadata")
         else:
@@ -184,6 +183,7 @@ class PartitionFolders:
     def put_aside(self, tp: TopicPartition, why: str) -> None:
         """Rename a folder of unknown origin to `-stray`, as Kafka does: its data is kept, and not served."""
         self._rename_aside(tp, why)
+        self._holders.pop(str(tp).lower(), None)
         self._context.health.forget(tp)
         self._checkpoints.remove(tp)
         self._checkpoints.write_without_deleted()  # a partition that is named and has no folder counts as lost

@@ -81,6 +81,15 @@ def test_deleting_the_topic_with_the_folder_lets_the_other_be_written(caseless):
     assert [0, 1] == [write(broker, UPPER, UPPER_ID), write(started(caseless), UPPER, UPPER_ID)]
 
 
+def test_a_folder_that_is_put_aside_frees_its_name_for_the_other_spelling(caseless):
+    write(started(caseless))
+    broker = started(caseless)
+
+    broker.directory.put_aside(TP, "no topic has its id")
+
+    assert 0 == write(broker, UPPER, UPPER_ID)
+
+
 @pytest.fixture
 def in_an_image():
     """A broker whose partition lies in a lower layer of overlayfs."""

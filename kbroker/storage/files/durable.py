@@ -15,10 +15,9 @@ from kbroker.cooperative import Work
 from kbroker.seams import Disk, File, NotOpened
 from kbroker.storage.files.failures import OF_DAMAGE
 
-# A sync of the whole file system also writes what other programs have left unsynced. It is chosen if that is less than
-# a disk writes while one folder is looked through, or while one file is synced, times their number.
-DIRTY_BYTES_PER_FOLDER = 8 << 10
-DIRTY_BYTES_PER_SYNC = 64 << 10
+# A sync of the whole file system also writes what other programs have left unsynced. It is chosen where that is quicker.
+DIRTY_BYTES_PER_FOLDER = 8 << 10  # a disk writes so much in the time that a look through one folder takes
+DIRTY_BYTES_PER_SYNC = 64 << 10  # and so much in the time of one fsync
 
 _COMPARED_BYTES = 1 << 20  # in one step
 
@@ -87,9 +86,9 @@ def _disk_has_cached(disk: Disk, file: File, at: int, size: int) -> bool:
     cached = bytearray(size)
     try:
         file.read_into(memoryview(cached), at, wait=False)
-    except NotOpened:
-        raise
-    except OSError:  # not cached, as after a power cut, or unreadable: the file's reader finds out
+    except (
+        OSError
+    ):  # not cached, as after a power cut, or read-only, or unreadable: the file's reader finds out
         return False
     try:
         return cached == disk.read_uncached(file.path, at, size)

@@ -105,7 +105,7 @@ class Gaps:
         # a follower begins a segment behind a gap that the index cannot span
         return [gap for gap in gaps if gap[1] - gap[0] <= GAP_IN_SEGMENT_MAX and gap not in made]
 
-    def listing(
+    def list_work(
         self, tp: TopicPartition, folder: str, bases: list[int], cleaned: tuple[int, int] | None = None
     ) -> Callable[[], None] | None:
         """Return the work of a thread that gives a log its list, durably. None on a single broker.

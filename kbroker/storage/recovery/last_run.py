@@ -56,20 +56,20 @@ class LastRun:
         self._checkpoints = checkpoints
         self._journal = journal
         self._gaps = gaps
-        self._fsync = fsync
         self.clean = True  # it ended with a clean stop
-        self.journalled: dict[
-            tuple[UUID, int], int
-        ] = {}  # the logs' ends in the journal, by topic id and number
+        # The rules of `durable` apply: this run syncs, or one that did has left its journal.
+        self.is_careful = fsync
+        self.journalled: dict[tuple[UUID, int], int] = {}  # ends of logs, by topic id and number
         self._replicas: set[TopicPartition] = set()
-        self._beheaded: list[TopicPartition] = []  # only copies whose first segment begins above their start
+        self._late_starts: list[TopicPartition] = []  # only copies that begin above their saved start
 
     def settle(self) -> Work[CleanStop | None]:
         """Apply the rules of `durable` to the directory. Return the mark of a clean stop, if there is one."""
         disk, path = self._disk, self._path
         mark = read_clean_stop(disk, path)
         self.clean = mark is not None
-        if not self._fsync:
+        self.is_careful |= any(disk.exists(f"{path}/{name}") for name in JOURNAL_FILES)
+        if not self.is_careful:
             return mark
         names = [name for name in disk.list(path) if name not in (LOCK_FILE, RESERVE_FILE)]
         with self._failing_the_directory():
@@ -118,14 +118,14 @@ class LastRun:
         checkpoints = self._checkpoints
         role = Role.REPLICA if replaceable else Role.REPORTED if tp in self._replicas else Role.ONLY_COPY
         return Expected(
-            role,
-            self.clean,
-            checkpoints.recovery.get(tp, 0),
-            checkpoints.starts.get(tp, 0),
-            checkpoints.reached(tp),
-            0 if role is Role.REPORTED else self.journalled.get((topic_id, tp.partition), 0),
-            self._gaps.possible(tp, config),
-            self._gaps.compacted_to(tp),
+            role=role,
+            clean=self.clean,
+            point=checkpoints.recovery.get(tp, 0),
+            start=checkpoints.starts.get(tp, 0),
+            reached=checkpoints.reached(tp),
+            journalled=0 if role is Role.REPORTED else self.journalled.get((topic_id, tp.partition), 0),
+            gaps=self._gaps.possible(tp, config),
+            compacted_to=self._gaps.compacted_to(tp),
         )
 
     def recover(
@@ -145,7 +145,7 @@ class LastRun:
         elif verdict.start < expected.start:
             self._checkpoints.correct_start(tp, verdict.start)
         elif verdict.start > expected.start and not (verdict.losses or expected.gaps):
-            self._beheaded.append(tp)
+            self._late_starts.append(tp)
         return log, verdict
 
     def _look(
@@ -162,33 +162,34 @@ class LastRun:
 
             log = listing.find_segments(disk, folder, config, known=max(expected.point, expected.start))
             if log.segments:
-                log = yield from TailCheck(disk, self._health.reserve, log, expected, fsync=self._fsync).run()
+                check = TailCheck(disk, self._health.reserve, log, expected, fsync=self.is_careful)
+                log = yield from check.run()
             if log.gap_seen:
                 self._gaps.note(tp, config)
         holes = yield from self._gaps.holes(tp, log, config, start=expected.start, wanted=is_replica)
         return log, Found(
-            log.segments[0].base if log.segments else None,
-            log.end,
-            any(each.size for each in log.segments),
-            log.checked,
-            log.damaged_at,
-            log.ends_damaged,
-            stopped_at,
-            holes[0][0] if holes else None,
+            first=log.segments[0].base if log.segments else None,
+            end=log.end,
+            has_bytes=any(each.size for each in log.segments),
+            checked=log.checked,
+            damaged_at=log.damaged_at,
+            ends_damaged=log.ends_damaged,
+            stopped_at=stopped_at,
+            hole_at=holes[0][0] if holes else None,
         )
 
     def finish(self) -> None:
         """Erase the journal's entries, once all logs are open. OSError."""
         with self._failing_the_directory():
             self._journal.take_over()
-        if self._beheaded:
+        if self._late_starts:
             logger.warning(
                 "logs begin above their saved start offset",
-                partitions=",".join(map(str, self._beheaded[:NAMED_MAX])),
-                number=len(self._beheaded),
+                partitions=",".join(map(str, self._late_starts[:NAMED_MAX])),
+                number=len(self._late_starts),
                 cure="if their first segments were removed by hand, put them back, or confirm the start by DeleteRecords",
             )
-        self.journalled, self._beheaded = {}, []
+        self.journalled, self._late_starts = {}, []
 
     @contextmanager
     def _failing_the_directory(self) -> Iterator[None]:

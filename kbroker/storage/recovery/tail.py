@@ -16,6 +16,7 @@ from kbroker.observe import logs
 from kbroker.protocol.records import TRANSACTIONAL
 from kbroker.seams import Disk
 from kbroker.storage.files.durable import drop_unwritten
+from kbroker.storage.files.failures import FULL
 from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.recovery.listing import FoundLog
 from kbroker.storage.recovery.verdict import Expected
@@ -186,35 +187,42 @@ class TailCheck:
 
     def _cut(self, segment: Segment, torn: Damaged) -> Work[None]:
         """End a segment at its last whole batch. Durable before anything is written behind it."""
-        size, kept = segment.size - torn.position, {}
+        size, kept = segment.size - torn.position, None
         if self._misplaced or (yield from _next_header(segment, torn.position, self._end)) is not None:
-            kept["kept"] = yield from self._move_tail(segment, torn.position)
-        else:
+            kept = segment.stray_path()
+            try:
+                yield from self._move_tail(segment, torn.position, kept)
+            except OSError as error:
+                if error.errno not in FULL:
+                    raise
+                # No offset of it is known to be flushed, and a broker that is down cannot free its disk.
+                logger.error("no room to put a torn tail aside whole", file=kept, error=str(error))
+        if segment.size > torn.position:
             segment.truncate(torn.position, fsync=self._fsync)
-        logger.warning(
-            "torn tail cut",
-            folder=self._found.folder,
-            offset=self._end,
-            bytes=size,
-            why=torn.why,
-            **kept,
-        )
+        folder, why = self._found.folder, torn.why
+        logger.warning("torn tail cut", folder=folder, offset=self._end, bytes=size, why=why, kept=kept)
 
-    def _move_tail(self, segment: Segment, position: int) -> Work[str]:
-        """Move a segment's bytes from `position` on into a new `-stray` file. Return its path."""
+    def _move_tail(self, segment: Segment, position: int, path: str) -> Work[None]:
+        """Move a segment's bytes from `position` on into a new file."""
         disk, folder, spend = self._disk, self._found.folder, self._reserve.spend
-        with closing(spend(partial(disk.open, segment.stray_path(), create=True))) as stray:
+        with closing(spend(partial(disk.open, path, create=True))) as stray:
             disk.sync_dir(folder)
             while segment.size > position:
                 size = max(PIECE_BYTES_MIN, min(PIECE_BYTES_MAX, disk.free_bytes(folder) // 2))
                 at = max(position, segment.size - size)
                 piece = memoryview(bytearray(segment.size - at))
                 segment.file.read_into(piece, at)
-                spend(partial(stray.write_at, [piece], at - position))
+                write = partial(stray.write_at, [piece], at - position)
+                try:
+                    spend(write)
+                except OSError as error:
+                    if error.errno not in FULL:
+                        raise
+                    segment.truncate(at, fsync=self._fsync)  # the piece's own room is all that is left
+                    write()
                 stray.sync()
                 segment.truncate(at, fsync=self._fsync)
                 yield len(piece)
-            return stray.path
 
     def _put_aside_from(self, number: int, why: str) -> None:
         """Put the segments from `number` on aside, the last one first."""

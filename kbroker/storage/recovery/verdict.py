@@ -3,7 +3,7 @@
 | found | an only copy | a replica that others can repair |
 |---|---|---|
 | no segment | begins empty behind all offsets that it gave | the same, by the checkpoints |
-| less than was flushed | goes on behind the flushed offsets | is reported with the end that it has |
+| less than was flushed | goes on behind the flushed offsets | is reported, and claims no offset of its journal |
 | damage among flushed batches | keeps the bytes, goes on in a new segment | the same below its recovery point |
 | an end below its start | serves all; without records it restarts there | serves all, is reported |
 | a hole between segments | serves the rest | is reported |
@@ -36,9 +36,14 @@ class Expected(NamedTuple):
     compacted_to: int  # none may be missing before a segment that begins above this offset
 
     @property
-    def kept_below(self) -> int:
-        """The offset below which a fault is damage, and is never cut. A replica can fetch a tail again."""
+    def flushed(self) -> int:
+        """The offset that the log must reach. A replica can fetch what only its journal has known."""
         return max(self.point, self.journalled) if self.role is Role.ONLY_COPY else self.point
+
+    @property
+    def kept_below(self) -> int:
+        """The offset below which a fault is damage, and is never cut."""
+        return max(self.flushed, self.start) if self.role is Role.ONLY_COPY else self.flushed
 
 
 class Found(NamedTuple):
@@ -79,19 +84,19 @@ class Verdict(NamedTuple):
     start: int
     end: int
     losses: tuple[Loss, ...] = ()
-    needs_point: bool = (
-        False  # only the journal has shown a loss: a checkpoint must follow before that is erased
-    )
+    # Only the journal has shown a loss: a checkpoint must follow before that is erased.
+    needs_point: bool = False
 
 
 def decide(expected: Expected, found: Found) -> Verdict:
     """Return the verdict on one log."""
-    is_replica, is_only = expected.role is Role.REPLICA, expected.role is Role.ONLY_COPY
-    end = max(found.end, expected.kept_below) if found.checked or is_only else found.end
+    is_replica, end = expected.role is Role.REPLICA, found.end
+    if found.checked or expected.role is Role.ONLY_COPY:
+        end = max(end, expected.kept_below if found.ends_damaged else expected.flushed)
     flushed = max(expected.point, expected.journalled, found.stopped_at if is_replica else 0)
     losses = (Loss.DAMAGE,) * (found.damaged_at is not None) + (Loss.ENDS_EARLY,) * (found.end < flushed)
     last_fault = end - 1 if end > found.end else found.damaged_at
-    needs_point = last_fault is not None and expected.point <= last_fault < expected.kept_below
+    needs_point = last_fault is not None and expected.point <= last_fault < expected.flushed
     if found.first is None:
         if reached := max(expected.reached, end):
             return Verdict(Action.BEGIN_EMPTY, reached, reached, (Loss.ENDS_EARLY,), needs_point)

@@ -112,6 +112,39 @@ def test_a_tail_is_put_aside_in_pieces_and_loses_no_byte_whenever_the_power_goes
     assert 5 == sum(each == ("write", STRAY) for each in logs.disk.log)
 
 
+def test_a_tail_is_put_aside_on_a_full_disk_into_the_room_that_its_cut_frees(monkeypatch):
+    monkeypatch.setattr(tail, "PIECE_BYTES_MIN", 1 << 20)
+    logs, position = killed_with_a_wrong_bit(5000, journalled=False)
+    content = logs.disk.read(segment(0))
+    logs.disk.capacity = logs.disk.used()
+
+    logs.reopen()
+
+    assert content[position:] == logs.disk.read(STRAY)
+
+
+def test_a_disk_that_stays_full_prevents_no_start_with_a_torn_tail(caplog):
+    logs, _ = killed_with_a_wrong_bit(5000, journalled=False)
+    logs.disk.capacity = 0
+
+    logs.reopen()
+
+    assert 1 == logs.logs[0].end
+    assert "no room to put a torn tail aside whole" in caplog.text
+
+
+@pytest.mark.parametrize("start", [3, 5])
+def test_damage_in_deleted_records_brings_none_back_and_costs_no_later_one(start):
+    logs, _ = killed_with_a_wrong_bit(5000, journalled=False)
+    logs.logs[0].delete_before(start, lambda error: None)
+    logs.settle()
+
+    for _ in range(2):
+        logs.power_cut()
+
+        assert (start, 5) == (logs.logs[0].start, logs.logs[0].end)
+
+
 def test_a_torn_last_batch_leaves_no_stray_file():
     logs = only_copy()
     logs.logs[0].append(batch(random.Random(1).randbytes(1 << 20)), 0)

@@ -155,3 +155,25 @@ def test_bytes_that_the_disk_refuses_to_read_after_a_failed_fsync_are_written_ag
     goes_on_and_survives_a_power_cut(logs)
 
     assert 5 == logs.logs[0].end
+
+
+def test_a_start_without_fsync_keeps_what_a_killed_run_with_it_has_acknowledged():
+    logs = new_logs().start()
+    logs.write()
+    logs.disk.kill()
+    logs.reopen(fsync=False)
+
+    logs.power_cut("none")
+
+    logs.check()
+
+
+def test_a_run_without_fsync_does_not_hide_the_failed_fsync_before_it():
+    logs = new_logs(segment_bytes=1 << 20).start()
+    logs.disk.fail = lambda what, path: errno.EIO if what == "sync" and path == segment(0) else None
+    logs.write(0, size=LARGE)
+    logs.disk.kill()
+    logs.reopen(fsync=False)
+    logs.directory.close()
+
+    goes_on_and_survives_a_power_cut(logs)

@@ -95,7 +95,9 @@ def test_a_replica_claims_no_offset_that_only_the_journal_knows(verdicts):
 
 def test_offsets_skipped_on_the_journals_word_are_saved_before_it_is_erased(verdicts):
     def holds(expected, found, verdict):
-        skips = verdict.action is not Action.RESTART and expected.journalled > max(expected.point, found.end)
+        skips = verdict.action is not Action.RESTART and expected.journalled > max(
+            expected.point, expected.start, found.end
+        )
         return verdict.needs_point or not skips
 
     assert [] == offenders(verdicts, holds, Role.ONLY_COPY)
