@@ -49,7 +49,7 @@ def _start_early(config: pytest.Config, options: Any) -> None:
         return
     for name in names:
         if not re.fullmatch(r"[^\s=,\0]+", name):
-            raise pytest.UsageError(f"kbroker_env: {name!r} is no name of a variable; part several by spaces")
+            raise pytest.UsageError(f"kbroker_env: {name!r} is not a variable name; separate names by spaces")
     undo = ExitStack()
     config.add_cleanup(undo.close)
     broker = _start_broker(config, options)

@@ -234,7 +234,7 @@ def test_a_port_that_is_taken_fails_the_tests_that_need_the_broker(tmp_path):
         (["--kbroker-port=1", "-n", "1"], 1, "run with -n 0"),
         (["--kbroker-port=1", "-n", "2", "--kbroker-env=ONE"], 4, "run with -n 0"),
         (["--kbroker-port=65536", "--kbroker-env=ONE"], 4, "give a number from 0 to 65535"),
-        (["--kbroker-env=ONE,TWO"], 4, "'ONE,TWO' is no name of a variable"),
+        (["--kbroker-env=ONE,TWO"], 4, "'ONE,TWO' is not a variable name"),
     ],
 )
 def test_options_that_cannot_work_are_refused_with_the_cure(tmp_path, options, status, words):

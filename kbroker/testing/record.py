@@ -11,7 +11,7 @@ from kbroker.protocol import record
 class Record(record.Record):
     """The tuple (offset, timestamp, key, value, headers), with the attribute `partition` beside it.
 
-    The partition is no item of the tuple: programs of releases unpack and compare five.
+    The partition is not an item of the tuple, since existing tests unpack and compare five items.
     """
 
     partition: int | None = None  # None: the record was not read from a broker

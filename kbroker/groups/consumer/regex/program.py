@@ -61,7 +61,7 @@ def repeated(code: Code, least: int, most: int | None) -> Code:
         return code
     if most is not None and most <= NAME_LENGTH_MAX:
         return sequence([_times(code, least), _times(_optional(code), most - least)])
-    # One of more rounds than a name has characters is empty, and an empty round can be repeated or left out.
+    # With more rounds than a name has characters, one round is empty. The count then makes no difference.
     least = min(least, NAME_LENGTH_MAX + 1)
     if code.op is Op.ONE:
         return sequence([_times(code, least), Code(Op.RUN, code.argument)])

@@ -98,7 +98,7 @@ class _Reader:
             _COUNTS[sign] if sign else (int(low), int(high) if high else None if comma else int(low))
         )
         if not least <= (least if most is None else most) <= COUNT_MAX:
-            raise InvalidPattern(f"the counts of {repetition[0]} must rise, and be at most {COUNT_MAX}")
+            raise InvalidPattern(f"the counts of {repetition[0]} must not fall, and be at most {COUNT_MAX}")
         if not self._group.items:
             raise InvalidPattern(f"{repetition[0]} has nothing to repeat; any text is .*")
         if second := self._take(_REPETITION):
