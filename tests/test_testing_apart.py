@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import io
 import logging
 import os
@@ -70,8 +71,6 @@ def use(broker):
     assert ErrorCode.TOPIC_ALREADY_EXISTS == refused.value.code
     assert name in broker.topics()
     assert [] == broker.records(name)
-    with pytest.raises(TimeoutError):
-        broker.wait_for_records(name, timeout=0.02)
     assert broker.produce(name, b"one", headers={"h": "v"}) == broker.wait_for_records(name)
     assert ({}, 1) == (broker.committed_offsets("nobody"), broker.lag("nobody", name))
     broker.delete_topic(name)
@@ -80,8 +79,16 @@ def use(broker):
 # -- what tests patch
 
 
-def fails(*_, **__):
-    raise AssertionError("the broker's side of the test's process went through what the test has patched")
+def failing_in_this_thread(function):
+    """Other tests' fixtures may have left a broker's thread in this process, which must go on."""
+    this_thread = _thread.get_ident()
+
+    def fails(*arguments, **options):
+        if _thread.get_ident() == this_thread:
+            raise AssertionError("the fixture went through what the test has patched")
+        return function(*arguments, **options)
+
+    return fails
 
 
 @pytest.mark.parametrize("module", PATCHED, ids=lambda module: module.__name__)
@@ -91,9 +98,11 @@ def test_nothing_that_a_test_patches_is_used(monkeypatch, broker, topic, module)
     with monkeypatch.context() as patch:
         for name, value in vars(module).copy().items():
             if isinstance(value, types.FunctionType | types.BuiltinFunctionType) and name != "fspath":
-                patch.setattr(module, name, fails)
-        patch.setattr("builtins.open", fails)
+                patch.setattr(module, name, failing_in_this_thread(value))
+        patch.setattr("builtins.open", failing_in_this_thread(open))
         use(broker)
+        with pytest.raises(TimeoutError):
+            broker.wait_for_records(topic, 2, timeout=0.02)
         found = broker.records(topic)
         with Broker() as other:
             use(other)
