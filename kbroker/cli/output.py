@@ -1,4 +1,4 @@
-"""Tables: by rich on a terminal, else tab-separated rows without headings, whose columns scripts may rely on.
+"""Tables: with headings on a terminal, else tab-separated rows without headings, whose columns scripts may rely on.
 
 Text that comes from a cluster is made printable here: a record must not move the cursor of whoever looks at it.
 """
@@ -9,21 +9,16 @@ import os
 import re
 import sys
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from kbroker.client.sizes import size_text
 
-if TYPE_CHECKING:
-    from rich.console import JustifyMethod
-
 # C0 and C1 controls, and what turns text around (bidirectional overrides and isolates).
 _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]")
 # JSON escapes C0 controls itself; those between its tokens are line ends.
 _UNPRINTABLE_JSON = re.compile("[\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]")
-# What folds is at least so wide, and what stands between two columns.
-FOLDED_MIN, PADDING = 20, 3
 _NAMED = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
@@ -80,41 +75,37 @@ def on_terminal() -> bool:
 def table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, folding: Sequence[str] = ()) -> None:
     """Print rows. Columns whose name begins with '>' stand right.
 
-    Those named in `folding` may go on in the next line where a terminal is narrow. The others hold names, which somebody
-    will copy: for them a table becomes wider than its terminal.
+    Those named in `folding` have prose or lists, which may go on in the next line where a terminal is narrow.
     """
     cells = [[text_of(value) for value in row] for row in rows]
     if not on_terminal():
         for row in cells:
             click.echo("\t".join(row))
         return
-    from rich import box
-    from rich.cells import cell_len
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
+    from kbroker.cli.table_layout import Column, lay_out
 
-    shown = Table(box=box.SIMPLE_HEAD, pad_edge=False, show_edge=False)
-    width = 0
-    for index, column in enumerate(columns):
-        name, right = column.lstrip(">"), column.startswith(">")
-        least = max(map(cell_len, [name, *(row[index] for row in cells)]))
-        if name in folding:
-            least = min(least, FOLDED_MIN)
-        justify: JustifyMethod = "right" if right else "left"
-        shown.add_column(name, justify=justify, overflow="fold", no_wrap=name not in folding, min_width=least)
-        width += least + PADDING
-    for row in cells:
-        shown.add_row(*map(Text, row))  # Text: no markup is read out of what others wrote
-    console = Console()
-    console.size = (max(console.width, width), console.height)  # with TERM=dumb a width alone is ignored
-    console.print(shown)
+    shown = [
+        Column(name.lstrip(">"), [row[index] for row in cells], name.startswith(">"), name in folding)
+        for index, name in enumerate(columns)
+    ]
+    layout = lay_out(shown, _terminal_width())
+    rule = "─" if (sys.stdout.encoding or "").lower().startswith("utf") else "-"
+    headings = [styled(line, bold=True) for line in layout.headings]
+    click.echo("\n".join([*headings, rule * layout.width, *layout.rows]))
 
 
 def heading(text: str) -> None:
     """A line above a table, for people alone."""
     if on_terminal():
-        click.echo(styled(printable(text), bold=True))
+        from kbroker.cli.table_layout import fold
+
+        click.echo(styled("\n".join(fold(printable(text), _terminal_width())), bold=True))
+
+
+def _terminal_width() -> int:
+    import shutil
+
+    return shutil.get_terminal_size().columns
 
 
 def styled(text: str, **style: Any) -> str:

@@ -27,7 +27,7 @@ def test_a_single_broker_has_a_status_for_people_and_for_scripts(cli, process, t
 
     assert ("cluster", "0", "0") == (whole[0], whole[2], whole[3])
     assert ["broker", "0", "serving", "yes"] == [broker[at] for at in (0, 1, 4, 5)]
-    assert b"may stop" in on_terminal(process, "cluster", "status")
+    assert b"reason: the voters" in on_terminal(process, "cluster", "status")
 
 
 def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli, monkeypatch):

@@ -1,4 +1,4 @@
-"""`kbroker cluster status`: brokers, suffering partitions and moves, as tables or as one document."""
+"""`kbroker cluster status`: brokers, unhealthy partitions and moves, as tables or as one document."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ROWS_MAX = 20  # of partitions and of moves, on a terminal
 @click.command()
 @remote
 async def status(session: Session) -> None:
-    """Show brokers, their disks, partitions that suffer, and moves.
+    """Show brokers, their disks, unhealthy partitions, and moves.
 
     Changes nothing. The exit code is 1 if a partition refuses reads or writes, or if there is no controller.
     """

@@ -1,4 +1,4 @@
-"""The findings of `kbroker doctor` about brokers that are down and partitions that suffer. Pure."""
+"""The findings of `kbroker doctor` about brokers that are down and unhealthy partitions. Pure."""
 
 from __future__ import annotations
 

@@ -1,0 +1,143 @@
+"""The lines of a table for a terminal of some width. Pure.
+
+A table that is too wide first loses its empty columns and some spacing, and folds headings and prose. Then its longest
+cells leave their rows: one of the first column stands above its row, any other below it. A name is never broken, since
+people copy it. So a line is too wide only if it is one name alone.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import zip_longest
+from typing import NamedTuple
+
+from rich.cells import cell_len
+
+EMPTY = "-"
+# Spaces between two columns, and those of a table that has to save room.
+GAP, GAP_MIN = 3, 2
+# Prose in a narrower column is hard to read: it goes below its row.
+FOLDED_MIN = 20
+INDENT = 2
+
+_WORD = re.compile(r"[^ ,]+,* *|[ ,]+")
+
+
+class Column(NamedTuple):
+    """A column with all its cells. One that `folds` has prose or lists, which may go on in the next line."""
+
+    heading: str
+    cells: Sequence[str]
+    is_right: bool = False
+    folds: bool = False
+
+
+class Layout(NamedTuple):
+    """A table's lines."""
+
+    headings: list[str]
+    rows: list[str]
+    width: int  # of the columns together
+
+
+class _Grid(NamedTuple):
+    widths: dict[int, int]  # by the index of each column that is shown
+    gap: int
+    cell_max: int  # a longer cell leaves its row
+
+    @property
+    def width(self) -> int:
+        return sum(self.widths.values()) + self.gap * (len(self.widths) - 1)
+
+
+def lay_out(columns: Sequence[Column], width: int) -> Layout:
+    """Return the lines of a table that has `width` columns of a terminal."""
+    grid = _grid_of(columns, width)
+    headings = [fold(columns[index].heading, room) for index, room in grid.widths.items()]
+    height = max(map(len, headings))
+    lowered = [[""] * (height - len(lines)) + lines for lines in headings]
+    rows = [line for row in range(len(columns[0].cells)) for line in _row(columns, row, grid, width)]
+    return Layout(list(_side_by_side(columns, lowered, grid)), rows, grid.width)
+
+
+def fold(text: str, width: int) -> list[str]:
+    """Return a text in lines that end at spaces or commas. A word that is too long has a line to itself."""
+    if cell_len(text) <= width:
+        return [text]
+    lines = [""]
+    for word in _WORD.findall(text):
+        if lines[-1] and cell_len(lines[-1] + word.rstrip(" ")) > width:
+            lines.append("")
+        lines[-1] += word
+    return [line.rstrip(" ") for line in lines]
+
+
+def _grid_of(columns: Sequence[Column], width: int) -> _Grid:
+    sizes = [{(cell_len(cell), _least(cell, each)) for cell in {*each.cells} - {EMPTY}} for each in columns]
+    lengths = sorted({1, *(length for some in sizes for length, _ in some)}, reverse=True)
+
+    def whole(index: int, cell_max: int) -> int:
+        kept = [length for length, _ in sizes[index] if length <= cell_max]
+        return max([cell_len(columns[index].heading), *kept])
+
+    def tight(cell_max: int) -> _Grid:
+        widths = {}
+        for index, column in enumerate(columns):
+            kept = [least for length, least in sizes[index] if length <= cell_max]
+            if kept or index == 0:
+                widths[index] = max([_longest_word(column.heading), *kept])
+        return _Grid(widths, GAP_MIN, cell_max)
+
+    roomy = _Grid({index: whole(index, lengths[0]) for index in range(len(columns))}, GAP, lengths[0])
+    if roomy.width <= width:
+        return roomy
+    lengths.append(0)
+    grid = tight(lengths[bisect_left(lengths[:-1], True, key=lambda each: tight(each).width <= width)])
+    wishes = sorted((whole(index, grid.cell_max) - room, index) for index, room in grid.widths.items())
+    for served, (wish, index) in enumerate(wishes):
+        grid.widths[index] += min(wish, max(width - grid.width, 0) // (len(wishes) - served))
+    return grid
+
+
+def _least(cell: str, column: Column) -> int:
+    """Return the width that a cell needs."""
+    return max(_longest_word(cell), min(cell_len(cell), FOLDED_MIN)) if column.folds else cell_len(cell)
+
+
+def _longest_word(text: str) -> int:
+    return max((cell_len(word.rstrip(" ")) for word in _WORD.findall(text)), default=0)
+
+
+def _row(columns: Sequence[Column], row: int, grid: _Grid, width: int) -> Iterator[str]:
+    cells = [column.cells[row] for column in columns]
+    outside = [index for index, cell in enumerate(cells) if cell != EMPTY and cell_len(cell) > grid.cell_max]
+    if 0 in outside:
+        yield from fold(cells[0], width) if columns[0].folds else cells[:1]
+    inside = [[] if index in outside else fold(cells[index], room) for index, room in grid.widths.items()]
+    yield from _side_by_side(columns, inside, grid)
+    for index in outside:
+        if index > 0:
+            yield from _below(columns[index], cells[index], width)
+
+
+def _side_by_side(columns: Sequence[Column], cells: Sequence[list[str]], grid: _Grid) -> Iterator[str]:
+    for texts in zip_longest(*cells, fillvalue=""):
+        padded = []
+        for text, (index, room) in zip(texts, grid.widths.items(), strict=True):
+            spaces = " " * (room - cell_len(text))
+            padded.append(spaces + text if columns[index].is_right else text + spaces)
+        yield (" " * grid.gap).join(padded).rstrip(" ")
+
+
+def _below(column: Column, cell: str, width: int) -> Iterator[str]:
+    """Yield the lines of a cell that stands below its row, behind its heading."""
+    label = f"{column.heading}:"
+    if column.folds or INDENT + cell_len(f"{label} {cell}") <= width:
+        first, *rest = fold(f"{label} {cell}", width - INDENT * (1 + column.folds))
+    else:
+        first, rest = label, [cell]
+    yield " " * INDENT + first
+    for line in rest:
+        yield " " * min(2 * INDENT, width - cell_len(line)) + line
