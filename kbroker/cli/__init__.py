@@ -29,7 +29,7 @@ VERBS = {
     "start": Verb("kbroker.cli.start", "start", "Start a broker and serve until SIGTERM or Ctrl-C."),
     "dev": Verb("kbroker.cli.dev", "dev", "Start a cluster on this machine and serve until Ctrl-C."),
     "topic": Verb("kbroker.cli.topic", "topic", "Create, list, describe, delete and alter topics."),
-    "produce": Verb("kbroker.cli.produce", "produce", "Send each line of stdin as a record."),
+    "produce": Verb("kbroker.cli.produce", "produce", "Send each line of stdin, or each FILE, as a record."),
     "consume": Verb("kbroker.cli.consume", "consume", "Print the records of a topic, and those that come."),
     "group": Verb(
         "kbroker.cli.group",

@@ -236,8 +236,8 @@ def _own_pair(given: Sequence[tuple[str, Path]]) -> dict[str, str]:
     alone = len(given) == 1
     if alone and key_flag == "--key" and not key_path.exists():
         raise ClientError(
-            f"--key is a file with a key for TLS, and {key_path} is none; the key of a record stands in its line: "
-            "echo k1:value | kbroker produce TOPIC -K :"
+            f"--key is a file with a key for TLS, and {key_path} is none; the key of a record is given by -k KEY, "
+            "or stands in its line: echo k1:value | kbroker produce TOPIC -K :"
         )
     chain, key = _read(chain_path, chain_flag), _read(key_path, key_flag)
     if PRIVATE_KEY not in key:

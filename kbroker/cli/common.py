@@ -122,7 +122,7 @@ _CONNECTION = (
     ),
 )
 TEXT_BYTES_MAX = 32_767  # of a string in a request
-MAY_BE_BYTES = ("key_separator", "form")
+MAY_BE_BYTES = ("key_separator", "form", "files", "record_key")
 CONNECTION_OPTIONS = (
     "bootstrap",
     "command_config",

@@ -10,60 +10,93 @@ _ADDRESS = "the cluster is given by -b HOST:PORT"
 _PROPERTIES = "options of clients go into a file for --command-config"
 _KEYS = "-K SEPARATOR is for keys"
 _LINES = (
-    "records come from stdin: echo VALUE | kbroker produce TOPIC, or for a file kbroker produce TOPIC < FILE"
+    "echo VALUE | kbroker produce TOPIC sends a value, kbroker produce TOPIC FILE a file as one record, "
+    "and kbroker produce TOPIC < FILE each of its lines"
 )
 _ENDS = "consume goes on until Ctrl-C; -e stops at what is there now, -n N after N records"
 _TIMES = "--from takes a time, too: 1h, 10:30, 2026-11-24T10:00:00Z"
+_NEEDLESS = "leave it out"
+_LISTS = "say kbroker topic list, kbroker topic describe TOPIC, or kbroker cluster status"
+_OFFSETS = "kbroker consume TOPIC -p 0 --from @MILLISECONDS -e -n 1 -f '%o\\n' prints the offset at a time"
 
-ELSEWHERE = {
-    "--zookeeper": _ADDRESS,
-    "--broker-list": _ADDRESS,
-    "--bootstrap": _ADDRESS,
-    "--bootstrap-servers": _ADDRESS,
-    "--broker": _ADDRESS,
-    "--brokers": _ADDRESS,
-    "--producer.config": _PROPERTIES,
-    "--consumer.config": _PROPERTIES,
-    "--producer-property": _PROPERTIES,
-    "--consumer-property": _PROPERTIES,
-    "-X": _PROPERTIES,
-    "-F": _PROPERTIES,
-    "--property": f"{_KEYS}, and -f FORMAT for what else consume prints",
-    "--formatter-property": f"{_KEYS}, and -f FORMAT for all else",
-    "--reader-property": _KEYS,
-    "--from-beginning": "consume begins there, unless --from says otherwise",
-    "--offset": "--from OFFSET says where to begin",
-    "--max-messages": "-n N stops after N records",
-    "-c": "-n N stops after N records",
-    "-J": "-o json prints JSON",
-    "--json": "-o json prints JSON, and produce reads it with -i json",
-    "--print-key": _KEYS,
-    "--value": _LINES,
-    "--message": _LINES,
-    "--file": _LINES,
-    "--follow": _ENDS,
-    "--exit": _ENDS,
-    "--timeout": _ENDS,
-    "--timeout-ms": _ENDS,
-    "--since": _TIMES,
-    "--offset-reset": "--from says where to begin",
-    "--tail": "--from -N begins N records before the end",
-    "--isolation-level": "say --isolation read_committed",
-    "--retention": "say -c retention.ms=MILLISECONDS, a day being 86400000",
-    "--override": "say --set NAME=VALUE",
-    "--properties": "say --config FILE",
-    "--all-topics": "leave --topic out, and all topics are meant",
-    "--to-earliest": "say --to beginning",
-    "--to-latest": "say --to end",
-    "--to-offset": "say --to OFFSET",
-    "--to-datetime": "say --to TIME",
-    "--by-duration": "say --to 1h for an hour ago",
-    "--shift-by": "say --by N",
-    "--dry-run": "that is what it does without --execute",
+# Of every verb that is a client.
+_OF_CLIENTS = {
+    **dict.fromkeys(
+        ("--zookeeper", "--broker-list", "--bootstrap", "--bootstrap-servers", "--broker", "--brokers"),
+        _ADDRESS,
+    ),
+    **dict.fromkeys(
+        ("--producer.config", "--consumer.config", "--producer-property", "--consumer-property", "-X", "-F"),
+        _PROPERTIES,
+    ),
+    **dict.fromkeys(("-J", "--json"), "-o json prints JSON"),
 }
-
-# Of produce alone: consume and the other verbs have an -f of their own, or none.
-_OF_PRODUCE = {"-m": _LINES, "-f": _LINES, "-l": _LINES}
+# kcat's modes, and its options that change no record.
+_OF_KCAT = {
+    "-P": "say kbroker produce TOPIC, without -P",
+    "-C": "say kbroker consume TOPIC, without -C",
+    "-G": "say kbroker consume TOPIC -g GROUP",
+    "-L": _LISTS,
+    "-Q": _OFFSETS,
+    "-V": "say kbroker --version",
+    "-d": "kbroker doctor tests a connection step by step",
+    **dict.fromkeys(("-q", "-v", "-E", "-u"), _NEEDLESS),
+}
+# By the verb: a hint must name only options that the verb has, and be true of it.
+ELSEWHERE = {
+    "produce": {
+        **_OF_KCAT,
+        **dict.fromkeys(("--value", "--message", "--file", "-m", "-f"), _LINES),
+        **dict.fromkeys(("--property", "--reader-property"), _KEYS),
+        **dict.fromkeys(
+            ("--tombstone", "--null"), "echo KEY: | kbroker produce TOPIC -K : -Z sends a tombstone"
+        ),
+        **dict.fromkeys(("-J", "--json"), "-i json reads lines of JSON, also those of kcat -J"),
+        **dict.fromkeys(("-c", "--max-messages"), "head -n N FILE | kbroker produce TOPIC sends N lines"),
+        "-l": "kbroker produce TOPIC < FILE sends each line of a file",
+        "-D": "a record is a line; one with line ends in it goes as a file: kbroker produce TOPIC FILE",
+        "-T": "tee COPY < FILE | kbroker produce TOPIC keeps a copy of the lines",
+        "-s": 'bytes are sent as they are: give them as a FILE, or with -i json as {"value_base64": "AAAD6w=="}',
+        "-e": _NEEDLESS,
+    },
+    "consume": {
+        **_OF_KCAT,
+        **dict.fromkeys(("--property", "--formatter-property"), f"{_KEYS}, and -f FORMAT for all else"),
+        **dict.fromkeys(("-c", "--max-messages"), "-n N stops after N records"),
+        **dict.fromkeys(("--follow", "--exit", "--timeout", "--timeout-ms"), _ENDS),
+        "--from-beginning": "consume begins there, unless --from says otherwise",
+        "--offset": "--from OFFSET says where to begin",
+        "--print-key": _KEYS,
+        "--since": _TIMES,
+        "--offset-reset": "--from says where to begin",
+        "--tail": "--from -N begins N records before the end",
+        "--isolation-level": "say --isolation read_committed",
+        "-D": "-f '%s;' ends each record with ;",
+        "-O": "-f '%o %s\\n' prints offsets",
+        "-Z": "-o json prints null for a tombstone",
+        "-s": "-o json prints bytes that are no text as base64",
+        "-m": _NEEDLESS,
+    },
+    **{
+        verb: {"--retention": "say -c retention.ms=MILLISECONDS, a day being 86400000"}
+        for verb in ("topic create", "topic alter")
+    },
+    "start": {
+        **dict.fromkeys(("--node-id", "--broker-id"), "say --set node.id=N"),
+        "--override": "say --set NAME=VALUE",
+        "--properties": "say --config FILE",
+    },
+    "dev": {"--override": "say --set NAME=VALUE"},
+    "group reset-offsets": {
+        "--all-topics": "leave --topic out, and all topics are meant",
+        "--to-earliest": "say --to beginning",
+        "--to-latest": "say --to end",
+        "--to-offset": "say --to OFFSET",
+        "--to-datetime": "say --to TIME",
+        "--by-duration": "say --to 1h for an hour ago",
+        "--shift-by": "say --by N",
+    },
+}
 
 # Verbs of other tools, or in another order: `kbroker list topics`.
 _VERBS = {
@@ -101,13 +134,15 @@ _SUBVERBS = {
     **dict.fromkeys(("forceTerminateTransaction", "terminate", "fence"), ("abort",)),
 }
 
-# By the name of an option whose value was refused.
-_OF_CONSUME = {
-    "output": "where to begin is said by --from",
-    "partitions": "several are given as -p 0 -p 1, and all without -p",
+# By the verb, and the name of an option whose value was refused.
+_OF_VALUES = {
+    ("consume", "output"): "where to begin is said by --from, and a time as --from @MILLISECONDS",
+    ("consume", "partitions"): "several are given as -p 0 -p 1, and all without -p",
+    ("produce", "partition"): "without -p, keys choose the partitions",
 }
 
 
+_OF_RECORDS = ("produce", "consume")
 _NO_COMMAND = re.compile(r"No such command '([^']*)'")  # click has a class for it since 8.4 alone
 _ADDRESS_ALONE = re.compile(r"Got unexpected extra argument \(\S+:[0-9]+\)")
 
@@ -124,8 +159,8 @@ def with_hint(error: click.UsageError) -> click.UsageError:
         return error
     if isinstance(error, click.NoSuchOption):
         hint = _hint(error.option_name, ctx)
-    elif isinstance(error, click.BadParameter) and error.param is not None and ctx.info_name == "consume":
-        hint = _OF_CONSUME.get(error.param.name or "", "")
+    elif isinstance(error, click.BadParameter) and error.param is not None and ctx.info_name in _OF_RECORDS:
+        hint = _OF_VALUES.get((ctx.info_name, error.param.name or ""), "")
     elif isinstance(ctx.command, click.Group) and (word := _NO_COMMAND.match(error.message)):
         meant = (verb for verb in _SUBVERBS.get(word[1], ()) if verb in ctx.command.commands)
         hint = next((f"say {ctx.command_path} {verb}" for verb in meant), "")
@@ -145,23 +180,31 @@ def with_hint(error: click.UsageError) -> click.UsageError:
 
 def _hint(option: str, ctx: click.Context) -> str:
     command, path = ctx.command, ctx.command_path
-    if isinstance(command, click.Group):
-        verb = option.lstrip("-")
-        return f"say {path} {verb}" if verb in command.commands else ELSEWHERE.get(option, "")
+    if isinstance(command, click.Group) and (verb := option.lstrip("-")) in command.commands:
+        return f"say {path} {verb}"
     for param in command.params:
-        if isinstance(param, click.Argument) and option.strip("-") in _names(param.name or ""):
+        if (
+            isinstance(param, click.Argument)
+            and param.name != "files"
+            and option.strip("-") in _names(param.name or "")
+        ):
             name = (param.name or "").removesuffix("s")
             return f"the {name} stands by itself, as in {path} {name.upper()}"
-    if ctx.info_name == "start" and option in ("--node-id", "--broker-id"):
-        return "say --set node.id=N"
-    known = ELSEWHERE.get(option, "") or (_OF_PRODUCE.get(option, "") if ctx.info_name == "produce" else "")
-    if (
-        known
-        or option.startswith("--")
-        or not any(isinstance(param, click.Argument) for param in command.params)
-    ):
-        return known
+    own = {flag for param in command.params for flag in param.opts}
+    known = (_OF_CLIENTS if "--command-config" in own else {}) | ELSEWHERE.get(_verb_of(ctx), {})
+    if option in known:
+        return known[option]
+    if option == "--dry-run" and "--execute" in own:
+        return "that is what it does without --execute"
+    takes_names = any(isinstance(param, click.Argument) for param in command.params)
+    if option.startswith("--") or not takes_names or ctx.info_name in _OF_RECORDS:
+        return ""
     return f"a name that begins with a dash stands behind two, as in {path} -- {option}..."
+
+
+def _verb_of(ctx: click.Context) -> str:
+    """Return a command's words after the program's name, such as "topic create"."""
+    return ctx.command_path.removeprefix(ctx.find_root().command_path).strip()
 
 
 def _names(argument: str) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""`kbroker produce TOPIC`: records from the lines of stdin."""
+"""`kbroker produce TOPIC [FILE]...`: a record for each line of stdin, or for each file."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from kbroker.cli.arguments import topic_argument
-from kbroker.cli.common import Failure, Session, remote
+from kbroker.cli.common import Failure, Session, refuse_dashes, remote
 from kbroker.cli.output import printable
 
 if TYPE_CHECKING:
@@ -36,48 +36,61 @@ def header_pairs(
     return tuple(found)
 
 
-class ReadsStdin(click.Command):
-    """A verb whose input may be named in its line by mistake: its user is told how it gets there."""
+def readable_files(ctx: click.Context, param: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
+    """Refuse all files if one of them cannot become a record, so that none is sent."""
+    if ctx.resilient_parsing or not names:
+        return names
+    from kbroker.cli.records.lines import check_size
 
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Refuse what follows the topic."""
-        ctx.allow_extra_args = True
-        rest = super().parse_args(ctx, args)
-        if ctx.args and not ctx.resilient_parsing:
-            raise click.UsageError(from_stdin(ctx.params["topic"], ctx.args), ctx)
-        return rest
+    for name in refuse_dashes(ctx, param, names):
+        try:
+            check_size(os.stat(name).st_size)
+        except FileNotFoundError:
+            raise click.UsageError(printable(no_such_file(name, names)), ctx) from None
+        except OSError as error:
+            raise click.UsageError(printable(f"{name} cannot be sent: {error.strerror}"), ctx) from None
+        if os.path.isdir(name) or not os.access(name, os.R_OK):
+            why = "it is a folder; name the files in it" if os.path.isdir(name) else "you may not read it"
+            raise click.UsageError(printable(f"{name} cannot be sent: {why}"), ctx)
+    return names
 
 
-def from_stdin(topic: str, extra: list[str]) -> str:
-    """Return a hint for extra arguments: the command that sends these files, or words, through stdin."""
+def no_such_file(name: str, words: Sequence[str]) -> str:
+    """Return the message for one of the arguments that is no file, with what its user may have meant."""
     import shlex
 
-    words = shlex.join(extra)
-    if all(os.path.exists(word) or re.search(r"[./\\]", word) for word in extra):
-        cure = (
-            f"kbroker produce {topic} < {words}"
-            if len(extra) == 1
-            else f"cat {words} | kbroker produce {topic}"
-        )
-    else:
-        text = shlex.quote(" ".join(extra))
-        cure = f"echo {text} | kbroker produce {topic}, or for a file kbroker produce {topic} < FILE"
-    return f"records come from stdin: {cure}"
+    if name == "-":
+        return "there is no file '-': without a FILE stdin is read, and --input whole makes one record of it"
+    if re.fullmatch(r"[\w.-]+:[0-9]{4,5}", name):
+        return f"there is no file {name!r}: the cluster is given by -b HOST:PORT"
+    if name != words[0] or re.fullmatch(r"[^{\[]*(/.*|\.[A-Za-z]\w*)", name):
+        return f"there is no file {name!r}"
+    text = shlex.quote(" ".join(words))
+    return f"there is no file {name!r}; text comes from stdin: echo {text} | kbroker produce TOPIC"
 
 
-@click.command(cls=ReadsStdin)
+@click.command()
 @topic_argument
+@click.argument(
+    "files", nargs=-1, metavar="[FILE]...", type=click.Path(readable=False), callback=readable_files
+)
 @click.option(
     "-i",
     "--input",
     "form",
-    type=click.Choice(["lines", "json", "raw"]),
-    default="lines",
-    help="lines: each line is a value; json: each is an object with value, key, headers, partition, timestamp; "
-    "raw: as lines, whose bytes stay as they are.",
+    type=click.Choice(["lines", "json", "raw", "whole"]),
+    help="lines: each line is a value [default]; json: each is an object with value, key, headers, partition, timestamp, "
+    "or a line of kcat -J; raw: as lines, whose bytes stay as they are; whole: all of stdin is one value.",
 )
 @click.option(
     "-K", "--key-separator", metavar="TEXT", help="What stands between key and value in a line: \\t is a tab."
+)
+@click.option("-k", "--record-key", metavar="TEXT", help="The key of each record.")
+@click.option(
+    "-Z",
+    "--empty-as-null",
+    is_flag=True,
+    help="Send an empty value as null, a tombstone. Likewise an empty key.",
 )
 @click.option(
     "-H",
@@ -91,6 +104,7 @@ def from_stdin(topic: str, extra: list[str]) -> str:
 @click.option(
     "-p", "--partition", type=click.IntRange(0), help="To this partition [default: by key, else in turn]."
 )
+@click.option("--repartition", is_flag=True, help="With --input json: ignore the partitions that lines name.")
 @click.option(
     "--acks", type=click.Choice(list(ACKS)), default="all", show_default=True, help="Whose word counts."
 )
@@ -99,28 +113,35 @@ def from_stdin(topic: str, extra: list[str]) -> str:
 async def produce(
     session: Session,
     topic: str,
-    form: str,
+    files: tuple[str, ...],
+    form: str | None,
     key_separator: str | None,
+    record_key: str | None,
+    empty_as_null: bool,
     headers: tuple[tuple[str, bytes | None], ...],
     partition: int | None,
+    repartition: bool,
     acks: str,
     compression: str,
 ) -> None:
-    """Send each line of stdin as a record.
+    """Send each line of stdin, or each FILE, as a record.
 
     \b
     echo hello | kbroker produce greetings
     kbroker produce orders -K : < key-and-value.txt
-    kbroker consume orders -e -o json | kbroker produce copy -i json
+    kbroker produce orders -k k1 order.json
+    echo k1: | kbroker produce orders -K : -Z
+    kbroker consume orders -e -o json | kbroker produce copy -i json --repartition
     """
     from kbroker.cli.progress import Progress
-    from kbroker.cli.records.sources import PairSource, ValueSource
+    from kbroker.cli.records.sources import PairSource, RecordSource, ValueSource
     from kbroker.client.batches import encode_headers
     from kbroker.client.producer import Producer
     from kbroker.protocol.compression import CODECS as CODES
 
-    if form == "json" and key_separator is not None:
-        raise click.UsageError("--key-separator is for lines; with --input json the key is in the object")
+    form = form or ("whole" if files else "lines")
+    refuse_conflicts(click.get_current_context().params | {"form": form})
+    key = None if record_key is None else os.fsencode(record_key)
     separator = None if key_separator is None else unescape(key_separator)
     began = time.monotonic()
     async with (
@@ -131,58 +152,127 @@ async def produce(
         if form == "json":
             from kbroker.cli.records.json_lines import JsonSource
 
-            source = JsonSource(producer, headers, partition)
+            source = JsonSource(producer, headers, partition, repartition=repartition)
+        elif key is not None or empty_as_null:
+            source = RecordSource(
+                producer, headers, partition, key=key, separator=separator, empty_as_null=empty_as_null
+            )
         elif separator is not None:
             source = PairSource(producer, encode_headers(headers), partition, separator)
         else:
             source = ValueSource(producer, encode_headers(headers), partition)
-        with Progress("sending", total_bytes=bytes_of_stdin()) as progress:
-            read = await send_stdin(
-                producer, source, lambda read: progress.show(read, producer.sent), raw=form == "raw"
+        names = (files or ("stdin",)) if form == "whole" else ()
+        with Progress("sending", total_bytes=None if files else bytes_of_stdin()) as progress:
+            read = await send_all(
+                producer,
+                source,
+                chunks_of(files, form),
+                lambda read: progress.show(read, producer.sent),
+                names,
             )
     if source.notice:
         click.echo(source.notice, err=True)
     summary(session, producer, read, time.monotonic() - began)
 
 
-async def send_stdin(producer: Producer, source: Source, on_read: Callable[[int], None], *, raw: bool) -> int:
-    """Send all lines of stdin and return their size in bytes. `on_read` gets the size so far after each chunk."""
-    from kbroker.cli.records.lines import read_lines
+def refuse_conflicts(given: dict[str, Any]) -> None:
+    """Refuse options that contradict each other."""
+    form, has_separator = given["form"], given["key_separator"] is not None
+    has_key = given["record_key"] is not None
+    conflicts = {
+        "a FILE is sent whole, as one record: to send its lines, put < before its name": (
+            given["files"] and (form != "whole" or has_separator)
+        ),
+        "--key-separator is for lines; with --input json the key is in the object": form == "json"
+        and has_separator,
+        "--key-separator is for lines; with --input whole the key is given by -k KEY": (
+            form == "whole" and has_separator
+        ),
+        "--record-key and --key-separator both give the key: leave one out": has_key and has_separator,
+        "with --input json the key is in the object: leave --record-key out": form == "json" and has_key,
+        'with --input json a tombstone has "value": null: leave --empty-as-null out': (
+            form == "json" and given["empty_as_null"]
+        ),
+        "--repartition is for --input json, whose lines name partitions: leave it out": (
+            given["repartition"] and form != "json"
+        ),
+        "--repartition and --partition both choose the partition: leave one out": (
+            given["repartition"] and given["partition"] is not None
+        ),
+    }
+    for message, is_given in conflicts.items():
+        if is_given:
+            raise click.UsageError(message)
+
+
+async def chunks_of(files: Sequence[str], form: str) -> AsyncIterator[tuple[list[bytes], int]]:
+    """Yield the lines of stdin as they come, or whole files, with the number of bytes that were read for them."""
+    from kbroker.cli.records.lines import read_lines, read_whole
+    from kbroker.client.errors import ClientError
+
+    name = "stdin"
+    try:
+        for name in files:
+            with open(name, "rb", buffering=0) as file:  # noqa: ASYNC230 - only opens; a thread reads
+                whole = await read_whole(file.fileno())
+            yield [whole], len(whole)
+        if form != "whole":
+            async for lines, _ in read_lines(stdin_fd(), raw=form == "raw"):
+                yield lines, sum(map(len, lines)) + len(lines)
+        elif not files:
+            whole = await read_whole(stdin_fd())
+            yield [whole], len(whole)
+    except OSError as error:
+        raise ClientError(f"{name} cannot be read: {error.strerror}") from None
+
+
+async def send_all(
+    producer: Producer,
+    source: Source,
+    chunks: AsyncIterator[tuple[list[bytes], int]],
+    on_read: Callable[[int], None],
+    names: Sequence[str] = (),
+) -> int:
+    """Send all chunks and return their size in bytes. `on_read` gets the size so far; `names` are those of whole files."""
     from kbroker.client.errors import ClientError
     from kbroker.errors import KafkaError
 
     read = 0
     try:
-        async for lines, _ in producer.until_failed(read_lines(stdin_fd(), raw=raw)):
+        async for lines, size_bytes in producer.until_failed(chunks):
             await source.send(lines)
-            read += sum(map(len, lines)) + len(lines)
+            read += size_bytes
             on_read(read)
         await producer.flush()
-    except (ClientError, KafkaError, OSError) as error:
+    except (ClientError, KafkaError) as error:
         await producer.settle()
-        raise Failure(printable(failure(producer, error))) from None
+        raise Failure(printable(failure(producer, error, names))) from None
     return read
 
 
-def failure(producer: Producer, error: BaseException) -> str:
-    """Describe the error that ended producing (of several, the earliest line's) and how many records were sent."""
+def failure(producer: Producer, error: BaseException, names: Sequence[str]) -> str:
+    """Describe the error that ended producing (of several, the earliest line's) and how many records were sent.
+
+    Where files are sent whole, the nth of their `names` stands for line n.
+    """
     from kbroker.cli.fixes import say
     from kbroker.client.producer import TOO_LARGE
     from kbroker.errors import KafkaError
 
+    def place(line: int) -> str:
+        return names[line - 1] if names else f"line {line}"
+
     error = min([error, *producer.failures()], key=lambda each: getattr(each, "line", 0))
-    line = getattr(error, "line", None)
-    if isinstance(error, OSError):
-        words = f"stdin cannot be read: {error.strerror}"
-    elif isinstance(error, KafkaError):
-        what = "is too large" if error.code in TOO_LARGE else "is refused"
-        words = say(error) if line is None else f"line {line} {what}: {say(error)}"
-    else:
-        words = say(error)
+    line, words = getattr(error, "line", None), say(error)
+    if line is not None and isinstance(error, KafkaError):
+        words = f"{place(line)} {'is too large' if error.code in TOO_LARGE else 'is refused'}: {words}"
+    elif line is not None:
+        words = words.replace(f"line {line}", place(line), 1)
     sent = producer.sent
     records = f"{sent} record{'s' * (sent != 1)}"
     if line is not None and producer.last_line > line:
-        return f"{words}; {records} of other lines, to line {producer.last_line}, {_were(sent)} sent"
+        others = f"of other {'files' if names else 'lines'}, to {place(producer.last_line)}"
+        return f"{words}; {records} {others}, {_were(sent)} sent"
     return f"{words}; {records} before it {_were(sent)} sent"
 
 
@@ -208,7 +298,8 @@ def summary(session: Session, producer: Producer, read: int, seconds: float) -> 
     if session.json:
         session.document(value)
     elif sys.stderr.isatty():
-        click.echo(f"{producer.sent:,} records, {read / 1e6:,.1f} MB in {seconds:.1f} s", err=True)
+        records = f"{producer.sent:,} record{'s' * (producer.sent != 1)}"
+        click.echo(f"{records}, {read / 1e6:,.1f} MB in {seconds:.1f} s", err=True)
 
 
 def stdin_fd() -> int:

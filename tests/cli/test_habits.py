@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
+
+from kbroker.cli.habits import ELSEWHERE
 
 
 @pytest.mark.parametrize(
@@ -37,18 +41,16 @@ import pytest
         ("start server.properties", "a file of options is given by --config FILE"),
         ("start --node-id 1", "say --set node.id=N"),
         ("start --override num.partitions=3", "say --set NAME=VALUE"),
-        ("produce orders -m hello", "records come from stdin: echo VALUE | kbroker produce TOPIC"),
-        ("produce orders --file a.txt", "or for a file kbroker produce TOPIC < FILE"),
+        ("produce orders -m hello", "echo VALUE | kbroker produce TOPIC sends a value"),
+        ("produce orders --file a.txt", "kbroker produce TOPIC FILE a file as one record"),
         ("consume orders --since 1h", "--from takes a time, too: 1h"),
         ("consume orders --json", "-o json prints JSON"),
         ("group reset-offsets billing --by-duration PT1H", "say --to 1h for an hour ago"),
         ("topic create orders --retention 1d", "say -c retention.ms=MILLISECONDS"),
-        ("produce orders lines.txt", "records come from stdin: kbroker produce orders < lines.txt"),
-        ("produce orders a.txt b.txt", "records come from stdin: cat a.txt b.txt | kbroker produce orders"),
-        (
-            "produce orders hello world",
-            "records come from stdin: echo 'hello world' | kbroker produce orders",
-        ),
+        ("produce orders hello you", "text comes from stdin: echo 'hello you' | kbroker produce TOPIC"),
+        ("produce orders localhost:9092", "the cluster is given by -b HOST:PORT"),
+        ("produce orders -p -1", "without -p, keys choose the partitions"),
+        ("consume -L", "say kbroker topic list"),
         (
             "topic delete orders \u2013b other:9092",
             "'\u2013b' begins with a dash that is none of the keyboard's",
@@ -78,6 +80,27 @@ def test_what_fits_into_no_request_is_refused_as_a_mistake_in_the_line(cli, line
     assert 1 == cli(*line, code=2).err.count("Error: ")
 
 
+@pytest.mark.parametrize(
+    "line", ["topic delete orders --dry-run", "produce orders --timeout 5", "produce orders -x"]
+)
+def test_a_hint_that_is_true_of_another_verb_is_not_given(cli, line):
+    """Without --dry-run, `topic delete` deletes."""
+    said = cli(*line.split(), code=2).err
+
+    assert not re.search("without --execute|consume|behind two", said), said
+
+
+@pytest.mark.parametrize("verb", ELSEWHERE)
+def test_each_hint_is_for_an_option_that_its_verb_lacks_and_names_options_that_it_has(cli, verb):
+    help_text = cli(*verb.split(), "--help").out
+    own = set(re.findall(r"(?<= )--?[A-Za-z][\w-]*", help_text.partition("Options:")[2]))
+
+    for option, hint in ELSEWHERE[verb].items():
+        assert hint in cli(*verb.split(), option, code=2).err
+        if "kbroker " not in hint:
+            assert set(re.findall(r"(?<![\w-])(?:--[a-z-]+|-[a-zK])\b", hint)) <= own, hint
+
+
 def test_a_partition_is_a_number_of_plain_digits(cli, topic):
     def reset(partitions):
         return cli("group", "reset-offsets", "plain", "--to", "0", "-t", f"{topic}:{partitions}", code=None)
@@ -101,8 +124,7 @@ def test_a_record_key_given_as_the_tls_key_option_gets_a_hint(cli, topic):
     failed = cli("produce", topic, "--key", "k1", stdin=b"x\n", code=1)
 
     assert (
-        "--key is a file with a key for TLS, and k1 is none; the key of a record stands in its line: "
-        in failed.err
+        "--key is a file with a key for TLS, and k1 is none; the key of a record is given by -k" in failed.err
     )
     assert "| kbroker produce TOPIC -K :" in failed.err
 

@@ -112,8 +112,8 @@ def test_what_is_no_text_is_not_sent(cli, broker, topic, data, said):
     failed = cli("produce", topic, stdin=data, code=1)
 
     assert (
-        f"Error: {said} (--input raw takes any bytes as they are); 0 records before it were sent\n"
-        == failed.err
+        f"Error: {said} (--input whole sends it as one record, --input raw cuts any bytes into lines)"
+        "; 0 records before it were sent\n" == failed.err
     )
     assert [] == broker.records(topic)
 

@@ -12,7 +12,7 @@ from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import Parser, choose, is_true, number, one_of, with_defaults
-from kbroker.cli.produce import ACKS, CODECS, random_turn, send_stdin
+from kbroker.cli.produce import ACKS, CODECS, chunks_of, random_turn, send_all
 from kbroker.cli.records.sources import now_ms, send_records
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import BadLine
@@ -47,9 +47,8 @@ def main(args: Sequence[str]) -> None:
     async def produce(cluster: Cluster, flags: Namespace) -> None:
         async with Producer(cluster, flags.topic, acks=acks, codec=codec, turn=random_turn()) as producer:
             _prompt()
-            await send_stdin(
-                producer, _Source(producer, reader), lambda _: _prompt(), raw=flags.input == "raw"
-            )
+            chunks = chunks_of((), "raw" if flags.input == "raw" else "lines")
+            await send_all(producer, _Source(producer, reader), chunks, lambda _: _prompt())
 
     run(flags, produce, properties=properties, wait_ms=flags.max_block_ms)
 

@@ -10,6 +10,7 @@ from typing import Annotated
 import msgspec
 
 from kbroker.cli.output import did_you_mean
+from kbroker.cli.records import kcat_lines
 from kbroker.cli.records.sources import now_ms, send_records
 from kbroker.client.batches import Headers
 from kbroker.client.errors import BadLine
@@ -44,7 +45,7 @@ class Line(msgspec.Struct, forbid_unknown_fields=True):
     offset: msgspec.Raw = msgspec.Raw(b"null")
 
 
-# What others call a field: kcat -J, and programs of all kinds.
+# Other programs' names for a field.
 ELSEWHERE = {
     **dict.fromkeys(("payload", "message", "data", "body"), "value"),
     **dict.fromkeys(("ts", "time"), "timestamp"),
@@ -52,9 +53,13 @@ ELSEWHERE = {
 
 
 class JsonSource:
-    """Each line is an object; `consume --output json` writes the same."""
+    """Each line is an object; `consume --output json` writes the same. Lines of `kcat -J` are read too."""
 
-    def __init__(self, producer: Producer, headers: Headers, partition: int | None) -> None:
+    def __init__(
+        self, producer: Producer, headers: Headers, partition: int | None, *, repartition: bool = False
+    ) -> None:
+        """With `repartition` the partitions that lines name do not count."""
+        self._repartition = repartition
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
         self._decode = msgspec.json.Decoder(Line).decode
         self._lines = 0
@@ -72,24 +77,38 @@ class JsonSource:
 
     def _read(self, text: bytes, number: int, now: int) -> tuple[Record, int | None]:
         try:
-            line = self._decode(text)
-            key = bytes_of(line.key, line.key_base64, "key")
-            value = bytes_of(line.value, line.value_base64, "value")
-            headers = [(name, None if each is None else each.encode()) for name, each in pairs(line.headers)]
-            headers += [(name, decoded(each)) for name, each in pairs(line.headers_base64)]
-        except (msgspec.DecodeError, NotBase64, TextAndBase64, UnicodeError) as error:
+            key, value, headers, timestamp, partition = self._fields(text, number)
+        except (msgspec.DecodeError, NotBase64, TextAndBase64, UnicodeError, kcat_lines.NotStored) as error:
             raise BadLine(number, f"is not a record in JSON: {why_not(text, error)}") from None
-        timestamp = now if line.timestamp is None else line.timestamp
+        if timestamp is None:
+            timestamp = now
         if timestamp in LIKE_SECONDS and not self.notice:
             self.notice = (
                 f"line {number}: timestamp {timestamp} is in the 1970s: it counts milliseconds, not seconds"
             )
-        partition = line.partition if self._partition is None else self._partition
+        if self._repartition or self._partition is not None:
+            partition = self._partition
         return Record(-1, timestamp, key, value, (*self._headers, *headers)), partition
+
+    def _fields(self, text: bytes, number: int) -> kcat_lines.Fields:
+        try:
+            line = self._decode(text)
+        except msgspec.ValidationError:
+            if not kcat_lines.is_of_kcat(text):
+                raise
+            if not self.notice and not kcat_lines.is_utf8(text):
+                self.notice = f"line {number} is not in UTF-8: its bytes are sent as they are"
+            return kcat_lines.read(text)
+        headers = [(name, None if each is None else each.encode()) for name, each in pairs(line.headers)]
+        headers += [(name, decoded(each)) for name, each in pairs(line.headers_base64)]
+        key = bytes_of(line.key, line.key_base64, "key")
+        return key, bytes_of(line.value, line.value_base64, "value"), headers, line.timestamp, line.partition
 
 
 def why_not(text: bytes, error: Exception) -> str:
     """Return why a line is not a record in JSON, and how to correct it."""
+    if isinstance(error, kcat_lines.NotStored):
+        return str(error)
     try:
         text.decode()
     except UnicodeDecodeError as wrong:
@@ -102,6 +121,12 @@ def why_not(text: bytes, error: Exception) -> str:
         return 'it is no object, as in {"value": "x"}; where lines are values, leave out --input json'
     unknown = re.fullmatch(r"Object contains unknown field `(.*)`", str(error), re.DOTALL)
     if unknown is not None:
+        if unknown[1] == "tstype":
+            return (
+                'a line of kcat -J needs its payload, and no value beside it; a tombstone has "payload": null'
+            )
+        if b'"tstype"' in text:
+            return f"kcat -J writes no field {unknown[1]!r}: leave it out"
         if unknown[1] in ELSEWHERE:
             return f"there is no field {unknown[1]!r}: it is called {ELSEWHERE[unknown[1]]} here"
         names = Line.__struct_fields__
@@ -121,7 +146,7 @@ def why_not(text: bytes, error: Exception) -> str:
         if text.endswith(b","):
             return "a comma stands behind the object: leave it out"
         return "more stands behind the object; `jq -c . FILE` writes each in a line of its own"
-    if "$.timestamp" in str(error):
+    if "$.timestamp" in str(error) or "$.ts`" in str(error):
         return "timestamp is a number of milliseconds since 1970, without a fraction"
     if re.match(rb"\{\s*('|\xe2\x80\x9c)", text):
         return 'names and texts stand in straight double quotes, as in {"value": "x"}'

@@ -1,8 +1,9 @@
-"""Lines of stdin, in chunks as they come: a daemon thread reads, so that Ctrl-C need not wait for a line."""
+"""Lines of stdin in chunks as they come, or a whole file. A daemon thread reads, so that Ctrl-C need not wait."""
 
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import select
 import threading
@@ -58,6 +59,21 @@ async def read_lines(fd: int, *, raw: bool = False) -> AsyncIterator[tuple[list[
         lines.pop()  # nothing follows the last end
     if lines:
         yield lines, False
+
+
+async def read_whole(fd: int) -> bytes:
+    """Return all bytes up to the end of the file. OSError if they fit into no request."""
+    whole = bytearray()
+    async for chunk, _ in _read_chunks(fd):
+        whole += chunk
+        check_size(len(whole))
+    return bytes(whole)
+
+
+def check_size(size_bytes: int) -> None:
+    """Raise OSError for a file that is too large for one record."""
+    if size_bytes > LINE_BYTES_MAX:
+        raise OSError(errno.EFBIG, f"it is larger than any request may be ({LINE_BYTES_MAX >> 20} MB)")
 
 
 def split(data: bytes, *, raw: bool) -> list[bytes]:

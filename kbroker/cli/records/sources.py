@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol
 
-from kbroker.client.batches import RECORDS_MAX, encode_pairs, encode_values
+from kbroker.client.batches import RECORDS_MAX, Headers, encode_pairs, encode_values
 from kbroker.client.errors import BadLine
 from kbroker.client.producer import Body, Producer, body_of
 from kbroker.protocol.records import Record
@@ -45,7 +45,7 @@ class ValueSource:
 
 
 class PairSource:
-    """Each line is a key, the separator, a value. An empty one is none."""
+    """Each line is a key, the separator, a value. An empty line is no record."""
 
     notice = ""
 
@@ -64,7 +64,7 @@ class PairSource:
             if not found:
                 if not line.strip():
                     continue
-                raise BadLine(number, f"has no {separator.decode('utf-8', 'replace')!r} after its key")
+                raise _without_separator(number, separator)
             pairs, numbers = by_partition[producer.partition_of(key) if fixed is None else fixed]
             pairs.append((key, value))
             numbers.append(number)
@@ -77,6 +77,54 @@ class PairSource:
                 encoded = encode_pairs(pairs[some], self._tail)
                 body = Body(encoded, len(pairs[some]), (now, now), numbers[some])
                 await producer.send(partition, body)
+
+
+class RecordSource:
+    """Lines or files whose records share a key, or may have nulls. Slower than the two above, which know neither."""
+
+    notice = ""
+
+    def __init__(
+        self,
+        producer: Producer,
+        headers: Headers,
+        partition: int | None,
+        *,
+        key: bytes | None,
+        separator: bytes | None,
+        empty_as_null: bool,
+    ) -> None:
+        self._producer, self._headers, self._partition = producer, tuple(headers), partition
+        self._key, self._separator, self._empty_as_null = key, separator, empty_as_null
+        self._lines = 0
+
+    async def send(self, lines: list[bytes]) -> None:
+        """Send lines, each to its key's partition."""
+        now = now_ms()
+        numbered = enumerate(lines, self._lines + 1)
+        self._lines += len(lines)
+        await send_records(
+            self._producer,
+            (
+                (number, self._record(line, number, now), self._partition)
+                for number, line in numbered
+                if self._separator is None or self._separator in line or line.strip()
+            ),
+        )
+
+    def _record(self, line: bytes, number: int, now: int) -> Record:
+        key, value = self._key, line
+        if self._separator is not None:
+            key, found, value = line.partition(self._separator)
+            if not found:
+                raise _without_separator(number, self._separator)
+        if self._empty_as_null:
+            return Record(-1, now, key or None, value or None, self._headers)
+        return Record(-1, now, key, value, self._headers)
+
+
+def _without_separator(line: int, separator: bytes) -> BadLine:
+    return BadLine(line, f"has no {separator.decode('utf-8', 'replace')!r} after its key")
 
 
 async def send_records(producer: Producer, numbered: Iterable[tuple[int, Record, int | None]]) -> None:

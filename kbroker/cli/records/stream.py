@@ -32,7 +32,8 @@ class NotText(ClientError):
     """The input is not lines of text."""
 
     def __init__(self, what: str) -> None:
-        super().__init__(f"stdin is {what} (--input raw takes any bytes as they are)")
+        others = "--input whole sends it as one record, --input raw cuts any bytes into lines"
+        super().__init__(f"stdin is {what} ({others})")
 
 
 class Utf8:

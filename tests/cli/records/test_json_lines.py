@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import msgspec
 import pytest
@@ -64,6 +65,26 @@ def test_any_record_that_consume_writes_is_read_the_same(key, value, headers, ti
     assert (2, (-1, timestamp, key, value, headers)) == (partition, record)
 
 
+def as_kcat_writes(data):
+    """Control characters, quotes and backslashes are escaped. All other bytes stand as they are."""
+    if data is None:
+        return b"null"
+    return b'"%s"' % re.sub(rb'[\0-\x1f"\\]', lambda found: b"\\u%04X" % found[0][0], data)
+
+
+@seed(1)
+@given(st.none() | st.binary(max_size=12), DATA)
+def test_any_bytes_in_a_line_of_kcat_are_read_the_same(key, value):
+    key_text, value_text = as_kcat_writes(key), as_kcat_writes(value)
+    line = b'{"tstype":"create","ts":5,"headers":["h",%s],"key":%s,"payload":%s}' % (
+        key_text,
+        key_text,
+        value_text,
+    )
+
+    assert ((-1, 5, key, value, (("h", key),)), None) == JsonSource(None, (), None)._read(line, 1, 0)
+
+
 @pytest.mark.parametrize("form", [{"a": "/w==", "b": None}, [["a", "/w=="], ["b", None]]])
 def test_headers_of_bytes_are_an_object_or_a_list(cli, broker, topic, form):
     cli("produce", topic, "-p", 0, "-i", "json", stdin=json.dumps({"headers_base64": form}).encode())
@@ -102,7 +123,7 @@ def test_json_is_read_as_editors_save_it(cli, broker, topic, encoding):
         (b'{"key": "k", "valeu": "x"}\n', "there is no field 'valeu': did you mean value?"),
         (b'{"\x1b[2J": "x"}\n', "is not a record in JSON"),
         (b'{"magic": "x"}\n', "there is no field 'magic': choose among value, key, value_base64, "),
-        (b'{"payload": "x"}\n', "there is no field 'payload': it is called value here"),
+        (b'{"body": "x"}\n', "there is no field 'body': it is called value here"),
         (b'{"value": "x", "value_base64": "eA=="}\n', "it has value and value_base64: leave one out"),
         (b'{"value_base64": "eA"}\n', "what stands in a field of base64 is none (Incorrect padding)"),
         (b'{"value": {"n": NaN}}\n', "JSON has no NaN and no Infinity: write null, or a string"),
