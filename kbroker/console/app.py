@@ -21,6 +21,7 @@ from kbroker.console.guard import Guard
 from kbroker.console.page import Console, Missing, Page, status_of
 from kbroker.console.pages import group_changes, groups, login, overview, producing, records, security, topics
 from kbroker.console.static_files import static_routes
+from kbroker.console.tables import breakable
 from kbroker.console.visitors import same
 from kbroker.errors import KafkaError
 
@@ -52,9 +53,11 @@ PAGES: list[tuple[str, Handler, Use]] = [
     ("/topics/{name}/records/{partition}/{offset}/resend", producing.resend, Use.CHANGE),
     ("/topics/{name}/produce", producing.produce, Use.CHANGE),
     ("/topics/{name}/partitions", topics.partitions, Use.READ),
+    ("/topics/{name}/groups", groups.of_topic, Use.READ),
     ("/topics/{name}/add-partitions", topics.add_partitions, Use.CHANGE),
     ("/topics/{name}/configs", topics.configs, Use.READ),
     ("/topics/{name}/configure", topics.configure, Use.CHANGE),
+    ("/topics/{name}/empty", topics.empty, Use.CHANGE),
     ("/topics/{name}/delete", topics.delete, Use.CHANGE),
     ("/groups", groups.list_all, Use.READ),
     ("/groups/{name}", groups.show, Use.READ),
@@ -103,6 +106,7 @@ def build_templates() -> Environment:
         "visible",
     ):
         templates.filters[name] = getattr(display, name)
+    templates.filters["breakable"] = breakable
     templates.globals.update(address=display.address, version=__version__)
     return templates
 

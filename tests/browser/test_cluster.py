@@ -62,6 +62,9 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
         anne.goto("/topics/annes/delete")
         anne.get_by_role("button", name="Delete the topic").click()
         expect(anne.get_by_role("alert")).to_contain_text("kbroker acl allow")
+        anne.goto("/topics/annes/empty")
+        anne.get_by_role("button", name="Delete all records").click()
+        expect(anne.get_by_role("alert")).to_contain_text("kbroker acl allow")
         anne.goto("/acls?q=bob")
         expect(anne.locator("tbody td:nth-child(4)")).to_have_text(["topic", "group"])
 
@@ -69,11 +72,13 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
             assert [200, 200] == [page.goto(path).status for path in ("/", f"/groups/{name}s")]
         expect(bob.locator(".reason")).to_contain_text("you may not read the topic")
         bob.goto("/groups")
-        expect(bob.locator("td.name a")).to_have_text(["bobs"])
+        expect(bob.locator("td:first-child a")).to_have_text(["bobs"])
         for path in (
             "/topics/annes",
             "/topics/annes/records/0/0",
             "/topics/annes/download",
+            "/topics/annes/groups",
+            "/topics/annes/empty",
             "/groups/annes",
             "/acls",
             "/users",
@@ -99,7 +104,7 @@ def test_the_overview_follows_a_cluster_that_loses_its_bootstrap_broker(open_pag
         expect(brokers.locator("td:last-child")).to_have_text(
             ["–", *["no the voters would have no majority"] * 2]
         )
-        expect(page.get_by_role("region", name="Partitions that suffer")).to_contain_text("orders-2")
+        expect(page.get_by_role("region", name="Unhealthy partitions")).to_contain_text("orders-2")
 
         cluster.kill(1, 2)
 

@@ -51,3 +51,23 @@ def test_a_stuck_group_shows_its_record_member_and_transaction_and_skips_the_rec
     page.get_by_role("button", name="Delete the group").click()
     expect(page.locator(".note.ok")).to_contain_text(f"Deleted {group}.")
     expect(page.get_by_role("link", name=group)).to_have_count(0)
+
+
+def test_a_phone_shows_the_lags_of_a_topics_groups_whole_and_sorts_by_them(
+    open_page, running, peer, topic, send
+):
+    send(b"a", b"b")
+    names = [f"a.long.name_of_a.consumer.group.in.{topic}.{each}" for each in ("ahead", "behind")]
+    for name, offset in zip(names, (1, 0), strict=True):
+        commit(peer.plain.servers, name, topic, offset)
+    page = open_page(running.link, viewport={"width": 390, "height": 800})
+    page.goto(f"/topics/{topic}/groups")
+
+    page.get_by_role("link", name="Lag", exact=True).click()
+
+    expect(page.locator("td.name")).to_have_text(names[::-1])
+    for path in ("/groups", f"/groups/{names[0]}", "/topics", f"/topics/{topic}/configs"):
+        page.goto(path)
+        assert page.locator("html, .scroll").evaluate_all(
+            "all => all.every(e => e.scrollWidth <= e.clientWidth)"
+        ), path

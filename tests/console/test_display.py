@@ -82,3 +82,28 @@ def test_a_trend_forgets_samples_outside_its_window():
         trend.add(second, 2 * second)
 
     assert (WINDOW_SECONDS, 2) == (trend.chart().seconds, trend.chart().change_per_second)
+
+
+def test_a_line_has_a_gap_where_no_page_was_open():
+    trend = Trend()
+    for second, value in [(0, 10), (20, 10), (100, 40), (180, 0), (200, 40)]:
+        trend.add(second, value)
+
+    chart = trend.chart()
+
+    assert ["0.0,80.0 100.0,80.0", "500.0,20.0 500.0,20.0", "900.0,100.0 1000.0,20.0"] == [
+        line.points for line in chart.lines
+    ]
+    assert 2 == chart.change_per_second
+
+
+def test_a_rate_is_not_known_over_a_pause_nor_at_the_first_sample_after_it():
+    rate = Rate()
+    for second, end in [(0, 0), (2, 20), (198, 90_000)]:
+        rate.add(second, {("a", 0): end})
+    assert (None, 198) == (rate.chart().latest, rate.chart().seconds)
+
+    rate.add(200, {("a", 0): 90_002})
+
+    assert [(0, 10), (990, 1000)] == [(line.left, line.right) for line in rate.chart().lines]
+    assert (1, 20) == (rate.chart().latest, rate.chart().top)

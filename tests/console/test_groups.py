@@ -122,9 +122,8 @@ def test_a_wrong_reset_names_the_cause(visitor, topic, stand_at, fields, words):
 @pytest.mark.parametrize("name", ["a/reset", "..", "-", "-x", "50% ü?#", "it's $(x)"])
 def test_a_group_with_an_odd_name_has_its_pages_and_its_command(broker, visitor, topic, name):
     commit(broker.bootstrap_servers, name, topic, 0)
-    link = re.search(
-        rf'href="([^"]*)"><bdi>{re.escape(str(escape(name)))}<', visitor.get("/groups").body.decode()
-    )
+    listed = visitor.get("/groups").body.decode().replace("<wbr>", "")
+    link = re.search(rf'href="([^"]*)"><bdi>{re.escape(str(escape(name)))}<', listed)
     page = visitor.get(html.unescape(link[1]))
     assert f"Groups / {name} Empty" in page.text
 

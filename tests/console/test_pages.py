@@ -207,10 +207,9 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
     assert name not in broker.topics()
     run_command_of(created)
 
-    assert (
-        "Partitions 2 Configs Config Value Set by retention.ms 5000"
-        in visitor.get(created.link("Configs")).text
-    )
+    configs = visitor.get(created.link("Configs")).text
+    assert "Partitions 2 Groups Configs Config Value Set by retention.ms " in configs
+    assert " 5000 5 s topic " in configs
 
 
 @pytest.mark.parametrize(

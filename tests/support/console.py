@@ -28,6 +28,7 @@ PATIENT = {
     "console.clusters:CONNECT_SECONDS": 15,
     "console.clusters:SHORT_WAIT_SECONDS": 9,
     "console.pages.groups:LAGS_SECONDS": 30,
+    "console.pages.groups:ALL_LAGS_SECONDS": 30,
     "console.pages.groups:RECORDS_SECONDS": 15,
     "console.pages.groups:HOLDS_SECONDS": 20,
 }

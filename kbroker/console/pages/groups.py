@@ -1,8 +1,9 @@
-"""Groups of every kind: their list, members and lag, and the reason why one is behind."""
+"""Groups of every kind: their list, those of a topic, members and lag, and the reason why one is behind."""
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -19,11 +20,15 @@ from kbroker.client.open_transactions import Hold, holds
 from kbroker.client.tasks import all_of
 from kbroker.client.unread import Spot, Unread, first_unread
 from kbroker.console.page import Missing, Page
+from kbroker.console.tables import Keys, Order
 from kbroker.errors import KafkaError
+from kbroker.protocol.messages.groups import ListedGroup
 
 OFFSETS_TOPIC = "__consumer_offsets"
 # Each of these steps only adds to a page. After its time the page has a dash for what is missing.
 LAGS_SECONDS, RECORDS_SECONDS, HOLDS_SECONDS = 3.0, 1.5, 2.0
+# In place of LAGS_SECONDS where the choice or the order of a list's rows depends on all groups.
+ALL_LAGS_SECONDS = 5.0
 GROUPS_AT_ONCE = 16
 EXPLAINED_MAX = 5  # partitions of a group, the furthest behind first
 
@@ -60,34 +65,114 @@ class Total(NamedTuple):
     topics: list[str]
 
 
-async def list_all(page: Page) -> Response:
-    """List groups. Members and lag are asked for the shown rows alone."""
-    wanted = page.text("q").lower()
-    rows = page.rows([each for each in await list_groups(page.cluster) if wanted in each.group_id.lower()])
-    silent = sorted(page.cluster.silent)
-    found: dict[str, tuple[Description, list[Progress]]] = {}
-    asking = asyncio.Semaphore(GROUPS_AT_ONCE)
+class GroupRow(NamedTuple):
+    """A group in a list. `described` is None where it was not asked, or did not answer."""
 
-    async def ask(group: str) -> None:
-        with suppress(KafkaError, ClientError):  # the group's own page names the cause
-            async with asking:
+    listed: ListedGroup
+    described: Description | None = None
+    total: Total = Total(None, 0, None, [])
+
+    @property
+    def state(self) -> str:
+        """The group's state."""
+        return (self.described or self.listed).group_state
+
+    @property
+    def kind(self) -> str:
+        """The group's kind, such as classic or share."""
+        return self.described.kind if self.described else self.listed.group_type.lower()
+
+
+def _age(each: Standing | Total) -> float | None:
+    """Return a number that grows with the lag in time."""
+    if each.since_ms is not None:
+        return -each.since_ms
+    return -math.inf if each.lag == 0 else None
+
+
+LISTED_KEYS: Keys = {"name": lambda row: row.listed.group_id, "state": lambda row: row.state or None}
+ASKED_KEYS: Keys = {
+    "lag": lambda row: row.total.lag,
+    "time": lambda row: _age(row.total),
+    "members": lambda row: len(row.described.members) if row.described else None,
+}
+STANDING_KEYS: Keys = {
+    "partition": lambda each: each.place,
+    "committed": lambda each: each.progress.committed,
+    "end": lambda each: each.progress.end,
+    "lag": lambda each: each.lag,
+    "time": _age,
+    "client": lambda each: each.progress.client,
+}
+
+
+async def list_all(page: Page) -> Response:
+    """List groups. Members and lag are asked for the shown rows alone, unless the filter or the order needs them."""
+    wanted, order = page.text("q"), Order.of(page, LISTED_KEYS | ASKED_KEYS)
+    listed = [GroupRow(each) for each in await list_groups(page.cluster)]
+    silent = sorted(page.cluster.silent)
+
+    def is_named(row: GroupRow) -> bool:
+        return wanted.lower() in row.listed.group_id.lower()
+
+    chosen, asked = list(filter(is_named, listed)), []
+    if wanted and not (await page.cluster.metadata([wanted])).topics[0].error_code:
+        asked = await _asked(page, sorted(listed, key=is_named, reverse=True), ALL_LAGS_SECONDS)
+        chosen = [row for row in asked if is_named(row) or wanted in row.total.topics]
+        chosen.sort(key=LISTED_KEYS["name"])
+    elif order.column in ASKED_KEYS:
+        chosen = asked = await _asked(page, chosen, ALL_LAGS_SECONDS)
+    rows = page.rows(order.sorted(chosen))
+    shown = rows.items if asked else await _asked(page, rows.items, LAGS_SECONDS)
+    return page.render(
+        "groups.html", rows=rows, groups=shown, order=order, silent=silent, unknown=_count_unknown(asked)
+    )
+
+
+async def of_topic(page: Page) -> Response:
+    """List the groups that have offsets or assigned partitions in a topic, with their lag in it."""
+    topic, order = await page.cluster.topic(page.name), Order.of(page, LISTED_KEYS | ASKED_KEYS)
+    listed = [GroupRow(each) for each in await list_groups(page.cluster)]
+    silent = sorted(page.cluster.silent)
+    asked = await _asked(page, listed, ALL_LAGS_SECONDS, topic=page.name)
+    rows = page.rows(order.sorted([row for row in asked if row.total.topics]))
+    return page.render(
+        "topic_groups.html", topic=topic, rows=rows, order=order, silent=silent, unknown=_count_unknown(asked)
+    )
+
+
+async def _asked(
+    page: Page, rows: Sequence[GroupRow], seconds: float, *, topic: str | None = None
+) -> list[GroupRow]:
+    """Return rows with the members and lags that the groups tell within a time; with `topic`, the lags in it alone."""
+    found: dict[str, tuple[Description, list[Progress]]] = {}
+    waiting = (row.listed.group_id for row in rows)
+
+    async def ask() -> None:
+        for group in waiting:
+            with suppress(KafkaError, ClientError):  # the group's own page names the cause
                 described = await describe_group(page.cluster, group)
-                found[group] = described, await progress_of(page.cluster, described)
+                progress = await progress_of(page.cluster, described)
+                found[group] = described, [each for each in progress if topic in (None, each.topic)]
 
     with suppress(TimeoutError):
-        async with asyncio.timeout(LAGS_SECONDS):
-            await all_of(ask(each.group_id) for each in rows.items)
-    unread = await _unread(page, [row for _, progress in found.values() for row in progress])
-    details = {
+        async with asyncio.timeout(seconds):
+            await all_of(ask() for _ in range(GROUPS_AT_ONCE))
+    unread = await _unread(page, [each for _, progress in found.values() for each in progress])
+    told = {
         group: (described, _total(_standings(progress, unread)))
         for group, (described, progress) in found.items()
     }
-    return page.render("groups.html", rows=rows, details=details, silent=silent)
+    return [GroupRow(row.listed, *told.get(row.listed.group_id, ())) for row in rows]
+
+
+def _count_unknown(asked: Sequence[GroupRow]) -> int:
+    return sum(row.described is None for row in asked)
 
 
 async def show(page: Page) -> Response:
     """Show a group, and take a sample of its lag."""
-    described = await group_of(page)
+    order, described = Order.of(page, STANDING_KEYS), await group_of(page)
     progress = await progress_of(page.cluster, described)
     standings = _standings(progress, await _unread(page, progress))
     total = _total(standings)
@@ -106,7 +191,8 @@ async def show(page: Page) -> Response:
         "group.html",
         group=described,
         total=total,
-        rows=page.rows(standings),
+        rows=page.rows(order.sorted(standings)),
+        order=order,
         members=page.rows(list(described.members), "members"),
         behind=behind[:EXPLAINED_MAX],
         behind_count=len(behind),

@@ -1,8 +1,9 @@
-"""The overview: health, brokers, suffering partitions, moves, and records per second."""
+"""The overview: health, brokers, unhealthy partitions, moves, and records per second."""
 
 from __future__ import annotations
 
 import time
+from collections import Counter
 
 from starlette.responses import Response
 
@@ -10,10 +11,20 @@ from kbroker.client.admin import LATEST, known_offsets
 from kbroker.client.health import Health, moves_under_way, some
 from kbroker.client.survey import survey
 from kbroker.console.page import Page
+from kbroker.console.tables import Keys, Order
+
+BROKER_KEYS: Keys = {
+    "broker": lambda broker: broker.id,
+    "state": lambda broker: broker.state,
+    "leaders": lambda broker: broker.leaders,
+    "replicas": lambda broker: broker.replicas,
+    "logs": lambda broker: broker.log_bytes,
+}
 
 
 async def show(page: Page) -> Response:
     """Show what `kbroker cluster status` knows, and take a sample for the chart."""
+    order = Order.of(page, BROKER_KEYS)
     found = await survey(page.cluster, with_plan=True)
     health = Health(found)
     topics = {topic.name for topic in found.topics if not topic.is_internal}
@@ -31,7 +42,9 @@ async def show(page: Page) -> Response:
         has_controller=found.quorum.has_majority,
         topic_count=len(topics),
         internal=sum(each.topic not in topics for each in health.partitions),
-        suffering=page.rows(health.suffering),
+        order=order,
+        unhealthy=page.rows(health.suffering),
+        conditions=Counter(each.condition for each in health.suffering),
         fragile=some(health.fragile_topics),
         moves=page.rows(moves_under_way(found), "moves"),
         plan=found.plan,

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+from operator import itemgetter
+
 from starlette.responses import Response
 
 from kbroker.client.acls import describe
 from kbroker.client.users import describe_users
 from kbroker.console.page import Page
+from kbroker.console.tables import Keys, Order
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.security.acls import AclFilter
+
+ACL_KEYS: Keys = {
+    name: itemgetter(name)
+    for name in ("principal", "permission", "operation", "resource_type", "resource", "host")
+}
 
 
 async def users(page: Page) -> Response:
@@ -30,4 +38,5 @@ async def acls(page: Page) -> Response:
         return page.render("acls.html", rows=page.rows([]), has_authorizer=False)
     wanted = page.text("q").lower()
     chosen = [acl for acl in found if any(wanted in field.lower() for field in acl.values())]
-    return page.render("acls.html", rows=page.rows(chosen), has_authorizer=True)
+    order = Order.of(page, ACL_KEYS)
+    return page.render("acls.html", rows=page.rows(order.sorted(chosen)), order=order, has_authorizer=True)

@@ -1,21 +1,24 @@
-"""Topics: their list, partitions and configs, and creating, changing and deleting one."""
+"""Topics: their list, partitions and configs, and creating, changing, emptying and deleting one."""
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping, Sequence
+from operator import itemgetter
 from typing import NamedTuple
 
 from starlette.responses import Response
 
-from kbroker.client import admin
+from kbroker.client import admin, maintenance
 from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
-from kbroker.client.errors import ClientError, raise_error
+from kbroker.client.errors import ClientError, Unreachable, raise_error
 from kbroker.client.log_dirs import disk_use
 from kbroker.client.topics import id_of, partitions_of
 from kbroker.config.hints import with_cure
 from kbroker.console.display import address, counted
 from kbroker.console.page import INT32_MAX, Missing, Page
-from kbroker.errors import KafkaError
+from kbroker.console.tables import Keys, Order
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 
 REPLICAS_MAX = (1 << 15) - 1
@@ -28,22 +31,51 @@ class TopicRow(NamedTuple):
     is_internal: bool
     partitions: int
     replicas: int
-    offsets: int | None
+    records: int | None  # at most: from the first offset to the end
     size_bytes: int | None  # of all replicas
     without_leader: int
     under_replicated: int
 
 
+TOPIC_KEYS: Keys = {
+    "name": lambda topic: topic.name or "",
+    "partitions": lambda topic: len(topic.partitions),
+    "replicas": lambda topic: len(topic.partitions[0].replica_nodes) if topic.partitions else 0,
+}
+MEASURED_KEYS: Keys = {"records": lambda row: row.records, "size": lambda row: row.size_bytes}
+PARTITION_KEYS: Keys = {
+    "partition": itemgetter("partition"),
+    "leader": itemgetter("leader"),
+    "in-sync": lambda each: len(each["in_sync"]),
+    "first": itemgetter("earliest"),
+    "end": itemgetter("latest"),
+    "records": lambda each: (
+        None if None in (each["earliest"], each["latest"]) else each["latest"] - each["earliest"]
+    ),
+}
+
+
 async def list_all(page: Page) -> Response:
-    """List topics. Offsets and sizes are asked for the shown rows alone."""
+    """List topics. Records and sizes are asked for the shown rows alone, unless the order depends on them."""
     wanted, with_internal = page.text("q").lower(), bool(page.text("internal"))
+    order = Order.of(page, TOPIC_KEYS | MEASURED_KEYS)
     topics = [
         topic
         for topic in (await page.cluster.metadata(None)).topics
         if wanted in (topic.name or "").lower() and (with_internal or not topic.is_internal)
     ]
-    rows = page.rows(sorted(topics, key=lambda topic: topic.name or ""))
-    indexes = {topic.name: [part.partition_index for part in topic.partitions] for topic in rows.items}
+    topics.sort(key=TOPIC_KEYS["name"])
+    if order.column in MEASURED_KEYS:
+        rows = page.rows(order.sorted(await _measured(page, topics)))
+        shown = rows.items
+    else:
+        rows = page.rows(order.sorted(topics))
+        shown = await _measured(page, rows.items)
+    return page.render("topics.html", rows=rows, topics=shown, order=order)
+
+
+async def _measured(page: Page, topics: Sequence[MetadataResponseTopic]) -> list[TopicRow]:
+    indexes = {topic.name or "": [part.partition_index for part in topic.partitions] for topic in topics}
     places = [(name, index) for name, some in indexes.items() for index in some]
     starts = await admin.known_offsets(page.cluster, places, admin.EARLIEST)
     ends = await admin.known_offsets(page.cluster, starts, admin.LATEST)
@@ -60,7 +92,7 @@ async def list_all(page: Page) -> Response:
             name,
             topic.is_internal,
             len(parts),
-            len(parts[0].replica_nodes) if parts else 0,
+            TOPIC_KEYS["replicas"](topic),
             sum(ends[place] - starts[place] for place in own)
             if all(place in ends for place in own)
             else None,
@@ -69,7 +101,7 @@ async def list_all(page: Page) -> Response:
             sum(len(part.isr_nodes) < len(part.replica_nodes) for part in parts),
         )
 
-    return page.render("topics.html", rows=rows, topics=[row_of(topic) for topic in rows.items])
+    return [row_of(topic) for topic in topics]
 
 
 async def create(page: Page) -> Response:
@@ -116,8 +148,9 @@ def _configs_in(text: str) -> dict[str, str]:
 async def partitions(page: Page) -> Response:
     """Show a topic's partitions."""
     topic = await page.cluster.topic(page.name)
-    rows = page.rows(await partitions_of(page.cluster, topic))
-    return page.render("partitions.html", topic=topic, rows=rows, topic_id=id_of(topic))
+    order = Order.of(page, PARTITION_KEYS)
+    rows = page.rows(order.sorted(await partitions_of(page.cluster, topic)))
+    return page.render("partitions.html", topic=topic, rows=rows, order=order, topic_id=id_of(topic))
 
 
 async def add_partitions(page: Page) -> Response:
@@ -178,6 +211,48 @@ async def _alter(page: Page, setting: dict[str, str], deleting: list[str]) -> No
         await admin.alter_configs(page.cluster, admin.TOPIC, page.name, setting=setting, deleting=deleting)
     except KafkaError as error:
         raise with_cure(error, setting, clearing="give {} a value, or reset it to the default") from None
+
+
+async def empty(page: Page) -> Response:
+    """Ask, and then delete all records of a topic."""
+    name, topic = page.name, await page.cluster.topic(page.name)
+    command, back = page.commands.of("topic delete-records", name, "--before", "end"), address("topics", name)
+    if topic.is_internal:
+        raise ClientError(
+            f"{name} cannot be emptied: the brokers keep the state of groups or transactions in it"
+        )
+    places = [(name, part.partition_index) for part in topic.partitions]
+    ends = await admin.known_offsets(page.cluster, places, admin.LATEST)
+    if missing := sorted(index for _, index in set(places) - ends.keys()):
+        words = f"no record was deleted: partition {missing[0]} of {name} has no leader that answers"
+        raise Unreachable(f"{words}. Try again when the overview shows it as healthy")
+    if page.is_confirmed:
+        results = await maintenance.delete_records(
+            page.cluster, name, {index: end for (_, index), end in ends.items()}
+        )
+        _raise_refusal(name, results)
+        return page.done(back, f"Emptied {name}.", command)
+    return page.confirm(
+        question=f"Empty {name}?",
+        consequence=f"All records in its {counted(len(places), 'partition')} are deleted for good, also those that a "
+        "group has not read. The topic keeps its configs, and new records go on from its end offsets.",
+        button="Delete all records",
+        command=command,
+        back=back,
+    )
+
+
+def _raise_refusal(name: str, results: Mapping[int, int | KafkaError]) -> None:
+    """Raise the first error of DeleteRecords, with what has been deleted in spite of it."""
+    errors = [each for each in results.values() if isinstance(each, KafkaError)]
+    if not errors:
+        return
+    code, words = errors[0].code, errors[0].message
+    if code == ErrorCode.POLICY_VIOLATION:
+        words = f"{name} is only compacted: add delete to its cleanup.policy under Configs, and empty it then"
+    if len(errors) < len(results):
+        words = f"only {len(results) - len(errors)} of {len(results)} partitions were emptied: {words}"
+    raise KafkaError(code, words)
 
 
 async def delete(page: Page) -> Response:

@@ -1,0 +1,164 @@
+"""Tables that sort, the groups of a topic, emptying one, and the explanations of configs."""
+
+import html
+import re
+import time
+
+import pytest
+from confluent_kafka import Producer
+
+from kbroker.console.tables import breakable
+from kbroker.testing import Broker
+from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console, run_command_of
+
+
+@pytest.fixture(scope="module")
+def shop():
+    """Three groups on two topics."""
+    with Broker() as broker:
+        producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+        for age, (name, count) in enumerate({"empty": 0, "payments": 20, "orders": 9}.items()):
+            broker.create_topic(name, partitions=1 if count else 2)
+            for number in range(count):
+                producer.produce(name, b"x", timestamp=int(time.time() - 1000 * age + number) * 1000)
+        assert 0 == producer.flush(LIMIT_S)
+        offsets = [
+            ("audit", "orders", 9),
+            ("billing", "orders", 7),
+            ("billing", "payments", 0),
+            ("crm", "orders", 1),
+        ]
+        for group, topic, offset in [*offsets, ("orders-old", "payments", 19)]:
+            commit(broker.bootstrap_servers, group, topic, offset)
+        yield broker
+
+
+@pytest.fixture(scope="module")
+def clerk(shop):
+    """A visitor whose pages have two rows."""
+    with console(shop.bootstrap_servers, limits=PATIENT | {"console.page:ROWS": 2}) as running:
+        yield Visitor.with_link(running.link)
+
+
+def names_from(visitor, address):
+    """Return the first cells of a table on all its pages."""
+    names = []
+    while address:
+        page = visitor.get(address)
+        body = page.body.decode().replace("<wbr>", "")
+        names += re.findall(r'<tr>\s*<td class="\w+"><a [^>]*>(?:<bdi>)?([^<]*)', body)
+        address = page.link("Next")
+    return names
+
+
+@pytest.mark.parametrize(
+    ("address", "expected"),
+    [
+        ("/groups", "audit billing crm orders-old"),
+        ("/groups?sort=-lag", "billing crm orders-old audit"),
+        ("/groups?sort=lag", "audit orders-old crm billing"),
+        ("/groups?sort=-time", "crm billing orders-old audit"),
+        ("/groups?sort=-name", "orders-old crm billing audit"),
+        ("/groups?q=payments", "billing orders-old"),
+        ("/groups?q=orders&sort=-lag", "billing crm orders-old audit"),
+        ("/groups?q=ORDER", "orders-old"),
+        ("/groups?q=no+such/topic", ""),
+        ("/topics/orders/groups?sort=-lag", "crm billing audit"),
+        ("/topics/empty/groups", ""),
+        ("/topics?sort=-records", "payments orders empty"),
+        ("/topics?sort=-size", "payments orders empty"),
+        ("/topics?sort=partitions", "orders payments empty"),
+        ("/groups/billing?sort=-lag", "payments-0 orders-0"),
+    ],
+)
+def test_a_filter_and_an_order_hold_across_pages(clerk, address, expected):
+    assert expected.split() == names_from(clerk, address)
+
+
+@pytest.mark.parametrize(
+    "address",
+    ["/", "/topics", "/topics/empty/partitions", "/topics/orders/groups", "/groups", "/groups/billing"],
+)
+def test_each_heading_leads_to_its_order_and_then_to_the_opposite(clerk, address):
+    links = re.findall(r'<th [^>]*><a href="([^"]*)"', clerk.get(address, page=2).body.decode())
+
+    assert len(links) >= 5
+    for link in map(html.unescape, links):
+        direction, back = re.search(
+            r'aria-sort="(\w+)"><a href="([^"]*)"', clerk.get(link).body.decode()
+        ).groups()
+        assert ("=-" in link, "=-" not in link, False) == (
+            direction == "descending",
+            "=-" in back,
+            "page" in link,
+        )
+
+
+def test_an_unknown_order_is_refused_with_the_known_ones(clerk):
+    page = clerk.get("/groups", sort="<i>")
+
+    assert (400, True) == (page.status, "cannot sort by '<i>': choose among name, state, lag" in page.text)
+
+
+def test_the_groups_of_a_topic_have_their_lag_in_it_alone(clerk):
+    assert "billing Empty 2 " in clerk.get("/topics/orders/groups").text
+    assert "billing Empty 22 " in clerk.get("/groups").text
+
+
+@pytest.mark.long
+def test_a_list_says_how_many_groups_did_not_answer_in_time(shop):
+    with console(
+        shop.bootstrap_servers, limits=PATIENT | {"console.pages.groups:ALL_LAGS_SECONDS": 0}
+    ) as running:
+        visitor = Visitor.with_link(running.link)
+
+        for address in ("/groups?sort=-lag", "/groups?q=orders", "/topics/orders/groups"):
+            assert "lags of 4 groups are not known" in visitor.get(address).text
+
+
+def test_a_group_without_members_says_so_once_and_shows_its_partitions_first(clerk):
+    text = clerk.get("/groups/billing").text
+
+    assert 1 == text.count("has no members")
+    assert text.index("Committed") < text.index("Next record")
+
+
+def test_emptying_asks_first_and_keeps_the_topic_and_its_offsets(broker, visitor, topic, send):
+    send(b"a", b"b")
+    address = f"/topics/{topic}/empty"
+    assert address == visitor.get(f"/topics/{topic}/partitions").link("Empty")
+    assert f"Empty {topic}?" in visitor.get(address, confirmed=1).text
+    assert 403 == visitor.post(address, confirmed=1).status
+    assert 2 == len(broker.records(topic))
+
+    done = visitor.follow(visitor.submit(address, confirmed=1))
+
+    assert (True, []) == (f"Emptied {topic}." in done.text, broker.records(topic))
+    send(b"c")
+    assert [2] == [record.offset for record in broker.records(topic)]
+    run_command_of(done)
+    assert [] == broker.records(topic)
+
+
+def test_emptying_a_compacted_topic_names_the_fix(broker, visitor, topic, send):
+    visitor.submit(f"/topics/{topic}/configure", config="cleanup.policy", value="compact", confirmed=1)
+    send(b"v", key=b"k")
+
+    page = visitor.submit(f"/topics/{topic}/empty", confirmed=1)
+
+    assert (400, True) == (page.status, "add delete to its cleanup.policy" in page.text)
+    assert 1 == len(broker.records(topic))
+
+
+def test_an_internal_topic_is_not_emptied(clerk):
+    assert "cannot be emptied" in clerk.submit("/topics/__consumer_offsets/empty", confirmed=1).text
+
+
+def test_every_config_has_its_explanation(visitor, topic):
+    body = visitor.get(f"/topics/{topic}/configs").body.decode()
+
+    assert 20 < body.count('class="config"') == body.count('class="meaning"')
+
+
+def test_a_name_breaks_after_its_separators_and_stays_text():
+    assert "&lt;b&gt;.<wbr>a__<wbr>b&amp;" == breakable("<b>.a__b&")
