@@ -67,6 +67,8 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
         expect(anne.get_by_role("alert")).to_contain_text("kbroker acl allow")
         anne.goto("/acls?q=bob")
         expect(anne.locator("tbody td:nth-child(4)")).to_have_text(["topic", "group"])
+        anne.get_by_role("link", name="Resource type").click()
+        expect(anne.locator("tbody td:nth-child(4)")).to_have_text(["group", "topic"])
 
         for page, name in ((anne, "anne"), (bob, "bob")):
             assert [200, 200] == [page.goto(path).status for path in ("/", f"/groups/{name}s")]
