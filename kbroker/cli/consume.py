@@ -10,6 +10,7 @@ import click
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, topic_argument
 from kbroker.cli.common import Session, remote
+from kbroker.client.decoding.names import FORMATS
 from kbroker.client.isolation import LEVELS
 from kbroker.client.positions import BEGINNING, Position
 
@@ -21,6 +22,12 @@ if TYPE_CHECKING:
 @topic_argument
 @positions.where_option(
     "--from", help=f"Where to begin: {positions.HELP} [default: beginning; a group: where it was]."
+)
+@click.option(
+    "--until",
+    metavar="WHERE",
+    callback=positions.parsed_option,
+    help="Stop before this offset or time, written as for --from; at what is there now at the latest.",
 )
 @click.option(
     "-p", "--partition", "partitions", type=click.IntRange(0), multiple=True, help="Only these. Repeatable."
@@ -51,12 +58,20 @@ if TYPE_CHECKING:
     metavar="FORMAT",
     help="Print each record so, as kcat -f does: '%t-%p %o %k: %s\\n'; %T is its time, %h are its headers.",
 )
+@click.option(
+    "--value-as",
+    type=click.Choice(list(FORMATS)),
+    metavar="FORMAT",
+    help=f"Decode values: {', '.join(FORMATS)}. What does not fit is printed as hex.",
+)
+@click.option("--key-as", type=click.Choice(list(FORMATS)), metavar="FORMAT", help="Decode keys likewise.")
 @click.option("--raw", is_flag=True, help="Bytes as they are on a terminal too, control characters and all.")
 @remote
 async def consume(
     session: Session,
     topic: str,
     where: Position | None,
+    until: Position | None,
     partitions: tuple[int, ...],
     max_records: int | None,
     stop_at_end: bool,
@@ -64,6 +79,8 @@ async def consume(
     isolation: str,
     key_separator: str | None,
     form: str | None,
+    value_as: str | None,
+    key_as: str | None,
     raw: bool,
 ) -> None:
     """Print the records of a topic, and those that come.
@@ -72,6 +89,7 @@ async def consume(
     kbroker consume greetings -e
     kbroker consume orders --from 15m -o json
     kbroker consume orders -p 0 --from -10 -e -K :
+    kbroker consume counts --from 2h --until 1h -K : --key-as int --value-as auto
     """
     from kbroker.cli.reading import Reader, follow, read_to_ends
 
@@ -83,14 +101,21 @@ async def consume(
         raise click.UsageError("--key-separator is for lines; JSON has the keys")
     if form is not None and (key_separator is not None or session.json):
         raise click.UsageError("--format says all that is printed: leave --key-separator and --output out")
+    if key_as is not None and key_separator is None and form is None and not session.json:
+        raise click.UsageError("--key-as needs keys in the output: add -K SEPARATOR, -f FORMAT or -o json")
     printing = sink(session, key_separator, form, raw)
+    if key_as or value_as:
+        from kbroker.cli.records.decoding import Decoding
+
+        printing = Decoding(printing, topic, key_as=key_as, value_as=value_as)
+    stop_at_end = stop_at_end or until is not None
     async with session.cluster() as cluster:
         there = await cluster.retry(lambda: cluster.topic(topic))
         known = sorted(part.partition_index for part in there.partitions)
         for partition in partitions:
             if partition not in known:
                 raise click.UsageError(f"topic {topic} has no partition {partition}: it has {len(known)}")
-        reader = Reader(cluster, printing, max_records=max_records, isolation=LEVELS[isolation])
+        reader = Reader(cluster, printing, max_records=max_records, isolation=LEVELS[isolation], until=until)
         if group is not None:
             from kbroker.cli.reading import read_as_member
 

@@ -40,9 +40,10 @@ class Reader:
         max_records: int | None,
         isolation: int = READ_UNCOMMITTED,
         progress: bool = True,
+        until: Position | None = None,
     ) -> None:
         self.cluster = cluster
-        self._isolation = isolation
+        self._isolation, self._until = isolation, until
         self.left = max_records  # records still wanted; None: all
         self.written: dict[Place, int] = {}  # the offset after the last one written
         self._sink = sink
@@ -54,6 +55,12 @@ class Reader:
     async def offsets_of(self, places: list[Place], where: Position) -> dict[Place, int]:
         """Return the offset of a position in each partition, as this reader's isolation level sees it."""
         return await offsets_of(self.cluster, places, where, isolation=self._isolation)
+
+    async def ends_of(self, places: list[Place]) -> dict[Place, int]:
+        """Return the offset at which a reader that does not follow stops in each partition."""
+        ends = await self.offsets_of(places, END)
+        limits = ends if self._until is None else await self.offsets_of(places, self._until)
+        return {place: min(end, limits[place]) for place, end in ends.items()}
 
     async def read(self, starts: Mapping[Place, int], ends: Mapping[Place, int] | None) -> None:
         """Read from these offsets, to the ends or on and on."""
@@ -96,7 +103,7 @@ class Reader:
             if not batch.is_control and batch.base_offset not in chunk.aborted:
                 self._write_batch(chunk, batch, end)
             if self.left != 0:
-                self.written[chunk.place] = batch.next_offset
+                self.written[chunk.place] = batch.next_offset if end is None else min(batch.next_offset, end)
 
     def _write_batch(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> None:
         self._bytes += batch.size
@@ -140,7 +147,7 @@ async def read_to_ends(reader: Reader, chosen: list[Place], where: Position) -> 
 
 
 async def _read_stored(reader: Reader, places: list[Place], where: Position) -> None:
-    await reader.read(await _offsets_at(reader, places, where), await reader.offsets_of(places, END))
+    await reader.read(await _offsets_at(reader, places, where), await reader.ends_of(places))
 
 
 async def follow(reader: Reader, chosen: list[Place], where: Position) -> None:
@@ -194,7 +201,7 @@ async def read_as_member(
             starts = await _starts(reader, assignment, committed, where)
             ends = None
             if stop_at_end:
-                ends = await reader.offsets_of(assignment, END)
+                ends = await reader.ends_of(assignment)
             try:
                 await _read_generation(reader, member, starts, ends, committed)
             except Rebalance:

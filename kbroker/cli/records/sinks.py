@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import BinaryIO, Protocol
 
 import msgspec
@@ -99,7 +100,13 @@ class Json:
     def some(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
         """These."""
         encode = self._encode
-        lines = [encode(document(place, record)) for record in records]
+        self._write([encode(document(place, record)) for record in records])
+
+    def one(self, place: Place, record: ConsumedRecord, fields: Mapping[str, object]) -> None:
+        """Write a record with further fields."""
+        self._write([self._encode({**document(place, record), **fields})])
+
+    def _write(self, lines: list[bytes]) -> None:
         if self._safe:
             lines = [json_text(line.decode()).encode() for line in lines]
         lines.append(b"")

@@ -1,0 +1,115 @@
+"""The automatic choice of a format, by marks that other bytes hardly have. Ambiguous bytes stay hex.
+
+A format that is added here needs its mark in `client/text_search.py`, which skips batches without decoding them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+
+from kbroker.client.decoding import formats
+from kbroker.client.decoding.decoded import SCHEMA_STEP, Decoded, Decoder, Form, Undecodable
+
+GZIP_MARK = b"\x1f\x8b\x08"
+# A map of up to 255 entries whose first name is a string.
+MSGPACK_MARK = re.compile(rb"(?:[\x81-\x8f]|\xde\x00[\x10-\xff])[\xa1-\xbf\xd9]")
+# Confluent's frame: a zero, and the schema id in four bytes.
+FRAME_BYTES = 5
+# So many bytes are searched for control characters. Later ones get escapes when they are shown.
+SNIFFED_BYTES = 64 << 10
+
+_CONTROL = bytes(set(range(0x20)) - set(b"\t\n\r\x1b"))
+_OPENS_JSON = re.compile(rb"(?:\xef\xbb\xbf)?\s*[\[{]")
+_OPENS_ENVELOPE = re.compile(rb'\s*\{\s*"(?:schema|payload)"')
+# Five characters at least: fewer could be an integer.
+_ASCII_IN_UTF_16 = re.compile(rb"(?:[\t\n\r -~]\x00){5,}+|(?:\x00[\t\n\r -~]){5,}+")
+
+# By schema id. A client of a registry fills it between two reads; a decoder itself never waits.
+Schemas = Mapping[int, Decoder]
+
+
+def automatic(data: bytes, schemas: Schemas) -> Decoded:
+    """Decode a key or a value."""
+    return as_gzip(data, schemas) if data.startswith(GZIP_MARK) else _unpacked(data, schemas)
+
+
+def automatic_header(data: bytes) -> Decoded:
+    """Decode a header. Headers have no frames, so eight bytes can be a time in milliseconds."""
+    is_long = len(data) == 8 and data.startswith((b"\0\0\0", b"\0\0\1"))
+    return formats.as_integer(data) if is_long else automatic(data, {})
+
+
+def as_gzip(data: bytes, schemas: Schemas) -> Decoded:
+    """Unpack gzip once, and decode its content."""
+    return _unpacked(formats.from_gzip(data), schemas).inside("gzip")
+
+
+def as_utf_16(data: bytes) -> Decoded:
+    """Read text or JSON in UTF-16."""
+    text = formats.from_utf_16(data)
+    return (_json_in(text) or formats.as_text(text)).inside("utf-16")
+
+
+def as_framed(data: bytes, schemas: Schemas) -> Decoded:
+    """Take Confluent's frame off. Content that is not JSON needs the decoder of its schema."""
+    if len(data) < FRAME_BYTES or data[0]:
+        raise Undecodable("it does not begin with a zero and a schema id")
+    schema_id, content = int.from_bytes(data[1:FRAME_BYTES]), data[FRAME_BYTES:]
+    step = f"{SCHEMA_STEP}{schema_id}"
+    if schema_id in schemas:
+        return schemas[schema_id](content).inside(step)
+    if content[:1] in (b"{", b"[", b'"'):
+        with suppress(Undecodable):
+            return formats.as_json(content).inside(step)
+    return Decoded(Form.HEX, data, (step,))
+
+
+def is_text(data: bytes) -> bool:
+    """Tell whether bytes are UTF-8 without control characters."""
+    first = data[:SNIFFED_BYTES]
+    if len(first.translate(None, _CONTROL)) < len(first):
+        return False
+    try:
+        return data.isascii() or bool(data.decode())
+    except UnicodeDecodeError:
+        return False
+
+
+def _unpacked(data: bytes, schemas: Schemas) -> Decoded:
+    if found := _json_in(data):
+        return found
+    if is_text(data):
+        return formats.as_text(data)
+    if _is_integer(data):
+        return formats.as_integer(data)
+    if MSGPACK_MARK.match(data):
+        return formats.as_msgpack(data)
+    if data.startswith(formats.UTF_16_MARKS) or _ASCII_IN_UTF_16.fullmatch(data):
+        return as_utf_16(data)
+    if len(data) > FRAME_BYTES and data[:2] == b"\0\0" and any(data[2:FRAME_BYTES]):
+        if len(data) != 8:
+            return as_framed(data, schemas)
+        reason = f"it is the integer {int.from_bytes(data)}, or has the schema id {int.from_bytes(data[:FRAME_BYTES])}"
+        return Decoded(Form.HEX, data, reason=reason)
+    return formats.as_hex(data)
+
+
+def _is_integer(data: bytes) -> bool:
+    """Tell whether bytes are an integer near zero: no usual float and no frame begins as it does."""
+    if len(data) == 4:
+        return data.startswith((b"\0", b"\xff\xff"))
+    return len(data) == 8 and data.startswith((bytes(FRAME_BYTES), b"\xff\xff"))
+
+
+def _json_in(data: bytes) -> Decoded | None:
+    if not _OPENS_JSON.match(data):
+        return None
+    if _OPENS_ENVELOPE.match(data):
+        with suppress(Undecodable):
+            return formats.as_connect(data)
+    try:
+        return formats.as_json(data)
+    except Undecodable as error:
+        return Decoded(Form.TEXT, data, reason=str(error)) if str(error) == formats.TOO_DEEP else None

@@ -1,0 +1,51 @@
+"""JSON as people's programs write it: with NaN, Infinity and escaped letters. Numbers stay as they are written."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+import msgspec
+
+_ESCAPE = re.compile(r"\\\\|\\/|(?:\\u[0-9a-fA-F]{4})+")
+# Python's json writes these, and msgspec refuses them: numbers that are not finite, and halves of characters.
+_BEYOND_THE_STANDARD = re.compile(rb"NaN|Infinity|\\u[dD][89a-fA-F]")
+_skip = msgspec.json.Decoder(msgspec.Raw).decode
+
+
+def check(data: bytes) -> None:
+    """Raise ValueError unless UTF-8 is JSON, and RecursionError if it is nested too deeply."""
+    try:
+        _skip(data)
+    except msgspec.DecodeError as error:
+        if not _BEYOND_THE_STANDARD.search(data):
+            raise ValueError(str(error)) from None
+        json.loads(data.decode())
+
+
+def parsed(data: bytes) -> Any:
+    """Return the value of JSON. Raises as `check` does."""
+    try:
+        return msgspec.json.decode(data)
+    except msgspec.DecodeError:
+        return json.loads(data.decode())
+
+
+def with_letters(text: str) -> str:
+    """Return JSON, or its beginning, with characters in place of the escapes that it does not need."""
+    return _ESCAPE.sub(_unescaped, text) if "\\" in text else text
+
+
+def _unescaped(found: re.Match[str]) -> str:
+    if found[0][1] != "u":
+        return "/" if found[0][1] == "/" else found[0]
+    characters: str = json.loads(f'"{found[0]}"')
+    if characters.isprintable() and '"' not in characters and "\\" not in characters:
+        return characters
+    return "".join(each if each.isprintable() and each not in '"\\' else _escape(each) for each in characters)
+
+
+def _escape(character: str) -> str:
+    units = character.encode("utf-16-be", "surrogatepass").hex(" ", 2)
+    return "".join(f"\\u{unit}" for unit in units.split())

@@ -1,0 +1,102 @@
+"""`RecordDecoder`: the formats that were chosen for a topic's keys and values. Bytes that do not fit become hex."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import NamedTuple
+
+from kbroker.client.batches import ConsumedRecord
+from kbroker.client.decoding import automatic, formats, internal_topics
+from kbroker.client.decoding.decoded import Decoded, Decoder, Form, Undecodable
+from kbroker.client.decoding.names import AUTO
+
+
+class DecodedRecord(NamedTuple):
+    """The parts of a record after decoding; None stands for null."""
+
+    key: Decoded | None
+    value: Decoded | None
+    headers: list[tuple[str, Decoded | None]]
+
+
+class RecordDecoder:
+    """Decodes the parts of records. `key_as` and `value_as` are names in `FORMATS`."""
+
+    def __init__(
+        self,
+        topic: str = "",
+        *,
+        key_as: str = AUTO,
+        value_as: str = AUTO,
+        schemas: automatic.Schemas | None = None,
+    ) -> None:
+        self.key_as, self.value_as = key_as, value_as
+        self._topic, self._is_internal = topic, topic in internal_topics.TOPICS
+        # True: all text that is not in the stored bytes comes of a format with a mark of `automatic`.
+        self.goes_by_marks = (
+            {key_as, value_as} <= {AUTO, "text", "json", "connect"}
+            and not self._is_internal
+            and schemas is None
+        )
+        decoders = _decoders({} if schemas is None else schemas)
+        self._key, self._value = decoders[key_as], decoders[value_as]
+        self._header = self._value if value_as in ("text", "hex") else automatic.automatic_header
+        if self._is_internal and key_as == AUTO:
+            self._key = partial(internal_topics.key_of, topic)
+
+    def key(self, record: ConsumedRecord) -> Decoded | None:
+        """Decode the key."""
+        return _attempt(self._key, record.key)
+
+    def value(self, record: ConsumedRecord) -> Decoded | None:
+        """Decode the value."""
+        if self._is_internal and self.value_as == AUTO:
+            return _attempt(partial(internal_topics.value_of, self._topic, record.key), record.value)
+        return _attempt(self._value, record.value)
+
+    def header(self, data: bytes | None) -> Decoded | None:
+        """Decode the value of a header: as text or hex if the record's value is read so, else automatically."""
+        return _attempt(self._header, data)
+
+    def beginnings(
+        self, record: ConsumedRecord, size_bytes: int, headers: int, header_bytes: int
+    ) -> DecodedRecord:
+        """Decode all parts, and keep `size_bytes` of key and value, and `header_bytes` of the first headers."""
+        return DecodedRecord(
+            _cut(self.key(record), size_bytes),
+            _cut(self.value(record), size_bytes),
+            [
+                (name[:header_bytes], _cut(self.header(data), header_bytes))
+                for name, data in record.headers[:headers]
+            ],
+        )
+
+
+def _decoders(schemas: automatic.Schemas) -> dict[str, Decoder]:
+    return {
+        AUTO: partial(automatic.automatic, schemas=schemas),
+        "json": formats.as_json,
+        "text": formats.as_text,
+        "hex": formats.as_hex,
+        "int": formats.as_integer,
+        "float": formats.as_float,
+        "uuid": formats.as_uuid,
+        "utf-16": automatic.as_utf_16,
+        "msgpack": formats.as_msgpack,
+        "gzip": partial(automatic.as_gzip, schemas=schemas),
+        "confluent": partial(automatic.as_framed, schemas=schemas),
+        "connect": formats.as_connect,
+    }
+
+
+def _attempt(decoder: Decoder, data: bytes | None) -> Decoded | None:
+    if not data:
+        return None if data is None else formats.as_text(data)
+    try:
+        return decoder(data)
+    except Undecodable as error:
+        return Decoded(Form.HEX, data, reason=str(error))
+
+
+def _cut(decoded: Decoded | None, size_bytes: int) -> Decoded | None:
+    return decoded and decoded.cut(size_bytes)
