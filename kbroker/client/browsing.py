@@ -1,16 +1,19 @@
-"""Pages and searches over the partitions of a topic, in bounded memory. Knows nothing of how records are shown."""
+"""Pages and searches over the partitions of a topic, in bounded memory. Knows no markup."""
 
 from __future__ import annotations
 
 import asyncio
 import heapq
+import math
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
-from typing import NamedTuple, Protocol
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple, Protocol
 
 from kbroker.client.batches import ConsumedRecord, body_of, records_of
+from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Kind, LogReader, Stretch
 from kbroker.client.tasks import all_of
@@ -25,10 +28,10 @@ KEPT_BYTES, KEPT_HEADERS, KEPT_HEADER_BYTES = 4096, 20, 256
 PAGE_BYTES_MAX = 24 << 20
 # Partitions that are read at the same time. Each holds one response.
 READS_MAX = 4
-# Records that a filter looks at before other tasks get a turn.
-RECORDS_PER_TURN = 500
-# A search reads one partition for so long, and then the next one.
+# A search reads one partition for so long, and then the one that may have the next match. Other tasks get a turn as often.
 TURN_SECONDS = 0.05
+# Records that are slow to decode end a turn in the middle of a response after this time.
+TURN_SECONDS_MAX = 0.25
 SEARCH_SPAN = 256
 
 Cursor = dict[int, int]  # for each partition, the offset between the records before and after
@@ -40,8 +43,8 @@ class Filter(Protocol):
     def may_match(self, body: bytes) -> bool:
         """Tell whether the decompressed records of a batch are worth decoding."""
 
-    def matches(self, partition: int, record: ConsumedRecord) -> bool:
-        """Tell whether a record is wanted."""
+    def matches(self, partition: int, record: ConsumedRecord) -> bool | None:
+        """Tell whether a record is wanted; None if that cannot be judged."""
 
 
 class BatchHeader(NamedTuple):
@@ -70,9 +73,11 @@ class Entry(NamedTuple):
     value_bytes: int
     header_count: int
     note: str = ""  # "commit" or "abort" for a marker; the damage for a batch that cannot be read
+    decoded: DecodedRecord | None = None  # of a cut entry: the beginnings of what its whole record decodes to
 
-    def cut(self) -> Entry:
+    def cut(self, decoder: RecordDecoder) -> Entry:
         """Return the entry with a record of bounded size."""
+        decoded = decoder.beginnings(self.record, KEPT_BYTES, KEPT_HEADERS, KEPT_HEADER_BYTES)
         offset, timestamp, key, value, headers = self.record
         kept = tuple(
             (name[:KEPT_HEADER_BYTES], data and data[:KEPT_HEADER_BYTES])
@@ -81,7 +86,7 @@ class Entry(NamedTuple):
         record = ConsumedRecord(
             offset, timestamp, key and key[:KEPT_BYTES], value and value[:KEPT_BYTES], kept
         )
-        return self._replace(record=record)
+        return self._replace(record=record, decoded=decoded)
 
 
 class Found(NamedTuple):
@@ -89,6 +94,18 @@ class Found(NamedTuple):
 
     entries: list[Entry]
     cursor: Cursor
+    unjudged: int = 0  # records before the cursor that the filter could not judge
+
+
+@dataclass(slots=True)
+class _Lane:
+    """The progress of one page or search in one partition."""
+
+    partition: int
+    at: int  # the cursor's offset after all that was read
+    time_ms: int | None = None  # of the records that were read last
+    waiting: deque[Entry] = field(default_factory=deque)
+    unjudged: list[int] = field(default_factory=list)  # offsets
 
 
 class Browser:
@@ -101,8 +118,9 @@ class Browser:
         backwards: bool = False,
         as_stored: bool = False,
         wanted: Filter | None = None,
+        decoder: RecordDecoder | None = None,
     ) -> None:
-        self._reader = reader
+        self._reader, self._decoder = reader, decoder or RecordDecoder(reader.topic)
         self._backwards, self._as_stored, self._wanted = backwards, as_stored, wanted
 
     def ahead(self, partition: int, at: int) -> range:
@@ -114,103 +132,115 @@ class Browser:
         """Return the number of offsets that are left to read in all partitions."""
         return sum(len(self.ahead(partition, at)) for partition, at in cursor.items())
 
-    async def page(self, cursor: Mapping[int, int], count: int) -> Found:
-        """Return the next entries, merged by time. Each partition keeps its order."""
-        unread, reading = dict(cursor), asyncio.Semaphore(READS_MAX)
-        queues: dict[int, deque[Entry]] = {partition: deque() for partition in cursor}
-        heads: list[tuple[int, int]] = []
+    async def page(self, cursor: Mapping[int, int], count: int, seconds: float = math.inf) -> Found:
+        """Return the next entries that are found within a time, merged by time. Each partition keeps its order.
 
-        async def offer_next(partition: int, most: int) -> None:
-            if not queues[partition]:
-                async with reading:
-                    some, unread[partition] = await self._take(partition, unread[partition], most)
-                queues[partition] += some
-            if queues[partition]:
-                sign = -1 if self._backwards else 1
-                heapq.heappush(heads, (sign * queues[partition][0].record.timestamp, partition))
+        An entry is returned only when all other partitions are read up to its time, so later pages go on in order.
+        """
+        lanes = {partition: _Lane(partition, at) for partition, at in cursor.items()}
+        filled = [lane for lane in lanes.values() if self.ahead(lane.partition, lane.at)]
+        reading = asyncio.Semaphore(READS_MAX)
 
-        filled = [partition for partition, at in cursor.items() if self.ahead(partition, at)]
-        await all_of(offer_next(partition, min(count, 2 * count // len(filled) + 1)) for partition in filled)
+        async def begin(lane: _Lane) -> None:
+            async with reading:
+                await self._read(lane, min(count, 2 * count // len(filled) + 1), 0)
+
+        await all_of(map(begin, filled))
+        deadline = time.monotonic() + seconds
+        heads = sorted(map(self._rank, filled))
         entries: list[Entry] = []
         size = 0
-        while heads:
-            _, partition = heapq.heappop(heads)
-            entries.append(queues[partition].popleft())
-            size += entries[-1].key_bytes + entries[-1].value_bytes
-            if len(entries) == count or size >= PAGE_BYTES_MAX:
+        while heads and len(entries) < count and size < PAGE_BYTES_MAX:
+            lane = lanes[heapq.heappop(heads)[1]]
+            if lane.waiting:
+                entries.append(lane.waiting.popleft())
+                size += entries[-1].key_bytes + entries[-1].value_bytes
+            elif not self.ahead(lane.partition, lane.at):
+                continue
+            elif time.monotonic() >= deadline:
                 break
-            await offer_next(partition, count - len(entries))
-        waiting = {partition: self._before(queue[0]) for partition, queue in queues.items() if queue}
-        return Found(entries, unread | waiting)
-
-    async def search(self, cursor: Mapping[int, int], count: int, seconds: float) -> Found:
-        """Return the entries that are found within a time, `count` at most, merged by time."""
-        unread, deadline = dict(cursor), time.monotonic() + seconds
-        found: dict[int, list[Entry]] = {partition: [] for partition in cursor}
-        turns = deque(partition for partition, at in cursor.items() if self.ahead(partition, at))
-        share = max(1, count // max(len(turns), 1))  # of a turn: one partition does not fill the result
-        while turns and count:
-            partition = turns.popleft()
-            most, until = min(share, count), time.monotonic() + TURN_SECONDS
-            some, unread[partition] = await self._take(partition, unread[partition], most, until)
-            found[partition] += some
-            count -= len(some)
-            if self.ahead(partition, unread[partition]):
-                turns.append(partition)
-            if time.monotonic() >= deadline:
-                break
-        merged = heapq.merge(
-            *found.values(), key=lambda entry: entry.record.timestamp, reverse=self._backwards
-        )
-        return Found(list(merged), unread)
+            else:
+                await self._read(lane, count - len(entries), TURN_SECONDS)
+            heapq.heappush(heads, self._rank(lane))
+        ends = {
+            partition: self._before(lane.waiting[0].record) if lane.waiting else lane.at
+            for partition, lane in lanes.items()
+        }
+        unjudged = 0
+        for lane in filled:
+            ahead = self.ahead(lane.partition, ends[lane.partition])
+            unjudged += sum(offset not in ahead for offset in lane.unjudged)
+        return Found(entries, ends, unjudged)
 
     async def whole(self, partition: int, offsets: range) -> AsyncGenerator[Entry, None]:
         """Yield the entries of a range with their whole records."""
         async with aclosing(self._stretches(partition, offsets, SEARCH_SPAN)) as stretches:
             async for stretch in stretches:
-                async for entry in self._entries(partition, stretch):
-                    yield entry
+                pause_at = time.monotonic() + TURN_SECONDS
+                for _, entry in self._judged(partition, stretch):
+                    if entry:
+                        yield entry
+                    if time.monotonic() >= pause_at:
+                        await asyncio.sleep(0)
+                        pause_at = time.monotonic() + TURN_SECONDS
 
-    async def _take(
-        self, partition: int, at: int, count: int, until: float | None = None
-    ) -> tuple[list[Entry], int]:
-        """Return the next entries of one partition, cut, and the cursor's offset after them."""
-        taken: list[Entry] = []
-        size = 0
+    def _rank(self, lane: _Lane) -> tuple[float, int]:
+        """Return a lane's place in the merge: by its next entry, else by the time up to which it was read."""
+        time_ms = lane.waiting[0].record.timestamp if lane.waiting else lane.time_ms
+        if time_ms is None:
+            return -math.inf, lane.partition
+        return -time_ms if self._backwards else time_ms, lane.partition
+
+    async def _read(self, lane: _Lane, count: int, seconds: float) -> None:
+        """Let up to `count` entries of a partition wait, cut. Reads one response at least."""
+        until, size = time.monotonic() + seconds, 0
         span = count if self._wanted is None else SEARCH_SPAN
-        async with aclosing(self._stretches(partition, self.ahead(partition, at), span)) as stretches:
+        offsets = self.ahead(lane.partition, lane.at)
+        async with aclosing(self._stretches(lane.partition, offsets, span)) as stretches:
             async for stretch in stretches:
-                async with aclosing(self._entries(partition, stretch)) as entries:
-                    async for entry in entries:
-                        taken.append(entry.cut())
+                overdue = time.monotonic() + TURN_SECONDS_MAX
+                for record, entry in self._judged(lane.partition, stretch):
+                    if entry is None:
+                        lane.unjudged.append(record.offset)
+                    elif entry:
+                        lane.waiting.append(entry.cut(self._decoder))
                         size += entry.key_bytes + entry.value_bytes
-                        if len(taken) == count or size >= PAGE_BYTES_MAX // READS_MAX:
-                            return taken, self._after(entry)
-                at = stretch.offsets.start if self._backwards else stretch.offsets.stop
-                if until is not None and time.monotonic() >= until:
-                    break
-        return taken, at
+                    is_full = len(lane.waiting) == count or size >= PAGE_BYTES_MAX // READS_MAX
+                    if is_full or time.monotonic() >= overdue:
+                        lane.at, lane.time_ms = self._after(record), record.timestamp
+                        return
+                lane.at = stretch.offsets.start if self._backwards else stretch.offsets.stop
+                # A marker has the broker's time, which says nothing about the times of records.
+                last = next((batch for batch, kind in stretch.batches[::-1] if kind != Kind.MARKER), None)
+                if last is not None and (self._backwards or last.next_offset <= lane.at):
+                    lane.time_ms = last.max_timestamp
+                if time.monotonic() >= until:
+                    return
 
     def _stretches(self, partition: int, offsets: range, span: int) -> AsyncGenerator[Stretch, None]:
         if self._backwards:
             return self._reader.backwards(partition, offsets, span)
         return self._reader.forwards(partition, offsets)
 
-    async def _entries(self, partition: int, stretch: Stretch) -> AsyncGenerator[Entry, None]:
-        wanted, looked_at = self._wanted, 0
+    def _judged(
+        self, partition: int, stretch: Stretch
+    ) -> Iterator[tuple[ConsumedRecord, Entry | Literal[False] | None]]:
+        """Yield each record with its entry; with False if it is not wanted, and None if it cannot be judged."""
+        wanted = self._wanted
         for batch, kind in stretch.batches:
             if kind in (Kind.MARKER, Kind.ABORTED) and not self._as_stored:
                 continue
             records, note = self._records(batch, kind, stretch.offsets)
-            header = _header_of(batch)
+            is_damage = bool(note) and kind != Kind.MARKER
+            header = None
             for record in records:
-                looked_at += 1
-                if looked_at % RECORDS_PER_TURN == 0:
-                    await asyncio.sleep(0)
-                is_damage = bool(note) and kind != Kind.MARKER
-                if wanted is None or is_damage or wanted.matches(partition, record):
+                is_wanted = wanted is None or is_damage or wanted.matches(partition, record)
+                if is_wanted:
+                    header = header or _header_of(batch)
                     sizes = len(record.key or b""), len(record.value or b""), len(record.headers)
-                    yield Entry(partition, record, kind, header, *sizes, note)
+                    yield record, Entry(partition, record, kind, header, *sizes, note)
+                else:
+                    yield record, None if is_wanted is None else False
 
     def _records(
         self, batch: RecordBatch, kind: Kind, offsets: range
@@ -230,11 +260,11 @@ class Browser:
         ordered = reversed(records) if self._backwards else records
         return (record for record in ordered if record.offset in offsets), note
 
-    def _before(self, entry: Entry) -> int:
-        return entry.record.offset + self._backwards
+    def _before(self, record: ConsumedRecord) -> int:
+        return record.offset + self._backwards
 
-    def _after(self, entry: Entry) -> int:
-        return entry.record.offset + (not self._backwards)
+    def _after(self, record: ConsumedRecord) -> int:
+        return record.offset + (not self._backwards)
 
 
 async def first_entry(reader: LogReader, partition: int, offsets: range, *, as_stored: bool) -> Entry | None:

@@ -90,8 +90,9 @@ class LogReader:
             if stretch.offsets.stop < at:
                 span = max(1, min(span // 2, at - stretch.offsets.stop))
                 continue
-            if sum(batch.size for batch, _ in stretch.batches) < self._fetch_bytes // 3:
-                span *= 2
+            size = sum(batch.size for batch, _ in stretch.batches)
+            # A response is full however little of it lies in the span. So aim at three quarters of one.
+            span = max(span, min(4 * span, span * 3 * self._fetch_bytes // (4 * size + 1)))
             first = stretch.batches[0][0].base_offset if stretch.batches else at
             covered = range(max(low, min(first, stretch.offsets.start)), at)
             at = covered.start

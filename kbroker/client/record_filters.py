@@ -1,18 +1,25 @@
-"""Filters of records by text, key or JMESPath expression. None runs a program or a regular expression."""
+"""Filters of records by text, key or JMESPath expression. None runs a program or a regular expression.
+
+A filter judges records as its `RecordDecoder` shows them. `matches` returns None for a record that it cannot judge.
+"""
 
 from __future__ import annotations
 
-import json
 import math
+import re
 import zlib
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
-
-import msgspec
+from uuid import UUID
 
 from kbroker.client.batches import ConsumedRecord
+from kbroker.client.decoding import json_text
+from kbroker.client.decoding.decoded import Decoded, Form, visible
+from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.producer import murmur2
+from kbroker.client.text_search import Needle, folded
 
 FIELDS = ("key", "value", "headers", "partition", "offset", "timestamp")
 EXAMPLE = "value.total > `100` && headers.source == 'web'"
@@ -22,28 +29,38 @@ GROWING_PARTS_MAX = 2
 # The product of their widths: the items of a list or object, and the characters that join() puts between texts.
 GROWTH_MAX = 20
 _CHAINS = ("subexpression", "index_expression", "projection", "filter_projection", "value_projection", "pipe")
+_TEXT_FUNCTIONS = ("starts_with", "ends_with", "contains", "length")
+_DASH_IN_A_NAME = re.compile(r"\.([A-Za-z_]\w*(?:-\w+)+)")
 
 
 class ByText:
-    """Records with a text in the key, the value or a header, in capitals or not, also with JSON's escapes."""
+    """Records that show a text in the key, the value or a header."""
 
-    def __init__(self, text: str) -> None:
-        self._is_ascii = text.isascii()
-        forms = {text, text.lower(), text.upper(), text.capitalize()}
-        escaped = (json.dumps(form)[1:-1] for form in forms)
-        self._needles = {each.lower().encode() for each in (text, *escaped)}
+    def __init__(self, text: str, decoder: RecordDecoder) -> None:
+        self._needle, self._decoder = Needle(text), decoder
 
     def may_match(self, body: bytes) -> bool:
-        """Tell whether the text is in these bytes."""
-        lower = body.lower() if self._is_ascii else body.decode(errors="replace").lower().encode()
-        return any(needle in lower for needle in self._needles)
+        """Tell whether a record in these bytes may show the text."""
+        return not self._decoder.goes_by_marks or self._needle.may_be_in_batch(body)
 
-    def matches(self, partition: int, record: ConsumedRecord) -> bool:
-        """Tell whether the text is in a part of the record."""
-        parts = [record.value, record.key]
-        for name, value in record.headers:
-            parts += (name.encode(), value)
-        return any(part and self.may_match(part) for part in parts)
+    def matches(self, partition: int, record: ConsumedRecord) -> bool | None:
+        """Tell whether a part of the record shows the text; None if not, and a part could not be decoded."""
+        needle, decoder = self._needle, self._decoder
+        stored = [record.key or b"", record.value or b""]
+        for name, data in record.headers:
+            stored += (name.encode(), data or b"")
+        if decoder.goes_by_marks and not needle.may_be_in_parts(stored):
+            return False
+        parts = [
+            decoder.key(record),
+            decoder.value(record),
+            *(decoder.header(data) for _, data in record.headers),
+        ]
+        if any(part and needle.is_in(part) for part in parts):
+            return True
+        if any(needle.is_in_text(name) for name, _ in record.headers):
+            return True
+        return None if any(part and part.form is Form.HEX and part.reason for part in parts) else False
 
 
 class ByKey:
@@ -65,10 +82,53 @@ class ByKey:
         return {(murmur2(self._key) & 0x7FFFFFFF) % count, zlib.crc32(self._key) % count}
 
 
+class ByShownKey:
+    """Records whose key is stored or shown as a text: 1003 finds Java's integer too."""
+
+    def __init__(self, text: str, decoder: RecordDecoder) -> None:
+        self._text, self._folded, self._decoder = text, folded(text).strip(), decoder
+        self._stored = _encodings_of(text)
+        self._by_text = ByText(text, decoder)
+
+    def may_match(self, body: bytes) -> bool:
+        """Tell whether a key in these bytes may be the text."""
+        return self._by_text.may_match(body) or any(each in body for each in self._stored)
+
+    def matches(self, partition: int, record: ConsumedRecord) -> bool:
+        """Tell whether the record has the key. Only the spaces of JSON may differ."""
+        if record.key in self._stored:
+            return True
+        key = self._decoder.key(record)
+        if key is None:
+            return False
+        text = visible(key.text)
+        if key.form is Form.JSON and folded(text).strip() == self._folded:
+            return "".join(text.split()) == "".join(self._text.split())  # capitals count
+        return text == self._text
+
+    def usual_partitions(self, count: int) -> set[int]:
+        """Return the partitions that producers choose for the key; all if its bytes are not known."""
+        if self._folded.startswith(("{", "[")):
+            return set(range(count))
+        return {partition for each in self._stored for partition in ByKey(each).usual_partitions(count)}
+
+
+def _encodings_of(text: str) -> set[bytes]:
+    """Return the bytes that usual serializers make of a text, an integer or a UUID."""
+    found = {text.encode()}
+    if re.fullmatch(r"0|-?[1-9][0-9]{0,18}", text):
+        for size in (4, 8):
+            with suppress(OverflowError):
+                found.add(int(text).to_bytes(size, signed=True))
+    if re.fullmatch(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}", text):
+        found.add(UUID(text).bytes)
+    return found
+
+
 class ByExpression:
     """Records for which a JMESPath expression over `FIELDS` is true. ClientError says what is wrong with one."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, decoder: RecordDecoder) -> None:
         import jmespath
         from jmespath import exceptions
 
@@ -79,37 +139,82 @@ class ByExpression:
         except (exceptions.JMESPathError, RecursionError) as error:
             at = getattr(error, "lex_position", getattr(error, "lexer_position", 0))
             raise ClientError(
-                f"this is no JMESPath, from character {at + 1} on: numbers stand in backticks and texts in single "
-                f"quotes, as in {EXAMPLE}"
+                f"this is no JMESPath, from character {at + 1} on: {_advice(text, at)}"
             ) from None
-        _check(self._expression.parsed)
+        tree = self._expression.parsed
+        _check(tree)
+        self._decoder = decoder
+        named = (
+            FIELDS
+            if any(node["type"] == "current" for node in _nodes(tree))
+            else set(_fields_at_the_top(tree))
+        )
+        self._parts = [each for each in (("key", decoder.key), ("value", decoder.value)) if each[0] in named]
+        self._names_headers = "headers" in named
+        self._opened, self._texts = set(_opened_fields(tree)), set(_fields_used_as_text(tree))
+        self._names_envelope = any(
+            node["type"] == "field" and node["value"] in ("payload", "schema") for node in _nodes(tree)
+        )
         self._wrong_call = (exceptions.UnknownFunctionError, exceptions.ArityError)
 
     def may_match(self, body: bytes) -> bool:
         """Return True: only the decoded record tells."""
         return True
 
-    def matches(self, partition: int, record: ConsumedRecord) -> bool:
-        """Evaluate the expression. A record whose types do not fit it does not match."""
-        headers = {name: value and value.decode(errors="replace") for name, value in record.headers}
-        values = (_parsed(record.key), _parsed(record.value), headers, partition, *record[:2])
+    def matches(self, partition: int, record: ConsumedRecord) -> bool | None:
+        """Evaluate the expression. None: it is not true, and asks for what a key or value does not show."""
+        values: dict[str, Any] = {
+            "partition": partition,
+            "offset": record.offset,
+            "timestamp": record.timestamp,
+        }
+        is_judged = True
+        for name, decode in self._parts:
+            if (part := decode(record)) is None:
+                continue
+            value = values[name] = self._parsed(name, part)
+            if part.form is Form.HEX or (name in self._opened and isinstance(value, str)):
+                is_judged = False
+            elif self._names_envelope and part.steps == ("connect",):
+                values[name] = _with_envelope(value, getattr(record, name))
+        if self._names_headers:
+            headers = ((name, self._decoder.header(data)) for name, data in record.headers)
+            values["headers"] = {name: each and each.text for name, each in headers}
+        return self._is_true(values) or (False if is_judged else None)
+
+    def _is_true(self, values: dict[str, Any]) -> bool:
         try:
-            result = self._expression.search(dict(zip(FIELDS, values, strict=True)))
+            result = self._expression.search(values)
         except self._wrong_call as error:
             raise ClientError(f"the expression cannot be evaluated: {error}") from None
         except (ValueError, TypeError, ArithmeticError, RecursionError):
             return False
         return result is not None and result is not False and result not in ("", [], {})  # 0 is true
 
+    def _parsed(self, name: str, part: Decoded) -> Any:
+        """Return the JSON in a key or value, else its text. 1001 is a text where the expression treats it as one."""
+        if part.form is Form.HEX:
+            return part.data.decode(errors="replace")
+        try:
+            value = json_text.parsed(part.data)
+        except (ValueError, RecursionError):
+            return part.text
+        return part.text if name in self._texts and isinstance(value, int | float) else value
 
-def _parsed(data: bytes | None) -> Any:
-    """Return the JSON in a key or value, else its text."""
-    if data is None:
-        return None
+
+def _with_envelope(payload: Any, stored: bytes) -> Any:
+    """Return a payload of Kafka Connect with `schema` and `payload` too, so that both ways to a field work."""
     try:
-        return msgspec.json.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return data.decode(errors="replace")
+        return json_text.parsed(stored) | (payload if isinstance(payload, dict) else {})
+    except (ValueError, RecursionError):
+        return payload
+
+
+def _advice(text: str, at: int) -> str:
+    for name in _DASH_IN_A_NAME.finditer(text):
+        if name.start() <= at <= name.end():
+            return f'a name with a dash stands in double quotes, as in "{name[1]}"'
+    return f"numbers stand in backticks and texts in single quotes, as in {EXAMPLE}"
 
 
 def _check(tree: Any) -> None:
@@ -156,6 +261,26 @@ def _nodes(node: Any) -> Iterator[Any]:
     for child in node["children"]:
         if isinstance(child, dict):  # those of a slice are numbers
             yield from _nodes(child)
+
+
+def _opened_fields(tree: Any) -> Iterator[str]:
+    """Yield the fields of which the expression takes a part, as value in value.total."""
+    for node in _nodes(tree):
+        if node["type"] in _CHAINS and node["type"] != "pipe":
+            yield from _fields_at_the_top(node)
+
+
+def _fields_used_as_text(tree: Any) -> Iterator[str]:
+    """Yield the fields that are compared with a text, or given to a function of texts."""
+    for node in _nodes(tree):
+        if node["type"] == "comparator":
+            is_text = any(
+                each["type"] == "literal" and isinstance(each["value"], str) for each in node["children"]
+            )
+        else:
+            is_text = node["type"] == "function_expression" and node["value"] in _TEXT_FUNCTIONS
+        if is_text:
+            yield from (each["value"] for each in node["children"] if each["type"] == "field")
 
 
 def _fields_at_the_top(node: Any) -> Iterator[str]:

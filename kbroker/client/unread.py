@@ -11,6 +11,7 @@ from typing import NamedTuple
 from kbroker.client.admin import Place
 from kbroker.client.browsing import READS_MAX, Entry, first_entry
 from kbroker.client.cluster import Cluster
+from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import LogReader
 from kbroker.client.tasks import all_of
@@ -40,12 +41,15 @@ async def first_unread(cluster: Cluster, spots: Iterable[Spot], seconds: float) 
     async def read_topic(topic: str) -> None:
         with suppress(KafkaError, ClientError):
             async with reading:
+                decoder = RecordDecoder(topic)
                 partitions = {partition for partition, _ in by_topic[topic]}
                 reader = await LogReader.open(cluster, topic, partitions, fetch_bytes=FETCH_BYTES)
                 for partition, offset in sorted(each for each in by_topic[topic] if each[0] in reader.bounds):
                     start, _, end = reader.bounds[partition]
                     entry = await first_entry(reader, partition, range(offset, end), as_stored=False)
-                    found[(topic, partition), offset] = Unread(entry and entry.cut(), max(start - offset, 0))
+                    found[(topic, partition), offset] = Unread(
+                        entry and entry.cut(decoder), max(start - offset, 0)
+                    )
 
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):

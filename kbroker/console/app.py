@@ -16,10 +16,20 @@ from starlette.types import ASGIApp
 
 from kbroker import __version__
 from kbroker.client.errors import Cause, ClientError, LoginRefused
-from kbroker.console import display
+from kbroker.console import display, record_display
 from kbroker.console.guard import Guard
 from kbroker.console.page import Console, Missing, Page, status_of
-from kbroker.console.pages import group_changes, groups, login, overview, producing, records, security, topics
+from kbroker.console.pages import (
+    forwarding,
+    group_changes,
+    groups,
+    login,
+    overview,
+    producing,
+    records,
+    security,
+    topics,
+)
 from kbroker.console.static_files import static_routes
 from kbroker.console.tables import breakable
 from kbroker.console.visitors import same
@@ -51,6 +61,8 @@ PAGES: list[tuple[str, Handler, Use]] = [
     ("/topics/{name}/records/{partition}/{offset}", records.show_one, Use.READ),
     ("/topics/{name}/records/{partition}/{offset}/value", records.download_value, Use.READ),
     ("/topics/{name}/records/{partition}/{offset}/resend", producing.resend, Use.CHANGE),
+    ("/topics/{name}/records/{partition}/{offset}/edit", producing.edit, Use.CHANGE),
+    ("/topics/{name}/send", forwarding.send, Use.CHANGE),
     ("/topics/{name}/produce", producing.produce, Use.CHANGE),
     ("/topics/{name}/partitions", topics.partitions, Use.READ),
     ("/topics/{name}/groups", groups.of_topic, Use.READ),
@@ -94,19 +106,9 @@ def build_templates() -> Environment:
         trim_blocks=True,
         lstrip_blocks=True,
     )
-    for name in (
-        "counted",
-        "duration",
-        "headers",
-        "moment",
-        "number",
-        "sentence",
-        "shown",
-        "size",
-        "visible",
-    ):
+    for name in ("counted", "duration", "moment", "number", "sentence", "size", "visible"):
         templates.filters[name] = getattr(display, name)
-    templates.filters["breakable"] = breakable
+    templates.filters.update(breakable=breakable, headers=record_display.headers, shown=record_display.shown)
     templates.globals.update(address=display.address, version=__version__)
     return templates
 

@@ -1,118 +1,16 @@
-"""Bytes, times and numbers as pages show them. JSON is indented without parsing its numbers, so they stay exact."""
+"""Times, numbers, names and addresses as pages show them."""
 
 from __future__ import annotations
 
-import codecs
-import re
-from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from html import escape
-from typing import NamedTuple
 from urllib.parse import quote, urlencode
 
-import msgspec
-from markupsafe import Markup
-
+from kbroker.client.decoding.decoded import visible as visible
 from kbroker.client.sizes import size_text
 
-FORMS = ("auto", "text", "hex")
-# A record's own page shows so much of a key or value. A download has all.
-SHOWN_BYTES_MAX = 64 << 10
-# The headers on a record's own page share so many bytes.
-HEADERS_BYTES_MAX = 256 << 10
-HEADERS_MAX = 200
-# JSON that grows by more than this factor when it is indented is shown as it is.
-INDENTED_GROWTH_MAX = 8
-LINE_LENGTH_MAX = 200
-
-_BINARY = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]")
-# Control characters, and those that turn text around.
-_HIDDEN = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ufeff]")
-_JSON_TOKEN = re.compile(
-    r'(?P<name>"(?:[^"\\]|\\.)*"(?=:))|(?P<string>"(?:[^"\\]|\\.)*")|(?P<literal>[-\w][-+.\w]*)'
-)
-_AS_ASCII = bytes(byte if 0x20 <= byte < 0x7F else ord(".") for byte in range(256))
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_FIRST_WORDS = ("a", "an", "no", "nobody", "only", "reads", "the", "there", "this", "you")
+_FIRST_WORDS = ("a", "an", "it", "its", "no", "nobody", "only", "reads", "the", "there", "this", "you")
 _SPANS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
-
-
-class Shown(NamedTuple):
-    """A key, value or header as text."""
-
-    form: str  # json, text, hex, empty or null
-    line: str  # its beginning, in one line
-    block: str  # Markup for JSON
-    is_cut: bool = False
-
-
-def shown(data: bytes | None, size: int = 0, form: str = "auto") -> Shown:
-    """Return bytes in the wanted form. `size` is their whole length, where `data` is only the beginning."""
-    if not data:
-        return Shown("null" if data is None else "empty", "", "")
-    is_cut = max(size, len(data)) > min(len(data), SHOWN_BYTES_MAX)
-    data = data[:SHOWN_BYTES_MAX]
-    text = None if form == "hex" else _text(data, is_cut=is_cut, by_force=form == "text")
-    if text is None:
-        return Shown("hex", data[: LINE_LENGTH_MAX // 3].hex(" "), _hex_dump(data), is_cut)
-    line = " ".join(text[:LINE_LENGTH_MAX].split())
-    indented = _indented(data) if form == "auto" and not is_cut else None
-    return Shown("text", line, text, is_cut) if indented is None else Shown("json", line, _coloured(indented))
-
-
-def headers(
-    pairs: Sequence[tuple[str, bytes | None]], form: str, *, in_list: bool
-) -> list[tuple[str, Shown]]:
-    """Return a record's first headers. A value has a block only where its line does not show all of it."""
-    pairs = pairs[:HEADERS_MAX]
-    found = []
-    for name, data in pairs:
-        most = LINE_LENGTH_MAX if in_list else HEADERS_BYTES_MAX // len(pairs)
-        value = shown(data and data[:most], len(data or b""), form)
-        fits = not value.is_cut and value.line in (value.block, data and data[:most].hex(" "))
-        found.append((visible(name[:LINE_LENGTH_MAX]), value._replace(block="") if fits else value))
-    return found
-
-
-def visible(text: str) -> str:
-    """Return a text with escapes for the characters that a browser would hide or obey."""
-    return _HIDDEN.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
-
-
-def _text(data: bytes, *, is_cut: bool, by_force: bool) -> str | None:
-    decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace" if by_force else "strict")
-    try:
-        text = decoder.decode(data, final=not is_cut)
-    except UnicodeDecodeError:
-        return None
-    return visible(text) if by_force or not _BINARY.search(text) else None
-
-
-def _indented(data: bytes) -> str | None:
-    if data.lstrip()[:1] not in (b"{", b"["):
-        return None
-    try:
-        indented = msgspec.json.format(data, indent=2)
-    except (msgspec.DecodeError, RecursionError):
-        return None
-    return visible(indented.decode()) if len(indented) <= INDENTED_GROWTH_MAX * len(data) else None
-
-
-def _coloured(indented: str) -> Markup:
-    pieces: list[str] = []
-    at = 0
-    for token in _JSON_TOKEN.finditer(indented):
-        pieces += (
-            escape(indented[at : token.start()]),
-            f'<span class="{token.lastgroup}">{escape(token[0])}</span>',
-        )
-        at = token.end()
-    return Markup("".join(pieces) + escape(indented[at:]))
-
-
-def _hex_dump(data: bytes) -> str:
-    rows = ((at, data[at : at + 16]) for at in range(0, len(data), 16))
-    return "\n".join(f"{at:06x}  {row.hex(' '):47}  {row.translate(_AS_ASCII).decode()}" for at, row in rows)
 
 
 def moment(time_ms: int) -> str:

@@ -162,7 +162,7 @@ def test_a_switch_shows_batches_markers_and_aborted_records(page, peer, topic):
     page.goto(f"/topics/{topic}")
     expect(page.locator(".offset")).to_have_text(["4", "2"])
 
-    page.get_by_label("The log as it is").click()
+    page.get_by_label("Batches and markers").click()
 
     expect(page.locator(".value .badge")).to_have_text(
         ["not stable", "commit marker", "abort marker", "aborted"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 
 import pytest
 from confluent_kafka import Producer
@@ -12,9 +13,10 @@ from kbroker.client import browsing
 from kbroker.client.browsing import Browser, first_entry
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
+from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.log_reader import Bounds, LogReader
 from kbroker.client.maintenance import delete_records
-from kbroker.client.record_filters import ByText
+from kbroker.client.record_filters import ByExpression, ByText
 from kbroker.testing import Broker
 from tests.support.prometheus import eventually
 
@@ -50,13 +52,12 @@ async def cluster(broker):
         yield opened
 
 
-async def everything(reader, *, backwards, count=7, seconds=None, **options):
+async def everything(reader, *, backwards, count=7, seconds=math.inf, **options):
     browser = Browser(reader, backwards=backwards, **options)
     cursor = {partition: each.end if backwards else each.start for partition, each in reader.bounds.items()}
     entries = []
     while browser.offsets_left(cursor):
-        reading = browser.page(cursor, count) if seconds is None else browser.search(cursor, count, seconds)
-        some, cursor = await reading
+        some, cursor, _ = await browser.page(cursor, count, seconds)
         assert len(some) <= count
         entries += some
     return entries[::-1] if backwards else entries
@@ -73,15 +74,49 @@ async def test_pages_have_every_record_once_in_the_order_of_time(cluster, mixed,
 
 
 @BOTH_WAYS
-async def test_a_search_that_is_always_out_of_time_finds_every_match_once(
+async def test_a_search_that_is_always_out_of_time_finds_every_match_once_in_the_order_of_time(
     cluster, mixed, backwards, monkeypatch
 ):
     monkeypatch.setattr(browsing, "TURN_SECONDS", 0)
     reader = await LogReader.open(cluster, mixed, range(4), fetch_bytes=200)
 
-    entries = await everything(reader, backwards=backwards, seconds=0, wanted=ByText("0>"))
+    entries = await everything(reader, backwards=backwards, seconds=0, wanted=ByText("0>", RecordDecoder()))
 
-    assert list(range(1, 300, 10)) == sorted(each.record.timestamp for each in entries)
+    assert list(range(1, 300, 10)) == [each.record.timestamp for each in entries]
+
+
+async def test_a_search_shows_the_newest_matches_first_though_all_are_in_one_partition(broker, cluster):
+    topic = broker.create_topic("uneven", 2)
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    for number in range(200):
+        producer.produce(topic, b"match", partition=number // 100, timestamp=number + 1)
+    producer.flush(LIMIT_S)
+    browser = Browser(
+        await LogReader.open(cluster, topic, [0, 1]), backwards=True, wanted=ByText("match", RecordDecoder())
+    )
+
+    found = await browser.page({0: 100, 1: 100}, 50, LIMIT_S)
+
+    assert list(range(200, 150, -1)) == [each.record.timestamp for each in found.entries]
+
+
+@BOTH_WAYS
+@pytest.mark.parametrize("turn_seconds", [0, LIMIT_S], ids=["slow records", "quick records"])
+async def test_the_steps_of_a_search_count_each_record_that_it_cannot_judge_once(
+    cluster, mixed, backwards, turn_seconds, monkeypatch
+):
+    monkeypatch.setattr(browsing, "TURN_SECONDS_MAX", turn_seconds)
+    reader = await LogReader.open(cluster, mixed, [0, 2])
+    wanted = ByExpression("value.id || offset == `3` || offset == `4`", RecordDecoder())
+    browser = Browser(reader, backwards=backwards, wanted=wanted)
+    cursor = {partition: each.end if backwards else each.start for partition, each in reader.bounds.items()}
+    total, matches, unjudged = browser.offsets_left(cursor), 0, 0
+
+    while browser.offsets_left(cursor):
+        entries, cursor, more = await browser.page(cursor, 1, 0)
+        matches, unjudged = matches + len(entries), unjudged + more
+
+    assert (4, total - 4) == (matches, unjudged)
 
 
 @BOTH_WAYS
@@ -148,7 +183,7 @@ async def test_a_page_of_large_records_is_short_and_keeps_only_their_beginnings(
         producer.produce(topic, bytes(100_000))
     producer.flush(LIMIT_S)
 
-    entries, cursor = await Browser(await LogReader.open(cluster, topic, [0])).page({0: 0}, 50)
+    entries, cursor, _ = await Browser(await LogReader.open(cluster, topic, [0])).page({0: 0}, 50)
 
     assert [(4096, 100_000)] * 3 == [(len(each.record.value), each.value_bytes) for each in entries]
     assert {0: 3} == cursor

@@ -1,13 +1,19 @@
 """Filters by text, key and JMESPath."""
 
+import gzip
+import json
+
 import pytest
 from confluent_kafka import Producer
 
 from kbroker.client.batches import ConsumedRecord
+from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
-from kbroker.client.record_filters import EXAMPLE, ByExpression, ByKey, ByText
+from kbroker.client.record_filters import EXAMPLE, ByExpression, ByKey, ByShownKey, ByText
 from kbroker.testing import Broker
+from tests.support.serialized import JAVA
 
+AUTOMATIC = RecordDecoder()
 ORDER = ConsumedRecord(
     7,
     1000,
@@ -19,8 +25,8 @@ ORDER = ConsumedRecord(
 
 @pytest.mark.parametrize("text", ["anne", "TOTAL", "Köln", "KÖLN", "über", "source", "WEB"])
 def test_a_text_is_found_in_any_part_in_capitals_or_not_and_behind_escapes(text):
-    assert ByText(text).matches(0, ORDER)
-    assert not ByText(f"{text}!").matches(0, ORDER)
+    assert ByText(text, AUTOMATIC).matches(0, ORDER)
+    assert not ByText(f"{text}!", AUTOMATIC).matches(0, ORDER)
 
 
 @pytest.mark.parametrize(
@@ -40,14 +46,14 @@ def test_a_text_is_found_in_any_part_in_capitals_or_not_and_behind_escapes(text)
     ],
 )
 def test_an_expression_sees_the_parsed_record(expression, expected):
-    assert expected == ByExpression(expression).matches(2, ORDER)
+    assert expected == ByExpression(expression, AUTOMATIC).matches(2, ORDER)
 
 
 @pytest.mark.parametrize(
     "value", [None, b"", b"\xff\x00", b"[" * 100_000, b'{"total": "\xff"}', b'{"total": 1e999}']
 )
 def test_a_value_that_is_no_json_does_not_match(value):
-    assert not ByExpression("value.total == `1`").matches(0, ORDER._replace(value=value))
+    assert not ByExpression("value.total == `1`", AUTOMATIC).matches(0, ORDER._replace(value=value))
 
 
 @pytest.mark.parametrize(
@@ -63,13 +69,73 @@ def test_a_value_that_is_no_json_does_not_match(value):
         (f"value | [{'@,' * 100}@] | [{'@,' * 100}@][][]", "more than 20 times"),
         (f"join('{'x' * 400}', value)", "more than 20 times"),
         ("value.paid == true", "write `true` in backticks"),
+        ("headers.content-type == 'a'", 'as in "content-type"'),
         ("(" * 499, "no JMESPath"),
         ("key || " * 100 + "key", "at most 500 characters"),
     ],
 )
 def test_a_wrong_expression_is_refused_with_its_fix(expression, fix):
     with pytest.raises(ClientError, match=fix):
-        ByExpression(expression).matches(0, ORDER)
+        ByExpression(expression, AUTOMATIC).matches(0, ORDER)
+
+
+@pytest.mark.parametrize(
+    "key, value, expression, expected",
+    [
+        (b"1001", b"", "key == '1001' && starts_with(key, '100')", True),
+        (b"1001", b"", "key == `1001`", True),
+        (b"1001", b"", "key != '1001'", False),
+        (JAVA["integer"], b"", "key > `1000`", True),
+        (None, json.dumps({"score": 0.9, "error": float("nan")}).encode(), "value.score > `0.5`", True),
+        (None, '{"total":150}'.encode("utf-8-sig"), "value.total == `150`", True),
+        (None, b'\0\0\0\0\x07{"total":150}', "value.total == `150`", True),
+        (
+            JAVA["connect-key"],
+            JAVA["connect-value"],
+            "key.id == `1004` && value.after.column_0 == 'Zoë'",
+            True,
+        ),
+        (JAVA["connect-key"], JAVA["connect-value"], "value.payload.op == 'c' && value.op == 'c'", True),
+        (b"\xff", b"{}", "value.total", False),
+        (None, None, "value.total", False),
+        (None, b"plain", "value == 'other'", False),
+        (None, b"plain", "value.total", None),
+        (None, b"\0\0\0\0\x07\x06Ada\x02", "value.name == 'Ada'", None),
+    ],
+    ids=lambda each: repr(each)[:30],
+)
+def test_an_expression_sees_what_is_shown_and_does_not_judge_what_it_cannot_read(
+    key, value, expression, expected
+):
+    assert expected is ByExpression(expression, AUTOMATIC).matches(0, ORDER._replace(key=key, value=value))
+
+
+def test_a_text_search_does_not_judge_a_value_that_is_too_large_to_unpack():
+    record = ORDER._replace(value=gzip.compress(b"needle" * 1_000_000))
+
+    assert [None, True] == [ByText(text, AUTOMATIC).matches(0, record) for text in ("needle", "anne")]
+
+
+@pytest.mark.parametrize("text", ["anneweb", "to tal", "1 20"])
+def test_a_text_is_not_found_across_parts_or_with_a_space_inside_a_word(text):
+    assert False is ByText(text, AUTOMATIC).matches(0, ORDER)
+
+
+@pytest.mark.parametrize(
+    "text, key, expected",
+    [
+        ("1003", JAVA["integer"], True),
+        ("1003", b"1003", True),
+        ("100", JAVA["integer"], False),
+        ('{ "id": 1004 }', JAVA["connect-key"], True),
+        ('{"ID":1004}', JAVA["connect-key"], False),
+        ("anne", b"Anne", False),
+        ("a", b" a ", False),
+    ],
+    ids=lambda each: repr(each)[:20],
+)
+def test_a_key_is_found_by_all_of_the_text_that_is_shown_of_it(text, key, expected):
+    assert expected == ByShownKey(text, AUTOMATIC).matches(0, ORDER._replace(key=key))
 
 
 @pytest.mark.parametrize("partitioner", ["consistent_random", "murmur2_random"])

@@ -1,14 +1,24 @@
 """Bytes, times and trends as pages show them."""
 
 import html
+import json
 import re
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbroker.console.display import SHOWN_BYTES_MAX, address, duration, moment, shown
+from kbroker.client.batches import ConsumedRecord
+from kbroker.client.decoding.records import RecordDecoder
+from kbroker.console import record_display
+from kbroker.console.display import address, duration, moment
+from kbroker.console.record_display import SHOWN_BYTES_MAX
 from kbroker.console.trends import WINDOW_SECONDS, Rate, Trend
+
+
+def shown(data):
+    record = ConsumedRecord(0, 0, None, data, ())
+    return record_display.shown(record_display.beginnings(record, RecordDecoder()).value)
 
 
 def text_of(markup):
@@ -48,6 +58,27 @@ def test_coloured_json_has_no_markup_of_the_record(text):
 
     assert f'{{\n  "{text}": "{text}"\n}}' == text_of(block)
     assert 4 == block.count("<")
+
+
+@given(
+    st.recursive(
+        st.text('a:,[\\"é') | st.integers(),
+        lambda inner: st.lists(inner) | st.dictionaries(st.text("b{"), inner),
+        max_leaves=6,
+    )
+)
+def test_json_is_indented_as_python_indents_it_with_its_letters(value):
+    padded = [value, "x" * 100]
+
+    assert json.dumps(padded, indent=2, ensure_ascii=False) == text_of(
+        shown(json.dumps(padded).encode()).block
+    )
+
+
+def test_the_beginning_of_large_json_is_indented():
+    large = shown(json.dumps([{"name": "x" * 50}] * 2000).encode())
+
+    assert (True, '[\n  {\n    "name"') == (large.is_cut, text_of(large.block)[:16])
 
 
 def test_characters_that_turn_text_around_are_escaped():

@@ -1,4 +1,4 @@
-"""Producing a record from a form, and sending a stored one again."""
+"""Producing a record from a form, and sending a stored one again: as it is, or edited."""
 
 from __future__ import annotations
 
@@ -7,14 +7,16 @@ import secrets
 from starlette.responses import Response
 
 from kbroker.client.batches import ConsumedRecord
+from kbroker.client.browsing import Entry
+from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Kind
 from kbroker.client.producer import Producer, body_of
 from kbroker.client.record_filters import ByKey
+from kbroker.console import record_form
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Page
 from kbroker.console.pages.records import entry_of
-from kbroker.console.pages.selection import bytes_of_hex
 
 
 async def produce(page: Page) -> Response:
@@ -22,41 +24,42 @@ async def produce(page: Page) -> Response:
     topic = await page.cluster.topic(page.name)
     if page.is_post:
         with page.attempt():
-            return await _send(page, page.name, _record_in(page))
-    return page.render("produce.html", topic=topic)
+            return await _send(page, page.name, record_form.record_in(page.fields, page.now_ms))
+    return page.render("produce.html", topic=topic, fields=page.fields, entry=None)
 
 
 async def resend(page: Page) -> Response:
     """Send a record's key, value and headers again, byte for byte, to its topic or another one."""
+    entry = await _record_at(page)
+    if page.is_post:
+        with page.attempt():
+            return await _send_again(page, entry, entry.record._replace(timestamp=page.now_ms))
+    return page.render("resend.html", entry=entry.cut(RecordDecoder(page.name)))
+
+
+async def edit(page: Page) -> Response:
+    """Show the form for a record with a stored one in it, and send the result. Unchanged parts keep their bytes."""
+    entry = await _record_at(page)
+    draft = record_form.Draft(entry.record)
+    if page.is_post:
+        with page.attempt():
+            return await _send_again(page, entry, draft.edited(page.fields, page.now_ms))
+    fields = page.fields if page.is_post else draft.fields | {"topic": page.name}
+    return page.render("produce.html", fields=fields, entry=entry, draft=draft)
+
+
+async def _record_at(page: Page) -> Entry:
     entry = await entry_of(page)
     if entry.kind == Kind.MARKER or entry.note:
         raise ClientError("only a record can be sent again, not a marker or a damaged batch")
-    if page.is_post:
-        with page.attempt():
-            topic, record = page.text("topic"), entry.record._replace(timestamp=page.now_ms)
-            # Producers hash keys differently: only its own partition keeps a record with the others of its key.
-            return await _send(page, topic, record, entry.partition if topic == page.name else None)
-    return page.render("resend.html", entry=entry)
+    return entry
 
 
-def _record_in(page: Page) -> ConsumedRecord:
-    def data(field: str) -> bytes:
-        text = page.fields.get(field, "")
-        return bytes_of_hex(text, f"the {field}") if page.text(f"{field}_as") == "hex" else text.encode()
-
-    headers = []
-    for line in filter(str.strip, page.fields.get("headers", "").split("\n")):
-        name, equals, text = line.partition("=")
-        if not equals:
-            raise ClientError(
-                f"the header {line!r} is not NAME=VALUE: write one in each line, as in source=web"
-            )
-        headers.append((name.strip(), text.encode()))
-    is_tombstone = page.text("value_as") == "null"
-    if is_tombstone and page.fields.get("value"):
-        raise ClientError("a tombstone has no value: empty the value, or send it as text")
-    value = None if is_tombstone else data("value")
-    return ConsumedRecord(0, page.now_ms, data("key") or None, value, tuple(headers))
+async def _send_again(page: Page, entry: Entry, record: ConsumedRecord) -> Response:
+    topic = page.text("topic")
+    # Producers hash keys differently: only its own partition keeps a record with the others of its key.
+    stays = topic == page.name and record.key == entry.record.key
+    return await _send(page, topic, record, entry.partition if stays else None)
 
 
 async def _send(page: Page, topic: str, record: ConsumedRecord, usual: int | None = None) -> Response:

@@ -12,20 +12,23 @@ from typing import NamedTuple
 import msgspec
 from starlette.responses import Response, StreamingResponse
 
-from kbroker.client.browsing import Browser, Cursor, Entry, first_entry
+from kbroker.client.browsing import Browser, Cursor, Entry, Found, first_entry
+from kbroker.client.decoding.names import FORMATS
 from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.log_reader import LogReader
 from kbroker.client.record_json import document
-from kbroker.console.display import FORMS
-from kbroker.console.page import Missing, Page
+from kbroker.console.page import INT64_MAX, Missing, Page
 from kbroker.console.pages.selection import (
     OFFSET_DIGITS_MAX,
+    PARAMETERS,
     SEARCHES,
     Selection,
     cursor_of,
     cursor_text,
+    decoder_of,
     selection_of,
 )
+from kbroker.console.record_display import beginnings
 
 RECORDS = 50  # of a page
 # A search answers with what it has found after this time: soon at first, then in larger steps.
@@ -42,8 +45,10 @@ class Listing(NamedTuple):
     more: str | None = None  # of a search
     searched: int = 0  # offsets
     total: int = 0
+    unjudged: int = 0  # records, in all steps of a search or a tail so far
     tail: str | None = None
     skipped: int = 0  # offsets that came too fast for the tail
+    gap: str | None = None  # the page that begins with them
 
 
 async def browse(page: Page) -> Response:
@@ -59,23 +64,30 @@ async def browse(page: Page) -> Response:
         else:
             listing = await _one_page(page, selection)
     return page.render(
-        "records.html", topic=topic, selection=selection, listing=listing, searches=SEARCHES, form=_form(page)
+        "records.html",
+        topic=topic,
+        selection=selection,
+        listing=listing,
+        searches=SEARCHES,
+        formats=FORMATS,
+        decoder=decoder_of(page),
+        chosen={name: page.fields.get(name) for name in PARAMETERS},
     )
 
 
 async def _one_page(page: Page, selection: Selection) -> Listing:
-    reader, as_stored = selection.reader, bool(page.text("stored"))
+    as_stored = bool(page.text("stored"))
     before = cursor_of(page, "before", selection.ends)
     after = cursor_of(page, "after", selection.start or selection.beginnings)
     previous = page.fields.get("before") or page.fields.get("after", "")
-    forwards, backwards = (Browser(reader, backwards=way, as_stored=as_stored) for way in (False, True))
+    forwards, backwards = (selection.browser(backwards=way, as_stored=as_stored) for way in (False, True))
     low = None if before is not None else after or selection.start
     if low is None:
         high = before or selection.ends
-        entries, low = await backwards.page(high, RECORDS)
+        entries, low, _ = await backwards.page(high, RECORDS)
         entries.reverse()
     else:
-        entries, high = await forwards.page(low, RECORDS)
+        entries, high, _ = await forwards.page(low, RECORDS)
     return Listing(
         entries[::-1] if selection.start is None else entries,
         older=page.here(before=cursor_text(low, previous), after=None)
@@ -90,18 +102,17 @@ async def _one_page(page: Page, selection: Selection) -> Listing:
 async def _search(page: Page, selection: Selection) -> Listing:
     origin = selection.start or selection.ends
     cursor = cursor_of(page, "at", origin)
-    browser = Browser(
-        selection.reader,
-        backwards=selection.start is None,
-        as_stored=bool(page.text("stored")),
-        wanted=selection.wanted,
-    )
-    found = await browser.search(
-        cursor or origin, RECORDS, SEARCH_SECONDS if cursor else FIRST_SEARCH_SECONDS
-    )
+    browser = selection.browser(backwards=selection.start is None, as_stored=bool(page.text("stored")))
+    found = await browser.page(cursor or origin, RECORDS, SEARCH_SECONDS if cursor else FIRST_SEARCH_SECONDS)
     left, total = browser.offsets_left(found.cursor), browser.offsets_left(origin)
-    more = page.here(at=cursor_text(found.cursor, page.fields.get("at", ""))) if left else None
-    return Listing(found.entries, more=more, searched=max(total - left, 0), total=total)
+    unjudged, has_found = _unjudged(page, found), bool(found.entries or page.text("found"))
+    more = None
+    if left:
+        at = cursor_text(found.cursor, page.fields.get("at", ""))
+        more = page.here(at=at, unjudged=unjudged or None, found=1 if has_found else None)
+    elif selection.is_narrowed and not has_found:  # the key is in another partition, or nowhere
+        more = page.here(all=1, at=None, unjudged=None)
+    return Listing(found.entries, more=more, searched=max(total - left, 0), total=total, unjudged=unjudged)
 
 
 async def _tail(page: Page, selection: Selection) -> Listing:
@@ -112,21 +123,30 @@ async def _tail(page: Page, selection: Selection) -> Listing:
         for partition, each in selection.reader.bounds.items()
     }
     reader = LogReader(page.cluster, page.name, bounds)
-    browser = Browser(reader, backwards=True, as_stored=bool(page.text("stored")), wanted=selection.wanted)
-    if selection.wanted is None:
-        found = await browser.page(selection.ends, RECORDS)
-    else:
-        found = await browser.search(
-            selection.ends, RECORDS, SEARCH_SECONDS if since else FIRST_SEARCH_SECONDS
-        )
-    skipped = browser.offsets_left(found.cursor) if since else 0
-    tail = page.here(since=cursor_text(selection.ends, page.fields.get("since", "")))
-    return Listing(found.entries, tail=tail, skipped=skipped)
+    browser = selection.browser(backwards=True, as_stored=bool(page.text("stored")), reader=reader)
+    found = await browser.page(selection.ends, RECORDS, SEARCH_SECONDS if since else FIRST_SEARCH_SECONDS)
+    unjudged, gap = _unjudged(page, found), cursor_text(found.cursor, "")
+    place = {"before" if selection.wanted is None else "at": gap}
+    return Listing(
+        found.entries,
+        unjudged=unjudged,
+        tail=page.here(
+            since=cursor_text(selection.ends, page.fields.get("since", "")), unjudged=unjudged or None
+        ),
+        skipped=browser.offsets_left(found.cursor) if since else 0,
+        gap=page.here(live=None, since=None, unjudged=None, **{"from": None}, **place),
+    )
+
+
+def _unjudged(page: Page, found: Found) -> int:
+    return (page.integer("unjudged", 0, INT64_MAX) or 0) + found.unjudged
 
 
 async def show_one(page: Page) -> Response:
     """Show one record with its batch."""
-    return page.render("record.html", entry=await entry_of(page), form=_form(page))
+    entry, decoder = await entry_of(page), decoder_of(page)
+    decoded = beginnings(entry.record, decoder)
+    return page.render("record.html", entry=entry._replace(decoded=decoded), decoder=decoder, formats=FORMATS)
 
 
 async def download_value(page: Page) -> Response:
@@ -181,7 +201,9 @@ async def _json_lines(page: Page, selection: Selection, start: Cursor) -> AsyncI
     """Yield the lines in chunks. An error breaks the response off, so the browser reports a failed download."""
     encode, chunk = msgspec.json.Encoder().encode, bytearray()
     async with page.console.clusters.of(page.visitor) as cluster:
-        browser = Browser(LogReader(cluster, page.name, selection.reader.bounds), wanted=selection.wanted)
+        browser = selection.browser(
+            backwards=False, reader=LogReader(cluster, page.name, selection.reader.bounds)
+        )
         for partition, bounds in selection.reader.bounds.items():
             offsets = range(max(start[partition], bounds.start), bounds.stable)
             async with aclosing(browser.whole(partition, offsets)) as entries:
@@ -193,10 +215,6 @@ async def _json_lines(page: Page, selection: Selection, start: Cursor) -> AsyncI
                         yield bytes(chunk)
                         chunk.clear()
     yield bytes(chunk)
-
-
-def _form(page: Page) -> str:
-    return page.text("as") if page.text("as") in FORMS else FORMS[0]
 
 
 def _attachment(file_name: str) -> dict[str, str]:

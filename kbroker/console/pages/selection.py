@@ -1,4 +1,4 @@
-"""`Selection`: the partitions, start and filter that the address of a topic's page names, and its cursors as text."""
+"""`Selection`: the partitions, range, formats and filter in the address of a topic's page; cursors as text."""
 
 from __future__ import annotations
 
@@ -6,15 +6,22 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kbroker.client import position_text
-from kbroker.client.browsing import Cursor, Filter
+from kbroker.client.browsing import Browser, Cursor, Filter
+from kbroker.client.decoding.names import AUTO, FORMATS
+from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
-from kbroker.client.log_reader import LogReader
+from kbroker.client.log_reader import Bounds, LogReader
 from kbroker.client.positions import Position, offsets_of
-from kbroker.client.record_filters import ByExpression, ByKey, ByText
+from kbroker.client.record_filters import ByExpression, ByKey, ByShownKey, ByText
 from kbroker.console.page import Page
+from kbroker.console.record_form import bytes_of_hex
 
 SEARCHES = {"text": "Text", "jmespath": "JMESPath", "key": "Key", "key-hex": "Key in hex"}
 OFFSET_DIGITS_MAX = 19
+# The parameters that choose records.
+PARAMETERS = ("q", "by", "partition", "from", "until", "all", "seen", "key_as", "as")
+# A number from here on that no partition has as an offset is a time in milliseconds: 1973 or later.
+LIKE_A_TIME_FROM = 10**11
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +30,7 @@ class Selection:
 
     reader: LogReader
     partitions: list[int]
+    decoder: RecordDecoder
     wanted: Filter | None
     start: Cursor | None  # None: the newest records come first
     is_narrowed: bool  # to the usual partitions of a key
@@ -42,20 +50,59 @@ class Selection:
         """The cursor after the newest records."""
         return {partition: bounds.end for partition, bounds in self.reader.bounds.items()}
 
+    def browser(
+        self, *, backwards: bool, as_stored: bool = False, reader: LogReader | None = None
+    ) -> Browser:
+        """Return a browser of the selected records."""
+        return Browser(
+            reader or self.reader,
+            backwards=backwards,
+            as_stored=as_stored,
+            wanted=self.wanted,
+            decoder=self.decoder,
+        )
+
 
 async def selection_of(page: Page, partition_count: int) -> Selection:
-    """Read the parameters partition, from, q, by and all."""
-    one, wanted = page.integer("partition", 0, partition_count - 1), _filter_of(page)
+    """Read the `PARAMETERS`."""
+    one, decoder = page.integer("partition", 0, partition_count - 1), decoder_of(page)
+    wanted = _filter_of(page, decoder)
     partitions = list(range(partition_count)) if one is None else [one]
-    if isinstance(wanted, ByKey) and one is None and not page.text("all"):
-        partitions = sorted(wanted.usual_partitions(partition_count))
-    where = position_of(page, "from")
+    if isinstance(wanted, ByKey | ByShownKey) and one is None and not page.text("all"):
+        usual = wanted.usual_partitions(partition_count)
+        # A key that was seen elsewhere comes of another partitioner, or from before partitions were added.
+        if page.integer("seen", 0, partition_count - 1) in (None, *usual):
+            partitions = sorted(usual)
     reader = await LogReader.open(page.cluster, page.name, partitions)
-    start = None
-    if where is not None:
-        offsets = await offsets_of(page.cluster, [(page.name, each) for each in reader.bounds], where)
-        start = {partition: offset for (_, partition), offset in offsets.items()}
-    return Selection(reader, partitions, wanted, start, one is None and len(partitions) < partition_count)
+    start = await _cursor_at(page, "from", reader)
+    if until := await _cursor_at(page, "until", reader):
+        end_at(reader, until)
+    is_narrowed = one is None and len(partitions) < partition_count
+    return Selection(reader, partitions, decoder, wanted, start, is_narrowed)
+
+
+def end_at(reader: LogReader, ends: Mapping[int, int]) -> None:
+    """Make a reader end at a cursor, where that is before its own ends."""
+    for partition, (start, stable, end) in reader.bounds.items():
+        end = max(start, min(end, ends[partition]))
+        reader.bounds[partition] = Bounds(start, min(stable, end), end)
+
+
+def decoder_of(page: Page) -> RecordDecoder:
+    """Read the parameters as and key_as. Without key_as, text and hex apply to the key too."""
+    value_as = page.text("as") if page.text("as") in FORMATS else AUTO
+    key_as = page.text("key_as") or (value_as if value_as in ("text", "hex") else AUTO)
+    return RecordDecoder(page.name, key_as=key_as if key_as in FORMATS else AUTO, value_as=value_as)
+
+
+async def _cursor_at(page: Page, field: str, reader: LogReader) -> Cursor | None:
+    where = position_of(page, field)
+    if where is None:
+        return None
+    if (where.offset or 0) > max([LIKE_A_TIME_FROM, *(each.end for each in reader.bounds.values())]):
+        where = position_text.parse(f"@{where.offset}", page.now_ms)
+    offsets = await offsets_of(page.cluster, [(page.name, each) for each in reader.bounds], where)
+    return {partition: offset for (_, partition), offset in offsets.items()}
 
 
 def position_of(page: Page, field: str) -> Position | None:
@@ -66,25 +113,17 @@ def position_of(page: Page, field: str) -> Position | None:
         raise ClientError(str(error)) from None
 
 
-def _filter_of(page: Page) -> Filter | None:
+def _filter_of(page: Page, decoder: RecordDecoder) -> Filter | None:
     by, text = page.text("by") or "text", page.text("q")
     if by not in SEARCHES:
         raise ClientError(f"there is no search by {by!r}: choose among {', '.join(SEARCHES)}")
     if by == "key" and page.fields.get("q"):
-        return ByKey(page.fields["q"].encode())  # with its spaces
+        return ByShownKey(page.fields["q"], decoder)  # with its spaces
     if not text:
         return None
     if by == "key-hex":
         return ByKey(bytes_of_hex(text, "the key"))
-    return ByExpression(text) if by == "jmespath" else ByText(text)
-
-
-def bytes_of_hex(text: str, what: str) -> bytes:
-    """Return the bytes of hexadecimal digits."""
-    try:
-        return bytes.fromhex(text.strip().removeprefix("0x"))
-    except ValueError:
-        raise ClientError(f"{what} is not hex: write two digits for each byte, as in 00 ff 1a") from None
+    return ByExpression(text, decoder) if by == "jmespath" else ByText(text, decoder)
 
 
 def cursor_text(cursor: Mapping[int, int], previous: str) -> str:

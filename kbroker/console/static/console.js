@@ -56,24 +56,25 @@ async function refresh() {
   focusable(fresh)[focused]?.focus({ preventScroll: true });
 }
 
-// Say which partitions the latest step of a tail or a search has left out.
-function showSilent(page) {
-  const fresh = page.getElementById("silent");
-  if (fresh.textContent !== byId("silent").textContent) byId("silent").replaceWith(fresh);
+// Say which partitions the latest step of a tail or a search has left out, and how many records it could not judge.
+function showNotes(page) {
+  for (const id of ["silent", "notes"]) {
+    const fresh = page.getElementById(id);
+    if (fresh.textContent !== byId(id).textContent) byId(id).replaceWith(fresh);
+  }
 }
 
 async function follow() {
   const page = await load(byId("tail").dataset.next);
   if (!page) return;
-  showSilent(page);
+  showNotes(page);
   const list = byId("records");
   list.prepend(...page.getElementById("records").children);
   for (const row of [...list.children].slice(TAIL_ROWS_MAX)) {
     if (!row.querySelector("details[open]")) row.remove();
   }
-  const tail = page.getElementById("tail");
-  byId("tail").dataset.next = tail.dataset.next;
-  if (byId("tail").textContent !== tail.textContent) byId("tail").textContent = tail.textContent;
+  byId("tail").dataset.next = page.getElementById("tail").dataset.next;
+  offerCopying();
   byId("none").hidden = list.children.length > 0;
 }
 
@@ -90,8 +91,9 @@ async function search(enough) {
   while (more.isConnected && list.children.length < enough) {
     const page = await load(more.href, stopping.signal);
     if (!page) break;
-    showSilent(page);
+    showNotes(page);
     list.append(...page.getElementById("records").children);
+    offerCopying();
     byId("progress").replaceChildren(...page.getElementById("progress").childNodes);
     if (!list.children.length) byId("none").replaceWith(page.getElementById("none"));
     const next = page.getElementById("more");
@@ -119,6 +121,9 @@ for (const control of document.querySelectorAll("[data-submit]")) {
   control.addEventListener("pointerdown", () => delete control.dataset.keyboard);
   control.addEventListener("change", () => control.dataset.keyboard || control.form.requestSubmit());
 }
+document.querySelector("select[name=by]")?.addEventListener("change", ({ target }) => {
+  target.form.q.placeholder = target.selectedOptions[0].dataset.example;
+});
 document.addEventListener("keydown", (event) => {
   const field = document.querySelector("input[type=search]");
   if (event.key === "/" && field && !event.target.matches("input, textarea, select")) {

@@ -1,0 +1,132 @@
+"""`Needle`: a text that is looked for in what pages show of records. Knows nothing of partitions and offsets.
+
+Decoding takes many times as long as a search of bytes. So `may_be_in` first looks at stored bytes, for the text itself
+and for the marks of the formats that show other text than they store.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from kbroker.client.decoding.automatic import GZIP_MARK, MSGPACK_MARK, SNIFFED_BYTES
+from kbroker.client.decoding.decoded import NO_LETTER, Decoded, Form, hex_dump, letters_in, visible
+from kbroker.client.decoding.formats import UTF_16_MARKS
+
+_SPACES = re.compile(r"[ \t\n\r]+")
+_SPACE_OF_INDENTATION = re.compile(r" (?:(?<=[{}\[\],:] )|(?=[{}\[\],:]))")
+_IN_HEX = re.compile(r"[0-9a-f]{1,2}(?: [0-9a-f]{1,2})*")
+_ACROSS_A_DUMP = re.compile(r"(?:^|\s)(?:[0-9a-f]{1,2}|[0-9a-f]{6})\s\s")
+_IN_AN_INTEGER = re.compile(r"-?[0-9]*")
+# In a batch: the length of an integer that the automatic choice may show, as a varint, and the integer's first bytes.
+_POSITIVE = (b"\x08\x00", b"\x10\x00\x00\x00", b"\x10\x00\x00\x01")
+_NEGATIVE = (b"\x08\xff\xff", b"\x10\xff\xff")
+# Finding one byte is so much faster than finding several that it pays to try each place of a byte as rare as this.
+RARE_BYTES = 2000
+# Indentation adds spaces, and UTF-16 adds a zero to each character of ASCII.
+_SKIPPED = b" \t\n\r\x00"
+# Lowers ASCII, and makes `_SMALL_MAP` of each beginning of a small map of MessagePack: MSGPACK_MARK is slow to search.
+_SMALL_MAP, _LARGE_MAP = b"\x81\xa1", b"\xde\x00"
+_LOWER = bytes.maketrans(
+    bytes([*range(0x81, 0x90), *range(0xA1, 0xC0), 0xD9]), b"\x81" * 15 + b"\xa1" * 32
+).lower()
+
+
+class Needle:
+    """A text. Capitals, the length of a run of spaces, and spaces beside JSON's punctuation do not count."""
+
+    def __init__(self, text: str) -> None:
+        self._folded = folded(text).strip(" ")
+        self._is_ascii = text.isascii()
+        # The part that stored bytes must have: all but the spaces, or the longest word that is not ASCII.
+        words = (word.casefold() for word in re.split(r"[ \t\n\r{}\[\],:]", text) if not word.isascii())
+        self._core = max(words, key=len, default=re.sub("[ \0]", "", self._folded))
+        self._bytes = self._core.encode(errors="replace")
+        self._is_in_hex = bool(_IN_HEX.fullmatch(self._folded))
+        self._is_across_dump = bool(_ACROSS_A_DUMP.search(text))
+        self._is_in_integer = bool(_IN_AN_INTEGER.fullmatch(self._folded))
+        # Pages write hex, escapes and NO_LETTER themselves: no search of stored bytes finds them.
+        self._needs_decoding = self._is_in_hex or self._is_across_dump or "\\" in text or NO_LETTER in text
+        codes = b"|".join(b"%02x" % byte for byte in set(self._bytes + self._bytes.upper() + b" "))
+        self._escape = re.compile(rb"\\u00(?:%s)" % codes)
+
+    def is_in(self, decoded: Decoded) -> bool:
+        """Tell whether the text is in a form in which pages show a key, value or header."""
+        if decoded.form is not Form.HEX:
+            return self.is_in_text(decoded.text)
+        data = decoded.data
+        return (
+            (self._is_in_hex and self._folded in decoded.text)
+            or self.is_in_text(letters_in(data))
+            or (not self._is_ascii and self.is_in_text(data.decode(errors="replace")))
+            or (self._is_across_dump and self.is_in_text(hex_dump(data[:SNIFFED_BYTES])))
+        )
+
+    def is_in_text(self, text: str) -> bool:
+        """Tell whether the text is in another one."""
+        if "\\" in self._folded:
+            text = visible(text)
+        return self._folded in text.casefold() or self._folded in folded(text)
+
+    def may_be_in_batch(self, body: bytes) -> bool:
+        """Tell whether the automatic choice may show the text of a record in a batch's body."""
+        if self._may_be_in(body):
+            return True
+        if not self._is_in_integer:
+            return False
+        marks = _POSITIVE + _NEGATIVE if _has(body, b"\xff\xff") else _POSITIVE
+        return any(
+            self._bytes in b"%d" % int.from_bytes(body[at + 1 : at + 1 + mark[0] // 2], signed=True)
+            for mark in marks
+            for at in _places(body, mark)
+        )
+
+    def may_be_in_parts(self, parts: list[bytes]) -> bool:
+        """Tell whether the automatic choice may show the text of a record's key, value or headers."""
+        if self._is_in_integer and any(len(part) in (4, 8) and part[0] in b"\x00\xff" for part in parts):
+            return True
+        return self._may_be_in(b"".join(parts))
+
+    def _may_be_in(self, data: bytes) -> bool:
+        if self._needs_decoding or _has(data, GZIP_MARK):
+            return True
+        lower = data.translate(_LOWER, _SKIPPED)
+        if self._is_ascii and self._bytes in lower:
+            return True
+        if (_has(lower, _SMALL_MAP) or _has(data, _LARGE_MAP)) and MSGPACK_MARK.search(data):
+            return True
+        has_slashes = "/" in self._core and _has(lower, b"\\/")
+        if self._is_ascii:
+            is_escaped = has_slashes or (_has(lower, b"\\u00") and self._escape.search(lower) is not None)
+            return is_escaped and self._core in self._unescaped(lower).replace(" ", "")
+        if any(_has(data, mark) for mark in UTF_16_MARKS):
+            return True
+        if (has_slashes or _has(lower, b"\\u")) and self._core in self._unescaped(data.replace(b"\0", b"")):
+            return True
+        return self._core in data.decode(errors="ignore").casefold()
+
+    def _unescaped(self, data: bytes) -> str:
+        """Return bytes as folded text, with characters in place of all of JSON's escapes for them."""
+        escaped = data.replace(b"\\/", b"/").decode(errors="ignore").encode("raw_unicode_escape")
+        text = escaped.decode("raw_unicode_escape", "ignore")
+        if max(self._core) > "\uffff":  # JSON writes such a character as two escapes
+            text = text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+        return text.casefold()
+
+
+def folded(text: str) -> str:
+    """Return a text without the differences that a search ignores."""
+    return _SPACE_OF_INDENTATION.sub("", _SPACES.sub(" ", text.casefold()))
+
+
+def _has(data: bytes, mark: bytes) -> bool:
+    return mark[0] in data and next(_places(data, mark), None) is not None
+
+
+def _places(data: bytes, mark: bytes) -> Iterator[int]:
+    """Yield the places of a mark. Goes by its first byte while that is rare."""
+    at, tries = -1, 0
+    while (at := data.find(mark[0] if tries * RARE_BYTES <= at + 4 * RARE_BYTES else mark, at + 1)) >= 0:
+        tries += 1
+        if data.startswith(mark, at):
+            yield at

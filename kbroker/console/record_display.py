@@ -1,0 +1,99 @@
+"""Decoded keys, values and headers as pages show them. JSON is indented without parsing, so numbers stay exact."""
+
+from __future__ import annotations
+
+import re
+from html import escape
+from typing import NamedTuple
+
+from markupsafe import Markup
+
+from kbroker.client.batches import ConsumedRecord
+from kbroker.client.decoding.automatic import FRAME_BYTES
+from kbroker.client.decoding.decoded import Decoded, Form, hex_dump, letters_in, visible
+from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
+
+# A record's own page shows so much of a key or value. A download has all.
+SHOWN_BYTES_MAX = 64 << 10
+# The headers on a record's own page share so many bytes.
+HEADERS_BYTES_MAX = 256 << 10
+HEADERS_MAX = 200
+# JSON that grows by more than this factor when it is indented is shown as it is.
+INDENTED_GROWTH_MAX = 8
+LINE_LENGTH_MAX = 200
+
+_SPACES = re.compile(r"[ \t\n\r]+")
+_JSON_TOKEN = re.compile(
+    r'(?P<name>"(?:[^"\\]|\\.)*+"(?=\s*:))|(?P<string>"(?:[^"\\]|\\.?)*+"?)|(?P<literal>[-\w][-+.\w]*)'
+    r"|(?P<empty>\[\s*\]|\{\s*\})|\S"
+)
+
+
+class Shown(NamedTuple):
+    """A key, value or header as text."""
+
+    form: str  # json, text, hex, empty or null
+    line: str  # its beginning, in one line
+    block: str  # Markup for JSON
+    is_cut: bool = False
+    steps: tuple[str, ...] = ()
+    reason: str = ""
+
+
+def beginnings(record: ConsumedRecord, decoder: RecordDecoder) -> DecodedRecord:
+    """Return as much of a record as its own page shows."""
+    share = HEADERS_BYTES_MAX // min(len(record.headers) or 1, HEADERS_MAX)
+    return decoder.beginnings(record, SHOWN_BYTES_MAX, HEADERS_MAX, min(share, SHOWN_BYTES_MAX))
+
+
+def shown(decoded: Decoded | None) -> Shown:
+    """Return the line and the block of a key, value or header."""
+    if decoded is None:
+        return Shown("null", "", "")
+    form, data, steps, reason, is_cut = decoded
+    if not data:
+        return Shown("empty", "", "", steps=steps)
+    if form is Form.HEX:
+        line, block = data[: LINE_LENGTH_MAX // 3].hex(" "), hex_dump(data)
+        if decoded.is_framed:  # the strings of Avro and Protobuf tell records apart
+            line = _line_of(letters_in(data[FRAME_BYTES:]))
+    else:
+        text = visible(decoded.text)
+        line, block = _line_of(text), (form is Form.JSON and _indented(text)) or text
+    return Shown(form, line, block, is_cut, steps, reason)
+
+
+def headers(pairs: list[tuple[str, Decoded | None]]) -> list[tuple[str, Shown]]:
+    """Return names and values. A value has a block only where its line does not show all of it."""
+    found = []
+    for name, decoded in pairs:
+        value = shown(decoded)
+        fits = decoded is None or (not value.is_cut and value.line == visible(decoded.text))
+        found.append((visible(name[:LINE_LENGTH_MAX]), value._replace(block="") if fits else value))
+    return found
+
+
+def _line_of(text: str) -> str:
+    return _SPACES.sub(" ", text[: 4 * LINE_LENGTH_MAX]).strip(" ")[:LINE_LENGTH_MAX]
+
+
+def _indented(text: str) -> Markup | None:
+    """Return JSON, or its beginning, indented and coloured; None if that makes it too long."""
+    pieces: list[str] = []
+    depth, room = 0, INDENTED_GROWTH_MAX * len(text)
+    for token in _JSON_TOKEN.finditer(text):
+        word, kind = token[0], token.lastgroup
+        if kind == "empty":
+            pieces.append(word[0] + word[-1])
+        elif kind:
+            pieces.append(f'<span class="{kind}">{escape(word)}</span>')
+        elif word in "[{,]}":
+            depth += (word in "[{") - (word in "]}")
+            room -= 2 * depth
+            if room < 0:
+                return None
+            indent = "\n" + "  " * depth
+            pieces.append(indent + word if word in "]}" else word + indent)
+        else:
+            pieces.append(": " if word == ":" else escape(word))
+    return Markup("".join(pieces))

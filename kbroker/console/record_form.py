@@ -1,0 +1,105 @@
+"""The fields of the form for a record: from what was typed to a record, and from a stored record to a draft. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kbroker.client.batches import ConsumedRecord
+from kbroker.client.decoding.automatic import FRAME_BYTES, is_text
+from kbroker.client.decoding.decoded import Form
+from kbroker.client.decoding.records import RecordDecoder
+from kbroker.client.errors import ClientError
+
+# A browser sends up to three bytes for each, and a form has 4 MiB at most.
+EDITED_BYTES_MAX = 1 << 20
+
+Header = tuple[str, bytes | None]
+
+
+class Draft:
+    """A stored record in the form. Bytes that a browser would change are hex; such headers stay out of the form."""
+
+    def __init__(self, record: ConsumedRecord) -> None:
+        self._record = record
+        key, value = record.key or b"", record.value or b""
+        if len(key) + len(value) + sum(len(data or b"") for _, data in record.headers) > EDITED_BYTES_MAX:
+            raise ClientError(
+                f"a record is edited here up to {EDITED_BYTES_MAX >> 20} MiB: download it, and use kbroker produce"
+            )
+        decoded = RecordDecoder().value(record)
+        self.frame = b""  # Confluent's, where JSON follows it
+        if decoded and decoded.is_framed and decoded.form is Form.JSON and _is_editable(value[FRAME_BYTES:]):
+            self.frame, value = value[:FRAME_BYTES], value[FRAME_BYTES:]
+        self.kept = [header for header in record.headers if not _is_a_line(header)]
+        lines = [f"{each[0]}={(each[1] or b'').decode()}" for each in record.headers if _is_a_line(each)]
+        key_as = "text" if _is_editable(key) and b"\n" not in key else "hex"
+        value_as = "null" if record.value is None else "text" if _is_editable(value) else "hex"
+        self.fields = {
+            "key": key.decode() if key_as == "text" else key.hex(" "),
+            "key_as": key_as,
+            "value": value.decode() if value_as == "text" else value.hex(" "),
+            "value_as": value_as,
+            "headers": "\n".join(lines),
+            "keep": "1",
+        }
+
+    def edited(self, fields: Mapping[str, str], now_ms: int) -> ConsumedRecord:
+        """Return the record of the form that was sent back."""
+        record = record_in(fields, now_ms)
+
+        def is_same(*names: str) -> bool:
+            return all(fields.get(name, "") == self.fields[name] for name in names)
+
+        headers = (*record.headers, *(self.kept if fields.get("keep") else ()))
+        has_frame = record.value is not None and fields.get("value_as") != "hex"
+        return record._replace(
+            key=self._record.key if is_same("key", "key_as") else record.key,
+            value=self.frame + (record.value or b"") if has_frame else record.value,
+            headers=self._record.headers if is_same("headers", "keep") else headers,
+        )
+
+
+def record_in(fields: Mapping[str, str], now_ms: int) -> ConsumedRecord:
+    """Return the record of a form."""
+
+    def data(field: str) -> bytes:
+        text = fields.get(field, "")
+        return bytes_of_hex(text, f"the {field}") if fields.get(f"{field}_as") == "hex" else text.encode()
+
+    headers = []
+    for line in filter(str.strip, fields.get("headers", "").split("\n")):
+        name, equals, text = line.partition("=")
+        if not equals:
+            raise ClientError(
+                f"the header {line!r} is not NAME=VALUE: write one in each line, as in source=web"
+            )
+        headers.append((name.strip(), text.encode()))
+    is_tombstone = fields.get("value_as") == "null"
+    if is_tombstone and fields.get("value"):
+        raise ClientError("a tombstone has no value: empty the value, or send it as text")
+    value = None if is_tombstone else data("value")
+    return ConsumedRecord(0, now_ms, data("key") or None, value, tuple(headers))
+
+
+def bytes_of_hex(text: str, what: str) -> bytes:
+    """Return the bytes of hexadecimal digits."""
+    try:
+        return bytes.fromhex(text.strip().removeprefix("0x"))
+    except ValueError:
+        raise ClientError(f"{what} is not hex: write two digits for each byte, as in 00 ff 1a") from None
+
+
+def _is_editable(data: bytes) -> bool:
+    return is_text(data) and b"\r" not in data and b"\0" not in data
+
+
+def _is_a_line(header: Header) -> bool:
+    name, data = header
+    line = name.encode() + (data or b"")
+    return (
+        data is not None
+        and name == name.strip()
+        and "=" not in name
+        and _is_editable(line)
+        and b"\n" not in line
+    )

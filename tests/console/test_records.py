@@ -1,0 +1,183 @@
+"""A topic's records without JavaScript: formats, searches, ranges, the tail's gaps, editing, and sending many."""
+
+import html
+import re
+
+import pytest
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+
+from kbroker.console.pages.forwarding import ROUND_RECORDS_MAX
+from tests.support.console import LIMIT_S, commit
+from tests.support.serialized import JAVA
+
+NEW_YEAR_MS = 1_577_836_800_000
+
+
+def hidden_fields(page):
+    pairs = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page.body.decode())
+    return {name: html.unescape(value) for name, value in pairs}
+
+
+def all_steps(visitor, page):
+    pages = [page]
+    while more := pages[-1].link("Search on"):
+        pages.append(visitor.get(more))
+    return pages
+
+
+def parts_of(records):
+    return [(each.key, each.value, tuple(each.headers)) for each in records]
+
+
+@pytest.mark.parametrize(
+    "query, words",
+    [
+        ({}, 'int32 1003 ["é"]'),
+        ({"as": "hex"}, "hex 00 00 03 eb hex 5b 22"),
+        ({"as": "text"}, r'\u0000\u0000\u0003\xeb ["\u00e9"]'),
+        ({"as": "hex", "key_as": "auto"}, "int32 1003 hex 5b 22"),
+        ({"key_as": "uuid"}, "Not decoded: a UUID has 16 bytes, not 4."),
+    ],
+)
+def test_the_formats_of_key_and_value_are_chosen_apart(visitor, topic, send, query, words):
+    send(rb'["\u00e9"]', key=JAVA["integer"])
+
+    assert words in visitor.get(f"/topics/{topic}", **query).text
+
+
+def test_the_records_of_groups_and_transactions_are_shown_and_searched(broker, visitor, topic):
+    commit(broker.bootstrap_servers, topic, topic, 42)
+    Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": topic}).init_transactions(
+        LIMIT_S
+    )
+
+    def found(name, by, text):
+        return " ".join(
+            page.text for page in all_steps(visitor, visitor.get(f"/topics/{name}", by=by, q=text))
+        )
+
+    assert '{"offset": 42,' in found("__consumer_offsets", "jmespath", f"key.group == '{topic}'")
+    assert '"producer_epoch": 0' in found("__transaction_state", "text", f'"transactional_id": "{topic}"')
+
+
+def test_a_search_counts_the_records_that_it_could_not_judge_over_all_its_steps(visitor, topic, send):
+    send(*[b'{"n": 1}', b"\xff"] * 60)
+
+    pages = all_steps(visitor, visitor.get(f"/topics/{topic}", by="jmespath", q="value.n"))
+
+    assert "60 records could not be judged" in pages[-1].text
+
+
+def test_the_history_of_a_key_has_the_record_that_it_was_opened_from_in_any_partition(broker, visitor):
+    topic = broker.create_topic("hashed-otherwise", 8)
+    for partition in range(8):
+        visitor.submit(f"/topics/{topic}/produce", key="anne", value=f"in-{partition}", partition=partition)
+
+    for partition in range(8):
+        history = visitor.get(f"/topics/{topic}/records/{partition}/0").link("History of this key")
+        assert f"in-{partition}" in " ".join(page.text for page in all_steps(visitor, visitor.get(history)))
+
+
+def test_a_key_that_is_not_in_its_usual_partitions_is_searched_in_all(broker, visitor):
+    topic = broker.create_topic("unusual", 8)
+    note = visitor.get(f"/topics/{topic}", by="key", q="1003").text
+    usual = re.search(r"into partition ([\d or]+)", note)[1].split(" or ")
+    other = next(each for each in range(8) if str(each) not in usual)
+    visitor.submit(f"/topics/{topic}/produce", key=JAVA["integer"].hex(), key_as="hex", partition=other)
+
+    pages = all_steps(visitor, visitor.get(f"/topics/{topic}", by="key", q="1003"))
+
+    assert [0] == pages[-1].offsets
+
+
+@pytest.mark.parametrize(
+    "query, offsets",
+    [
+        ({"until": "2020-01-01 00:00:02.000"}, [1, 0]),
+        ({"from": NEW_YEAR_MS + 1000, "until": NEW_YEAR_MS + 3000}, [1, 2]),
+        ({"until": 3, "q": "xyz"}, [2, 1, 0]),
+        ({"from": 3, "until": 1}, []),
+        ({"until": "2999-01-01"}, [3, 2, 1, 0]),
+    ],
+)
+def test_a_page_and_its_download_end_before_an_offset_or_a_time(visitor, topic, send, query, offsets):
+    for second in range(4):
+        send(b"xyz", timestamp=NEW_YEAR_MS + 1000 * second)
+
+    page = visitor.get(f"/topics/{topic}", **query)
+    download = html.unescape(re.search(r'href="([^"]*/download[^"]*)"', page.body.decode())[1])
+
+    assert offsets == page.offsets
+    assert len(offsets) == len(visitor.get(download).body.splitlines())
+
+
+@pytest.mark.parametrize("query", [{}, {"q": "burst"}])
+def test_the_gap_of_a_tail_leads_to_the_skipped_records(visitor, topic, send, query):
+    send(*[b"burst"] * 120)
+
+    tail = visitor.get(f"/topics/{topic}", live=1, since=10, **query)
+
+    assert "60 offsets skipped" in tail.text
+    assert list(range(119, 19, -1)) == tail.offsets + visitor.get(tail.link("Read them")).offsets
+
+
+def test_an_edited_record_keeps_its_frame_and_the_bytes_of_what_was_not_changed(broker, visitor, topic, send):
+    headers = (("time", JAVA["time"]), ("source", b"web"), ("none", None))
+    send(b'\0\0\0\0\7{"total": -1}', key=b"", headers=list(headers))
+    path = f"/topics/{topic}/records/0/0/edit"
+    form = {"topic": topic, "key": "", "key_as": "text", "value_as": "text", "value": '{"total": 1}'}
+
+    assert '{"total": -1}' in visitor.get(path).text
+    visitor.submit(path, **form, headers="source=web", keep=1)
+    visitor.submit(path, **form, headers="source=console")
+
+    value = b'\0\0\0\0\7{"total": 1}'
+    assert [(b"", value, headers), (b"", value, (("source", b"console"),))] == parts_of(
+        broker.records(topic)[1:]
+    )
+
+
+def test_a_record_that_is_too_large_for_the_form_is_not_edited(visitor, topic, send):
+    send(b"x" * 2_000_000)
+
+    assert "up to 1 MiB" in visitor.get(f"/topics/{topic}/records/0/0/edit").text
+
+
+def test_the_results_of_a_search_are_sent_as_the_preview_has_them(broker, visitor, topic, send):
+    target = broker.create_topic(f"{topic}-retry")
+    send(b"timeout \xff", b"invalid", b"timeout 2", key=b"k", headers=[("at", JAVA["time"])])
+    preview = visitor.get(visitor.get(f"/topics/{topic}", q="timeout").link("Send to a topic"))
+    send(b"timeout after the preview")
+
+    mistyped = visitor.post(f"/topics/{topic}/send", **hidden_fields(preview), topic="mistyped")
+    done = visitor.follow(visitor.post(f"/topics/{topic}/send", **hidden_fields(mistyped), topic=target))
+
+    assert [0, 2] == preview.offsets
+    assert "There is no topic 'mistyped'" in mistyped.text
+    assert f"Sent 2 records to {target}." in done.text
+    assert parts_of(broker.records(topic)[0:3:2]) == parts_of(broker.records(target))
+
+
+def test_many_records_are_sent_in_rounds_and_once_even_to_their_own_topic(broker, visitor, topic, send):
+    values = [b"%d" % number for number in range(ROUND_RECORDS_MAX + 5)]
+    send(*values)
+
+    page = visitor.get(f"/topics/{topic}/send")
+    while "count" in hidden_fields(page):
+        page = visitor.follow(visitor.post(f"/topics/{topic}/send", **hidden_fields(page), topic=topic))
+
+    assert values * 2 == [each.value for each in broker.records(topic)]
+
+
+def test_nothing_is_sent_if_records_of_the_preview_are_gone(broker, visitor, topic, send):
+    send(b"one", b"two")
+    preview = visitor.get(f"/topics/{topic}/send")
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap_servers})
+    [deleted] = admin.delete_records([TopicPartition(topic, 0, 1)]).values()
+    deleted.result(LIMIT_S)
+
+    refused = visitor.post(f"/topics/{topic}/send", **hidden_fields(preview), topic=topic)
+
+    assert "changed since the preview" in refused.text
+    assert [b"two"] == [each.value for each in broker.records(topic)]
