@@ -74,7 +74,7 @@ ELSEWHERE = {
         "-D": "-f '%s;' ends each record with ;",
         "-O": "-f '%o %s\\n' prints offsets",
         "-Z": "-o json prints null for a tombstone",
-        "-s": "-o json prints bytes that are no text as base64",
+        "-s": "--value-as int decodes values, and --key-as int keys; --help lists the other formats",
         "-m": _NEEDLESS,
     },
     **{
@@ -136,7 +136,10 @@ _SUBVERBS = {
 
 # By the verb, and the name of an option whose value was refused.
 _OF_VALUES = {
-    ("consume", "output"): "where to begin is said by --from, and a time as --from @MILLISECONDS",
+    (
+        "consume",
+        "output",
+    ): "where to begin is said by --from, where to stop by --until, and a time as @MILLISECONDS",
     ("consume", "partitions"): "several are given as -p 0 -p 1, and all without -p",
     ("produce", "partition"): "without -p, keys choose the partitions",
 }

@@ -202,6 +202,7 @@ def test_the_command_in_a_hint_of_produce_sends_what_was_meant(
     [
         ("-D", "-f '%s;'", b"a;b;"),
         ("-O", r"-f '%o %s\n'", b"0 a\n1 b\n"),
+        ("-s", "--value-as int", b"97\n98\n"),
         ("-Q", r"-p 0 --from @MILLISECONDS -e -n 1 -f '%o\n'", b"1\n"),
     ],
 )
