@@ -37,12 +37,10 @@ TESTS = {
     "opentelemetry-exporter-otlp-proto-http": "tracing",
     "opentelemetry-sdk": "tracing",
     "prometheus-client": "observe/test_exposition.py admin/test_metrics.py",
-    "rich": "cli/test_output.py",
+    "rich": "cli/test_output.py cli/test_table_layout.py",
     "starlette": "console/test_access.py console/test_pages.py",
     "uvicorn": "console/test_access.py",
 }
-# Older releases of rich make a table's outer columns one space wider.
-NOT_TESTED = "tests/cli/test_output.py::test_a_table_that_fits_is_as_wide_as_its_words"
 # An old OpenTelemetry chooses these packages itself.
 NOT_CONSTRAINED = ("opentelemetry-", "protobuf", "googleapis-", "wrapt")
 
@@ -112,7 +110,7 @@ def main(pytest_arguments: list[str]) -> int:
     tests = sorted({f"tests/{path}" for name in bounds for path in TESTS[name].split()})
     with tempfile.TemporaryDirectory(prefix="kbroker-oldest-") as folder:
         pytest = [install(Path(folder), bounds), "-m", "pytest", "-p", "tests.support.old_click"]
-        command = [*pytest, *tests, "--deselect", NOT_TESTED, *pytest_arguments]
+        command = [*pytest, *tests, *pytest_arguments]
         return subprocess.run(command, cwd=dist.ROOT, timeout=dist.COMMAND_LIMIT_S).returncode
 
 
