@@ -180,9 +180,17 @@ class Producer:
             await asyncio.wait([empty, queue.task], return_when=asyncio.FIRST_COMPLETED)
             empty.cancel()
 
+    def sent_to(self, partition: int) -> int:
+        """Return the number of records that a partition has acknowledged. They are the first that it was handed."""
+        return self._queues[partition].sent if partition in self._queues else 0
+
     def failures(self) -> list[BaseException]:
         """Return the errors that stopped sending to partitions, in the order of the input lines that caused them."""
-        ended = [queue.task.exception() for queue in self._queues.values() if queue.task.done()]
+        ended = [
+            queue.task.exception()
+            for queue in self._queues.values()
+            if queue.task.done() and not queue.task.cancelled()
+        ]
         return sorted(filter(None, ended), key=lambda error: getattr(error, "line", 0))
 
     async def _deliver_all(self, queue: _PartitionQueue) -> None:
@@ -219,6 +227,7 @@ class Producer:
                 await self._deliver(queue, half)
             return
         queue.sequence = (queue.sequence + body.records) % SEQUENCE_END
+        queue.sent += body.records
         self.sent += body.records
         self.last_line = max(self.last_line, body.lines[-1])
 
@@ -280,6 +289,7 @@ class _PartitionQueue:
         self.bodies: asyncio.Queue[Body] = asyncio.Queue(QUEUED_MAX)
         self.room = asyncio.Event()
         self.sequence = 0
+        self.sent = 0
         self.task: asyncio.Task[None]
 
 

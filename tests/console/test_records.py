@@ -181,3 +181,33 @@ def test_nothing_is_sent_if_records_of_the_preview_are_gone(broker, visitor, top
 
     assert "changed since the preview" in refused.text
     assert [b"two"] == [each.value for each in broker.records(topic)]
+
+
+def test_a_failed_send_names_the_refused_record_and_those_left_and_has_no_form(broker, visitor, topic, send):
+    target = broker.create_topic(f"{topic}-small", 1, {"max.message.bytes": 1000})
+    send(b"a", b"b", b"c" * 2000, b"d", b"e")
+
+    preview = visitor.get(f"/topics/{topic}/send")
+    failed = visitor.post(f"/topics/{topic}/send", **hidden_fields(preview), topic=target)
+
+    assert [b"a", b"b"] == [each.value for each in broker.records(target)]
+    assert (400, {}) == (failed.status, hidden_fields(failed))
+    for words in ("Sent 2 of 5 records", "offset 2 of partition 0 was refused", "Offsets 0 2 to 4 "):
+        assert words in failed.text
+
+
+def test_a_failed_send_counts_the_batches_that_were_under_way_to_other_partitions(broker, visitor):
+    source = broker.create_topic("dead-letters", 2)
+    target = broker.create_topic("dead-letters-small", 2, {"max.message.bytes": 600_000})
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    # Each record is a batch. Partition 0 refuses its first while its queue is full, and partition 1 has three under way.
+    for time_ms, (partition, size) in enumerate([(0, 700_000), *[(0, 460_000)] * 2, *[(1, 460_000)] * 3] * 2):
+        producer.produce(source, bytes(size), partition=partition, timestamp=NEW_YEAR_MS + time_ms)
+    assert 0 == producer.flush(LIMIT_S)
+
+    preview = visitor.get(f"/topics/{source}/send")
+    failed = visitor.post(f"/topics/{source}/send", **hidden_fields(preview), topic=target)
+
+    assert 3 == len(broker.records(target))
+    assert "Sent 3 of 12 records" in failed.text
+    assert "Offsets 0 0 to 5 1 3 to 5 " in failed.text

@@ -7,17 +7,17 @@ from __future__ import annotations
 
 import heapq
 import shlex
-from collections import defaultdict
+from collections import Counter, defaultdict
 from contextlib import aclosing
+from itertools import groupby
 
 from starlette.responses import Response
 
-from kbroker.client.batches import ConsumedRecord
 from kbroker.client.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.client.errors import ClientError, Unreachable
-from kbroker.client.producer import BATCH_BYTES, Producer, body_of
+from kbroker.client.producer import BATCH_BYTES, Producer, RecordRefused, body_of
 from kbroker.console.display import address, counted
-from kbroker.console.page import INT64_MAX, Page
+from kbroker.console.page import INT64_MAX, Page, status_of
 from kbroker.console.pages.selection import (
     PARAMETERS,
     Selection,
@@ -79,8 +79,9 @@ async def _send_round(page: Page, selection: Selection, start: Cursor) -> Respon
         async with producer:
             await _produce(producer, entries, page.now_ms, stays=topic == page.name)
     except (KafkaError, ClientError) as error:
-        sent = f"{producer.sent:,} of {counted(len(entries), 'record')}"
-        raise ClientError(f"only {sent} were sent: {page.console.explain(error)}") from error
+        if not producer.failures():  # no batch was handed over, so the form may be sent again
+            raise
+        return _failed(page, producer, entries, error)
     target = address("topics", topic)
     if selection.browser(backwards=False).offsets_left(stop):
         place = {"at": cursor_text(stop, ""), "end": cursor_text(selection.ends, "")}
@@ -111,26 +112,63 @@ async def _entries_between(selection: Selection, start: Cursor, stop: Cursor) ->
 
 
 async def _produce(producer: Producer, entries: list[Entry], now_ms: int, *, stays: bool) -> None:
-    """Send records in their order. Those without a key keep the number of their partition, as far as there is one."""
-    batches: dict[int, list[ConsumedRecord]] = defaultdict(list)
+    """Send records in their order. The line of a refusal is the record's index in `entries`."""
+    batches: dict[int, list[int]] = defaultdict(list)
     sizes: dict[int, int] = defaultdict(int)
 
     async def send_batch(partition: int) -> None:
-        records = batches.pop(partition)
+        indexes = batches.pop(partition)
         sizes[partition] = 0
-        await producer.send(partition, body_of(records, [1] * len(records)))
+        records = [entries[index].record._replace(timestamp=now_ms) for index in indexes]
+        await producer.send(partition, body_of(records, indexes))
 
-    for entry in entries:
-        key = entry.record.key
-        partition = (
-            entry.partition % producer.partitions if stays or key is None else producer.partition_of(key)
-        )
-        batches[partition].append(entry.record._replace(timestamp=now_ms))
-        sizes[partition] += entry.key_bytes + entry.value_bytes
-        if sizes[partition] >= BATCH_BYTES // 2:
+    try:
+        for index, entry in enumerate(entries):
+            partition = _partition_for(entry, producer, stays=stays)
+            batches[partition].append(index)
+            sizes[partition] += entry.key_bytes + entry.value_bytes
+            if sizes[partition] >= BATCH_BYTES // 2:
+                await send_batch(partition)
+        for partition in list(batches):
             await send_batch(partition)
-    for partition in list(batches):
-        await send_batch(partition)
+    except (KafkaError, ClientError):
+        await producer.settle()  # a cancelled batch of another partition could be stored, and not be counted
+        raise
+
+
+def _partition_for(entry: Entry, producer: Producer, *, stays: bool) -> int:
+    """Return a record's new partition. One without a key keeps its number, as far as there is one."""
+    key = entry.record.key
+    return entry.partition % producer.partitions if stays or key is None else producer.partition_of(key)
+
+
+def _failed(page: Page, producer: Producer, entries: list[Entry], error: BaseException) -> Response:
+    """Show which records of a round are left. The page has no form, since that would send the others twice."""
+    handed: Counter[int] = Counter()
+    left: dict[int, list[int]] = defaultdict(list)
+    for entry in entries:
+        partition = _partition_for(entry, producer, stays=producer.topic == page.name)
+        handed[partition] += 1
+        if handed[partition] > producer.sent_to(partition):
+            left[entry.partition].append(entry.record.offset)
+    return page.render(
+        "send_failed.html",
+        status=status_of(error),
+        target=producer.topic,
+        sent=producer.sent,
+        count=len(entries),
+        reason=page.console.explain(error),
+        refused=entries[error.line] if isinstance(error, RecordRefused) else None,
+        is_certain=all(isinstance(each, RecordRefused) for each in producer.failures()),
+        left={partition: _runs(offsets) for partition, offsets in sorted(left.items())},
+        back=address("topics", page.name, **_chosen(page)),
+    )
+
+
+def _runs(offsets: list[int]) -> str:
+    """Return ascending offsets as "3, 7 to 9"."""
+    runs = (list(run) for _, run in groupby(enumerate(offsets), key=lambda pair: pair[1] - pair[0]))
+    return ", ".join(f"{run[0][1]} to {run[-1][1]}" if run[1:] else str(run[0][1]) for run in runs)
 
 
 def _chosen(page: Page) -> dict[str, object]:
