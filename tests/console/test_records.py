@@ -91,6 +91,18 @@ def test_a_key_that_is_not_in_its_usual_partitions_is_searched_in_all(broker, vi
     assert [0] == pages[-1].offsets
 
 
+def test_a_download_and_a_send_have_the_records_of_a_key_in_all_partitions(broker, visitor):
+    topic = broker.create_topic("connect-keys", 12)
+    key = '{"schema":{"type":"int32"},"payload":1004}'
+    for partition in range(12):
+        visitor.submit(f"/topics/{topic}/produce", key=key, value="v", partition=partition)
+
+    search = visitor.get(f"/topics/{topic}", by="key", q="1004")
+
+    assert 12 == len(visitor.get(search.link("Download")).body.splitlines())
+    assert "Send 12 records" in visitor.get(search.link("Send to a topic")).text
+
+
 @pytest.mark.parametrize(
     "query, offsets",
     [

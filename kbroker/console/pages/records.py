@@ -56,7 +56,7 @@ async def browse(page: Page) -> Response:
     topic = await page.cluster.topic(page.name)
     selection = listing = None
     with page.attempt():
-        selection = await selection_of(page, len(topic.partitions))
+        selection = await selection_of(page, len(topic.partitions), may_narrow=True)
         if page.text("live"):
             listing = await _tail(page, selection)
         elif selection.wanted is not None:

@@ -63,12 +63,12 @@ class Selection:
         )
 
 
-async def selection_of(page: Page, partition_count: int) -> Selection:
-    """Read the `PARAMETERS`."""
+async def selection_of(page: Page, partition_count: int, *, may_narrow: bool = False) -> Selection:
+    """Read the `PARAMETERS`. `may_narrow` is for a page that can go on from a key's usual partitions to all."""
     one, decoder = page.integer("partition", 0, partition_count - 1), decoder_of(page)
     wanted = _filter_of(page, decoder)
     partitions = list(range(partition_count)) if one is None else [one]
-    if isinstance(wanted, ByKey | ByShownKey) and one is None and not page.text("all"):
+    if may_narrow and isinstance(wanted, ByKey | ByShownKey) and one is None and not page.text("all"):
         usual = wanted.usual_partitions(partition_count)
         # A key that was seen elsewhere comes of another partitioner, or from before partitions were added.
         if page.integer("seen", 0, partition_count - 1) in (None, *usual):
