@@ -51,16 +51,19 @@ class ByText:
             stored += (name.encode(), data or b"")
         if decoder.goes_by_marks and not needle.may_be_in_parts(stored):
             return False
-        parts = [
-            decoder.key(record),
-            decoder.value(record),
-            *(decoder.header(data) for _, data in record.headers),
-        ]
-        if any(part and needle.is_in(part) for part in parts):
-            return True
-        if any(needle.is_in_text(name) for name, _ in record.headers):
-            return True
-        return None if any(part and part.form is Form.HEX and part.reason for part in parts) else False
+        is_judged = True
+        for part in self._parts_of(record):
+            if part and needle.is_in(part):
+                return True
+            if part and part.form is Form.HEX and part.reason:
+                is_judged = False
+        return any(needle.is_in_text(name) for name, _ in record.headers) or (False if is_judged else None)
+
+    def _parts_of(self, record: ConsumedRecord) -> Iterator[Decoded | None]:
+        """Decode one part at a time, so that a record's parts are never in memory together."""
+        yield self._decoder.key(record)
+        yield self._decoder.value(record)
+        yield from (self._decoder.header(data) for _, data in record.headers)
 
 
 class ByKey:

@@ -17,7 +17,7 @@ from kbroker.client.decoding.formats import UNPACKED_BYTES_MAX
 from kbroker.client.decoding.internal_topics import TOPICS
 from kbroker.client.decoding.names import FORMATS
 from kbroker.client.decoding.records import RecordDecoder
-from kbroker.client.record_filters import ByText
+from kbroker.client.record_filters import ByExpression, ByText
 from tests.support.encoded import damaged, documents, encoded, seeded
 from tests.support.serialized import JAVA
 
@@ -110,6 +110,7 @@ def test_eight_bytes_that_may_be_a_time_or_a_frame_name_both_and_are_a_time_in_a
         (b"[" * 500_000 + b"]" * 500_000, "json", "nested too deeply"),
         (b"\x81\xa1a\xdd\xff\xff\xff\xff", "auto", "not MessagePack"),
         (msgspec.msgpack.encode({"a": "x" * (1 << 20)}), "auto", "up to 1 MiB"),
+        (b"[NaN" + b",[]" * 400_000 + b"]", "json", "up to 1 MiB"),
         (b"three", "int", "not 5"),
         (b"{}", "connect", "schema and payload"),
     ],
@@ -132,6 +133,27 @@ def test_a_gzip_bomb_is_not_unpacked_beyond_the_limit():
         tracemalloc.stop()
 
     assert peak < 3 * UNPACKED_BYTES_MAX
+
+
+@pytest.mark.parametrize("kind, text", [(ByText, "needle"), (ByExpression, "headers.needle")])
+def test_a_search_does_not_unpack_the_gzip_of_headers(kind, text):
+    bomb = gzip.compress(b"x" * UNPACKED_BYTES_MAX)
+    many = record(b"")._replace(headers=tuple((f"h{number}", bomb) for number in range(10)))
+    wanted = kind(text, RecordDecoder())
+    tracemalloc.start()
+    try:
+        assert False is wanted.matches(0, many)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+    assert peak < UNPACKED_BYTES_MAX
+
+
+def test_long_json_with_nan_is_text_with_the_reason():
+    found = decoded(b"[NaN" + b",[]" * 400_000 + b"]")
+
+    assert (Form.TEXT, True) == (found.form, "up to 1 MiB" in found.reason)
 
 
 def test_the_decoder_of_a_schema_id_gets_the_content_of_its_frames_and_is_searched():

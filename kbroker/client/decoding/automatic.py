@@ -21,6 +21,7 @@ FRAME_BYTES = 5
 SNIFFED_BYTES = 64 << 10
 
 _CONTROL = bytes(set(range(0x20)) - set(b"\t\n\r\x1b"))
+_BEYOND_A_LIMIT = (formats.TOO_DEEP, formats.TOO_LONG_WITH_NAN)
 _OPENS_JSON = re.compile(rb"(?:\xef\xbb\xbf)?\s*[\[{]")
 _OPENS_ENVELOPE = re.compile(rb'\s*\{\s*"(?:schema|payload)"')
 # Five characters at least: fewer could be an integer.
@@ -36,9 +37,12 @@ def automatic(data: bytes, schemas: Schemas) -> Decoded:
 
 
 def automatic_header(data: bytes) -> Decoded:
-    """Decode a header. Headers have no frames, so eight bytes can be a time in milliseconds."""
+    """Decode a header. Headers have no frames, so eight bytes can be a time in milliseconds.
+
+    gzip stays packed: a record has any number of headers, and each could unpack to the limit.
+    """
     is_long = len(data) == 8 and data.startswith((b"\0\0\0", b"\0\0\1"))
-    return formats.as_integer(data) if is_long else automatic(data, {})
+    return formats.as_integer(data) if is_long else _unpacked(data, {})
 
 
 def as_gzip(data: bytes, schemas: Schemas) -> Decoded:
@@ -112,4 +116,4 @@ def _json_in(data: bytes) -> Decoded | None:
     try:
         return formats.as_json(data)
     except Undecodable as error:
-        return Decoded(Form.TEXT, data, reason=str(error)) if str(error) == formats.TOO_DEEP else None
+        return Decoded(Form.TEXT, data, reason=str(error)) if str(error) in _BEYOND_A_LIMIT else None

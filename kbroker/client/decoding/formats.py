@@ -13,12 +13,14 @@ import msgspec
 
 from kbroker.client.decoding import json_text
 from kbroker.client.decoding.decoded import Decoded, Form, Undecodable
+from kbroker.client.decoding.json_text import PARSED_BYTES_MAX
 
 # The content of gzip. Larger content is not unpacked, so a bomb costs milliseconds.
 UNPACKED_BYTES_MAX = 4 << 20
-# MessagePack and the records of internal topics become objects, which can take 60 times their bytes.
-PARSED_BYTES_MAX = 1 << 20
 TOO_DEEP = "it is nested too deeply"
+TOO_LONG_WITH_NAN = (
+    f"JSON with NaN, Infinity or half a character is decoded up to {PARSED_BYTES_MAX >> 20} MiB"
+)
 
 UTF_16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _FLOATS = {4: struct.Struct(">f"), 8: struct.Struct(">d")}
@@ -50,6 +52,8 @@ def as_json(data: bytes) -> Decoded:
         if not data.isascii():
             data.decode()
         json_text.check(data)
+    except json_text.TooLong:
+        raise Undecodable(TOO_LONG_WITH_NAN) from None
     except ValueError:
         raise Undecodable("it is not JSON") from None
     except RecursionError:

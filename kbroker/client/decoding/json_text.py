@@ -8,10 +8,17 @@ from typing import Any
 
 import msgspec
 
+# MessagePack, records of internal topics and JSON beyond the standard become objects, which can take 60 times their bytes.
+PARSED_BYTES_MAX = 1 << 20
+
 _ESCAPE = re.compile(r"\\\\|\\/|(?:\\u[0-9a-fA-F]{4})+")
 # Python's json writes these, and msgspec refuses them: numbers that are not finite, and halves of characters.
 _BEYOND_THE_STANDARD = re.compile(rb"NaN|Infinity|\\u[dD][89a-fA-F]")
 _skip = msgspec.json.Decoder(msgspec.Raw).decode
+
+
+class TooLong(ValueError):
+    """Bytes are not standard JSON, and too many for Python's json."""
 
 
 def check(data: bytes) -> None:
@@ -21,7 +28,7 @@ def check(data: bytes) -> None:
     except msgspec.DecodeError as error:
         if not _BEYOND_THE_STANDARD.search(data):
             raise ValueError(str(error)) from None
-        json.loads(data.decode())
+        _parsed_by_python(data)
 
 
 def parsed(data: bytes) -> Any:
@@ -29,12 +36,18 @@ def parsed(data: bytes) -> Any:
     try:
         return msgspec.json.decode(data)
     except msgspec.DecodeError:
-        return json.loads(data.decode())
+        return _parsed_by_python(data)
 
 
 def with_letters(text: str) -> str:
     """Return JSON, or its beginning, with characters in place of the escapes that it does not need."""
     return _ESCAPE.sub(_unescaped, text) if "\\" in text else text
+
+
+def _parsed_by_python(data: bytes) -> Any:
+    if len(data) > PARSED_BYTES_MAX:
+        raise TooLong
+    return json.loads(data.decode())
 
 
 def _unescaped(found: re.Match[str]) -> str:
