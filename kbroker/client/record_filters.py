@@ -165,17 +165,20 @@ class ByExpression:
         return True
 
     def matches(self, partition: int, record: ConsumedRecord) -> bool | None:
-        """Evaluate the expression. None: it is not true, and asks for what a key or value does not show."""
+        """Evaluate the expression. None: its result depends on what a key or value does not show."""
         values: dict[str, Any] = {
             "partition": partition,
             "offset": record.offset,
             "timestamp": record.timestamp,
         }
         is_judged = True
+        unread = set()  # fields that the expression opens, and whose content is not known
         for name, decode in self._parts:
             if (part := decode(record)) is None:
                 continue
             value = values[name] = self._parsed(name, part)
+            if name in self._opened and (part.form is Form.HEX or part.reason):
+                unread.add(name)
             if part.form is Form.HEX or (name in self._opened and isinstance(value, str)):
                 is_judged = False
             elif self._names_envelope and part.steps == ("connect",):
@@ -183,11 +186,27 @@ class ByExpression:
         if self._names_headers:
             headers = ((name, self._decoder.header(data)) for name, data in record.headers)
             values["headers"] = {name: each and each.text for name, each in headers}
-        return self._is_true(values) or (False if is_judged else None)
-
-    def _is_true(self, values: dict[str, Any]) -> bool:
+        if not self._is_true(self._expression, values):
+            return False if is_judged else None
         try:
-            result = self._expression.search(values)
+            return True if not unread or self._verdict(self._expression.parsed, values, unread) else None
+        except RecursionError:
+            return None
+
+    def _verdict(self, node: Any, values: dict[str, Any], unread: set[str]) -> bool | None:
+        """Evaluate !, && and || as SQL does with null: a condition that opens an unread field is unknown."""
+        if node["type"] not in ("not_expression", "and_expression", "or_expression"):
+            condition = type(self._expression)("", node)
+            return self._is_true(condition, values) if unread.isdisjoint(_opened_fields(node)) else None
+        verdicts = [self._verdict(child, values, unread) for child in node["children"]]
+        if node["type"] == "not_expression":
+            return None if verdicts[0] is None else not verdicts[0]
+        decisive = node["type"] == "or_expression"
+        return decisive if decisive in verdicts else None if None in verdicts else not decisive
+
+    def _is_true(self, expression: Any, values: dict[str, Any]) -> bool:
+        try:
+            result = expression.search(values)
         except self._wrong_call as error:
             raise ClientError(f"the expression cannot be evaluated: {error}") from None
         except (ValueError, TypeError, ArithmeticError, RecursionError):
@@ -269,7 +288,9 @@ def _nodes(node: Any) -> Iterator[Any]:
 def _opened_fields(tree: Any) -> Iterator[str]:
     """Yield the fields of which the expression takes a part, as value in value.total."""
     for node in _nodes(tree):
-        if node["type"] in _CHAINS and node["type"] != "pipe":
+        if node["type"] in _CHAINS and (
+            node["type"] != "pipe" or any(_fields_at_the_top(node["children"][1]))
+        ):
             yield from _fields_at_the_top(node)
 
 

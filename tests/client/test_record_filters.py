@@ -110,6 +110,27 @@ def test_an_expression_sees_what_is_shown_and_does_not_judge_what_it_cannot_read
     assert expected is ByExpression(expression, AUTOMATIC).matches(0, ORDER._replace(key=key, value=value))
 
 
+@pytest.mark.parametrize(
+    "expression, expected",
+    [
+        ("value.status != 'ok'", None),
+        ("!(value.status == 'ok')", None),
+        ("value | status != 'ok'", None),
+        ("key == 'Anne' && value.status == `null`", None),
+        ("key == 'Bert' || !value.status", None),
+        ("key == 'Anne' || value.status != 'ok'", True),
+        ("!(key == 'Bert' && value.status == 'ok')", True),
+        ("contains(value, 'ok')", True),
+        ("value | contains(@, 'ok')", True),
+        ("value != `null`", True),
+    ],
+)
+def test_an_expression_matches_avro_only_if_that_holds_whatever_its_fields_are(expression, expected):
+    avro = ORDER._replace(value=b"\0\0\0\0\x07\x04ok\x01\x02")
+
+    assert expected is ByExpression(expression, AUTOMATIC).matches(0, avro)
+
+
 def test_a_text_search_does_not_judge_a_value_that_is_too_large_to_unpack():
     record = ORDER._replace(value=gzip.compress(b"needle" * 1_000_000))
 
