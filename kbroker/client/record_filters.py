@@ -30,6 +30,7 @@ GROWING_PARTS_MAX = 2
 GROWTH_MAX = 20
 _CHAINS = ("subexpression", "index_expression", "projection", "filter_projection", "value_projection", "pipe")
 _TEXT_FUNCTIONS = ("starts_with", "ends_with", "contains", "length")
+_STRING_OR_SPACES = re.compile(r'("(?:[^"\\]|\\.)*+"?)|\s+')
 _DASH_IN_A_NAME = re.compile(r"\.([A-Za-z_]\w*(?:-\w+)+)")
 
 
@@ -98,7 +99,7 @@ class ByShownKey:
         return self._by_text.may_match(body) or any(each in body for each in self._stored)
 
     def matches(self, partition: int, record: ConsumedRecord) -> bool:
-        """Tell whether the record has the key. Only the spaces of JSON may differ."""
+        """Tell whether the record has the key. Only the spaces outside JSON's strings may differ."""
         if record.key in self._stored:
             return True
         key = self._decoder.key(record)
@@ -106,7 +107,7 @@ class ByShownKey:
             return False
         text = visible(key.text)
         if key.form is Form.JSON and folded(text).strip() == self._folded:
-            return "".join(text.split()) == "".join(self._text.split())  # capitals count
+            return _compact(text) == _compact(self._text)  # capitals count
         return text == self._text
 
     def usual_partitions(self, count: int) -> set[int]:
@@ -114,6 +115,10 @@ class ByShownKey:
         if self._folded.startswith(("{", "[")):
             return set(range(count))
         return {partition for each in self._stored for partition in ByKey(each).usual_partitions(count)}
+
+
+def _compact(text: str) -> str:
+    return _STRING_OR_SPACES.sub(r"\1", text)
 
 
 def _encodings_of(text: str) -> set[bytes]:
