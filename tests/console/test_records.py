@@ -2,13 +2,15 @@
 
 import html
 import re
+import shutil
+from collections import Counter
 
 import pytest
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from kbroker.console.pages.forwarding import ROUND_RECORDS_MAX
-from tests.support.console import LIMIT_S, commit
+from tests.support.console import LIMIT_S, commit, run_command_of
 from tests.support.serialized import JAVA
 
 NEW_YEAR_MS = 1_577_836_800_000
@@ -180,6 +182,33 @@ def test_many_records_are_sent_in_rounds_and_once_even_to_their_own_topic(broker
         page = visitor.follow(visitor.post(f"/topics/{topic}/send", **hidden_fields(page), topic=topic))
 
     assert values * 2 == [each.value for each in broker.records(topic)]
+
+
+@pytest.mark.skipif(shutil.which("jq") is None, reason="needs jq")
+@pytest.mark.parametrize("is_same_topic", [True, False])
+def test_the_command_of_a_round_sends_its_records_to_the_same_partitions(
+    broker, visitor, topic, tmp_path, monkeypatch, is_same_topic
+):
+    source = broker.create_topic(f"{topic}-source", 4)
+    target = source if is_same_topic else broker.create_topic(f"{topic}-target", 3)
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    for partition in range(4):
+        for key in (b"earlier round", None, b"k", b"", b"\xff", b"later round"):
+            producer.produce(source, b"%d" % partition, key, partition=partition)
+    assert 0 == producer.flush(LIMIT_S)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / f"{source}.jsonl").write_bytes(visitor.get(f"/topics/{source}/download").body)
+
+    def stored():
+        return Counter((each.partition, each.key, each.value) for each in broker.records(target))
+
+    before = stored()
+    sent = visitor.submit(f"/topics/{source}/send", at="1.1.6.1", to="5.5.6.5", count=12, topic=target)
+    by_the_page = stored() - before
+    run_command_of(visitor.follow(sent))
+
+    assert 12 == by_the_page.total()
+    assert before + by_the_page + by_the_page == stored()
 
 
 def test_nothing_is_sent_if_records_of_the_preview_are_gone(broker, visitor, topic, send):

@@ -6,6 +6,7 @@ A preview names a stretch of each partition by two cursors, and exactly that str
 from __future__ import annotations
 
 import heapq
+import json
 import shlex
 from collections import Counter, defaultdict
 from contextlib import aclosing
@@ -86,11 +87,27 @@ async def _send_round(page: Page, selection: Selection, start: Cursor) -> Respon
     if selection.browser(backwards=False).offsets_left(stop):
         place = {"at": cursor_text(stop, ""), "end": cursor_text(selection.ends, "")}
         target = address("topics", page.name, "send", **_chosen(page), **place, topic=topic)
-    produce = page.commands.of("produce", topic, "--input", "json")
-    command = (
-        f"jq -c 'del(.partition, .timestamp)' < {shlex.quote(page.name)}.jsonl | {produce}  # after Download"
-    )
+    command = _command(page, producer, entries)
     return page.done(target, f"Sent {counted(len(entries), 'record')} to {topic}.", command)
+
+
+def _command(page: Page, producer: Producer, entries: list[Entry]) -> str:
+    """Return the command that sends a round's records, out of a download, to the partitions of `_partition_for`."""
+    spans: dict[int, list[int]] = {}
+    for entry in entries:
+        spans.setdefault(entry.partition, [entry.record.offset] * 2)[1] = entry.record.offset
+    steps = [
+        f"{json.dumps(spans, sort_keys=True)}[.partition | tostring] as [$first, $last]",
+        "select($first and $first <= .offset and .offset <= $last)",
+        "del(.timestamp)",
+    ]
+    if producer.topic != page.name:
+        steps.append(
+            f"if .key or .key_base64 then del(.partition) else .partition %= {producer.partitions} end"
+        )
+    produce = page.commands.of("produce", producer.topic, "--input", "json")
+    program, file = shlex.quote(" | ".join(steps)), shlex.quote(f"{page.name}.jsonl")
+    return f"jq -c {program} < {file} | {produce}  # after Download of the same selection"
 
 
 async def _entries_between(selection: Selection, start: Cursor, stop: Cursor) -> list[Entry]:
