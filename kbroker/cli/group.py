@@ -14,6 +14,7 @@ from kbroker.cli.common import Failure, Session, asks_first, name_silent_brokers
 from kbroker.cli.output import heading, on_terminal, printable, table
 from kbroker.client.lag import Progress, progress_of, total_lag
 from kbroker.client.open_transactions import Hold, Status, holds
+from kbroker.client.position_text import AS_A_TIME, LIKE_A_TIME_FROM
 from kbroker.client.positions import Position
 from kbroker.client.resets import NothingCommitted, plan_reset
 
@@ -212,8 +213,8 @@ async def reset_offsets(
     table(["topic", ">partition", ">from", ">to"], rows)
     for words in notices_of_moved_offsets(asked, new):
         click.echo(words, err=True)
-    if where is not None and where.offset is not None and where.offset >= positions.LIKE_A_TIME_FROM:
-        click.echo(positions.AS_A_TIME, err=True)
+    if where is not None and where.offset is not None and where.offset >= LIKE_A_TIME_FROM:
+        click.echo(AS_A_TIME, err=True)
     if obstacle is not None:
         click.echo(f"nothing is changed, and this cannot be executed now: {obstacle}", err=True)
     elif not execute:

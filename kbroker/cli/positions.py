@@ -8,14 +8,11 @@ from typing import Any, TypeVar
 import click
 
 from kbroker.client.admin import Place
-from kbroker.client.position_text import FORMS, parse
+from kbroker.client.position_text import AS_A_TIME, FORMS, LIKE_A_TIME_FROM, parse
 from kbroker.client.positions import Position
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-# An offset from here on may well be meant as a time.
-LIKE_A_TIME_FROM = 10**7
-AS_A_TIME = "a time is written as @1766069000 or 2026-11-24T10:00:00Z"
 HELP = FORMS
 
 

@@ -139,8 +139,8 @@ async def _cuts(
     cluster: Cluster, topic: str, indexes: list[int], where: Position
 ) -> tuple[dict[int, int], dict[int, int]]:
     """Return the present and the wanted first offset of each partition that answers."""
-    from kbroker.cli.positions import AS_A_TIME, LIKE_A_TIME_FROM
     from kbroker.client.admin import EARLIEST, LATEST, known_offsets
+    from kbroker.client.position_text import AS_A_TIME, LIKE_A_TIME_FROM
     from kbroker.client.positions import offsets_of
 
     starts = await known_offsets(cluster, [(topic, index) for index in indexes], EARLIEST)

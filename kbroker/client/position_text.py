@@ -28,11 +28,15 @@ _ISO_AGO = re.compile(r"-?p((?:[0-9]+[wd])*)(?:t((?:[0-9.]+[hms])+))?")
 _SINCE_1970 = re.compile(r"@([0-9]{1,20})(\.[0-9]*)?")
 _TIME_MS_MAX = (1 << 63) - 1
 _SECONDS_FROM = 10**8
+MILLISECONDS_FROM = 10**11
 _FINER_FROM = (
     (10**17, 10**6),
     (10**14, 10**3),
-    (10**11, 1),
+    (MILLISECONDS_FROM, 1),
 )  # nano-, micro-, milliseconds: what a millisecond has of them
+# An offset from here on may well be meant as a time. That is enough for a hint, and too little for a guess.
+LIKE_A_TIME_FROM = 10**7
+AS_A_TIME = "a time is written as @1766069000 or 2026-11-24T10:00:00Z"
 FORMS = (
     "beginning, end, an OFFSET, -N (the last N), a time (2026-11-24T10:00:00Z, @SECONDS, @MILLISECONDS) or 15m "
     "(ago; s m h d w)"

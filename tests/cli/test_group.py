@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from kbroker.cli.positions import AS_A_TIME
+from kbroker.client.position_text import AS_A_TIME
 from tests.cli.conftest import LIMIT_S, ending, on_terminal
 from tests.support.peers import Endpoint
 from tests.support.raw_consumers import RawConsumer, Scene

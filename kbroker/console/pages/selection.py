@@ -20,8 +20,6 @@ SEARCHES = {"text": "Text", "jmespath": "JMESPath", "key": "Key", "key-hex": "Ke
 OFFSET_DIGITS_MAX = 19
 # The parameters that choose records.
 PARAMETERS = ("q", "by", "partition", "from", "until", "all", "seen", "key_as", "as")
-# A number from here on that no partition has as an offset is a time in milliseconds: 1973 or later.
-LIKE_A_TIME_FROM = 10**11
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +97,8 @@ async def _cursor_at(page: Page, field: str, reader: LogReader) -> Cursor | None
     where = position_of(page, field)
     if where is None:
         return None
-    if (where.offset or 0) > max([LIKE_A_TIME_FROM, *(each.end for each in reader.bounds.values())]):
+    end = max((each.end for each in reader.bounds.values()), default=0)
+    if (where.offset or 0) > max(position_text.MILLISECONDS_FROM, end):
         where = position_text.parse(f"@{where.offset}", page.now_ms)
     offsets = await offsets_of(page.cluster, [(page.name, each) for each in reader.bounds], where)
     return {partition: offset for (_, partition), offset in offsets.items()}
