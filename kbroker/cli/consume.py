@@ -91,7 +91,7 @@ async def consume(
     kbroker consume orders -p 0 --from -10 -e -K :
     kbroker consume counts --from 2h --until 1h -K : --key-as int --value-as auto
     """
-    from kbroker.cli.reading import Reader, follow, read_to_ends
+    from kbroker.cli.reading import Reader, check_until, follow, read_to_ends
 
     if group == "":
         raise click.UsageError("--group is empty: give the group's name")
@@ -115,6 +115,8 @@ async def consume(
         for partition in partitions:
             if partition not in known:
                 raise click.UsageError(f"topic {topic} has no partition {partition}: it has {len(known)}")
+        if until is not None:
+            await check_until(cluster, [(topic, each) for each in partitions or known], until)
         reader = Reader(cluster, printing, max_records=max_records, isolation=LEVELS[isolation], until=until)
         if group is not None:
             from kbroker.cli.reading import read_as_member

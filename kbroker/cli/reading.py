@@ -19,6 +19,7 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.consumer import Chunk, Consumer, Gap, name_of
 from kbroker.client.isolation import READ_UNCOMMITTED
 from kbroker.client.membership import Member, Rebalance
+from kbroker.client.position_text import mistaken_end
 from kbroker.client.positions import BEGINNING, END, Position, offsets_of
 from kbroker.client.tasks import until_one_ends
 from kbroker.protocol.records import RecordBatch
@@ -135,6 +136,13 @@ def report_gap(gap: Gap) -> None:
         f"{name_of(gap.place)}: offsets {gap.wanted} to {gap.found - 1} are gone, going on after them",
         err=True,
     )
+
+
+async def check_until(cluster: Cluster, places: list[Place], until: Position) -> None:
+    """Refuse a time that was written as an offset."""
+    ends = await known_offsets(cluster, places, LATEST) if until.offset else {}
+    if ends and (words := mistaken_end(until, max(ends.values()))):
+        raise click.BadParameter(words, param_hint="--until")
 
 
 async def read_to_ends(reader: Reader, chosen: list[Place], where: Position) -> None:

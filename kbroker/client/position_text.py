@@ -65,6 +65,13 @@ def parse(text: str, now_ms: int) -> Position:
     raise ValueError(f"{text!r} is none of {FORMS}")
 
 
+def mistaken_end(until: Position, end: int) -> str | None:
+    """Return a refusal for an offset that looks like a time and is beyond `end`: it would let all records through."""
+    if until.offset is None or until.offset < LIKE_A_TIME_FROM or until.offset <= end:
+        return None
+    return f"offset {until.offset} is beyond the end, {end}; {AS_A_TIME}"
+
+
 def _since_1970(word: str, now_ms: int) -> int | None:
     found = _SINCE_1970.fullmatch(word)
     if found is None:

@@ -25,12 +25,28 @@ def send(broker, topic):
 
 @pytest.mark.parametrize(
     "until, expected",
-    [("2020-01-01T00:00:02Z", "b"), ("3", "bc"), ("-1", "bc"), ("0", ""), ("2999-01-01", "bcd")],
+    [
+        ("2020-01-01T00:00:02Z", "b"),
+        ("3", "bc"),
+        ("-1", "bc"),
+        ("0", ""),
+        ("99", "bcd"),
+        ("2999-01-01", "bcd"),
+    ],
 )
 def test_reading_stops_before_a_time_or_an_offset(cli, topic, send, until, expected):
     send(*"abcd")
 
     assert list(expected) == cli("consume", topic, "--from", 1, "--until", until).out.split()
+
+
+@pytest.mark.parametrize("until", [1795522981822, 1795522981])
+def test_a_time_without_its_at_sign_is_refused_as_an_end(cli, topic, send, until):
+    send("a")
+
+    refused = cli("consume", topic, "--until", until, code=2)
+
+    assert ("", True) == (refused.out, "a time is written as @" in refused.err)
 
 
 def test_a_group_goes_on_where_it_stopped_inside_a_batch(cli, topic):

@@ -126,6 +126,14 @@ def test_a_page_and_its_download_end_before_an_offset_or_a_time(visitor, topic, 
     assert len(offsets) == len(visitor.get(download).body.splitlines())
 
 
+def test_a_time_in_seconds_without_its_at_sign_is_refused_as_an_end(visitor, topic, send):
+    send(b"xyz")
+
+    refused = visitor.get(f"/topics/{topic}", until=NEW_YEAR_MS // 1000)
+
+    assert ([], True) == (refused.offsets, "a time is written as @" in refused.text)
+
+
 @pytest.mark.parametrize("query", [{}, {"q": "burst"}])
 def test_the_gap_of_a_tail_leads_to_the_skipped_records(visitor, topic, send, query):
     send(*[b"burst"] * 120)

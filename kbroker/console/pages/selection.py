@@ -100,6 +100,8 @@ async def _cursor_at(page: Page, field: str, reader: LogReader) -> Cursor | None
     end = max((each.end for each in reader.bounds.values()), default=0)
     if (where.offset or 0) > max(position_text.MILLISECONDS_FROM, end):
         where = position_text.parse(f"@{where.offset}", page.now_ms)
+    if field == "until" and reader.bounds and (words := position_text.mistaken_end(where, end)):
+        raise ClientError(words)
     offsets = await offsets_of(page.cluster, [(page.name, each) for each in reader.bounds], where)
     return {partition: offset for (_, partition), offset in offsets.items()}
 
