@@ -146,11 +146,12 @@ aimed: $(DEV_STAMP)
 seeds: $(DEV_STAMP)
 	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) nice -n 19 $(BIN)/python -m tests.sim --seeds $(SEEDS)
 
-fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, patterns beside RE2, and the decoders of records (ROUNDS=200000; SEED=N repeats a run)
+fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, patterns beside RE2, decoders of records, and kcat's lines (ROUNDS=200000; SEED=N repeats a run)
 	KBROKER_FUZZ_SEED=$(or $(SEED),$(shell date +%s)) KBROKER_FUZZ_ROUNDS=$(or $(ROUNDS),200000) \
 		KBROKER_FUZZ_EXAMPLES=$$(($(or $(ROUNDS),200000) / 10)) \
 		$(PYTEST) tests/security/test_fuzz.py tests/peers/test_hello.py tests/peers/test_calls.py tests/groups/test_patterns.py \
-		tests/client/test_decoding.py tests/console/test_shown_is_found.py --timeout 0 --show-capture=no $(PYTEST_ARGS)
+		tests/client/test_decoding.py tests/console/test_shown_is_found.py tests/cli/records/test_json_lines.py \
+		--timeout 0 --show-capture=no $(PYTEST_ARGS)
 
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
 

@@ -7,12 +7,13 @@ import re
 
 import msgspec
 import pytest
-from hypothesis import given, seed
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.cli.records.json_lines import JsonSource
 from kbroker.client.batches import ConsumedRecord
 from kbroker.client.record_json import document
+from tests.support.encoded import seeded
 
 
 def test_json_lines_go_in_and_come_out_the_same(cli, broker, topic):
@@ -55,7 +56,7 @@ DATA = st.none() | st.binary(max_size=8) | st.text(max_size=8).map(str.encode)
 HEADERS = st.lists(st.tuples(st.text(max_size=3), DATA), max_size=3).map(tuple)
 
 
-@seed(1)
+@seeded
 @given(DATA, DATA, HEADERS, st.integers(-1, 1 << 60))
 def test_any_record_that_consume_writes_is_read_the_same(key, value, headers, timestamp):
     line = msgspec.json.encode(document(("orders", 2), ConsumedRecord(7, timestamp, key, value, headers)))
@@ -72,7 +73,7 @@ def as_kcat_writes(data):
     return b'"%s"' % re.sub(rb'[\0-\x1f"\\]', lambda found: b"\\u%04X" % found[0][0], data)
 
 
-@seed(1)
+@seeded
 @given(st.none() | st.binary(max_size=12), DATA)
 def test_any_bytes_in_a_line_of_kcat_are_read_the_same(key, value):
     key_text, value_text = as_kcat_writes(key), as_kcat_writes(value)
