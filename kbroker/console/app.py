@@ -20,6 +20,7 @@ from kbroker.console import display, record_display
 from kbroker.console.guard import Guard
 from kbroker.console.page import Console, Missing, Page, status_of
 from kbroker.console.pages import (
+    brokers,
     forwarding,
     group_changes,
     groups,
@@ -54,6 +55,8 @@ PAGES: list[tuple[str, Handler, Use]] = [
     ("/", overview.show, Use.READ),
     ("/login", login.log_in, Use.ENTER),
     ("/logout", login.log_out, Use.ENTER),
+    ("/brokers/{name}", brokers.show, Use.READ),
+    ("/brokers/{name}/configs", brokers.configs, Use.READ),
     ("/topics", topics.list_all, Use.READ),
     ("/new-topic", topics.create, Use.CHANGE),
     ("/topics/{name}", records.browse, Use.READ),

@@ -19,6 +19,8 @@ LIMIT_S = 60
 LOOKS = {"light": (1280, 800, "light"), "dark": (1280, 800, "dark"), "narrow": (390, 800, "light")}
 PAGES = {
     "overview": "/",
+    "broker": "/brokers/1",
+    "broker-configs": "/brokers/1/configs",
     "topics": "/topics",
     "new-topic": "/new-topic",
     "records": "/topics/orders",

@@ -1,0 +1,99 @@
+"""One broker: its listeners, the partitions that it holds and leads, and its configs."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from starlette.responses import Response
+
+from kbroker.client import admin
+from kbroker.client.config_sources import DEFAULT, OF_THE_BROKER, SOURCES
+from kbroker.client.errors import Disconnected, Unreachable
+from kbroker.client.health import BrokerHealth, Condition, Health, PartitionHealth
+from kbroker.client.survey import Survey, survey
+from kbroker.console.page import Missing, Page
+from kbroker.console.tables import Keys, Order
+from kbroker.errors import KafkaError
+
+LISTENER_CONFIGS = ["listeners", "advertised.listeners"]
+
+
+class Replica(NamedTuple):
+    """A partition on one broker."""
+
+    health: PartitionHealth
+    leads: bool
+    size_bytes: int | None
+
+
+REPLICA_KEYS: Keys = {
+    "partition": lambda replica: (replica.health.topic, replica.health.partition),
+    "role": lambda replica: not replica.leads,
+    "condition": lambda replica: list(Condition).index(replica.health.condition),
+    "size": lambda replica: replica.size_bytes,
+}
+
+
+async def show(page: Page) -> Response:
+    """Show a broker with its replicas. One that is down has them too, since the other brokers name them."""
+    order = Order.of(page, REPLICA_KEYS)
+    found = await survey(page.cluster)
+    health = Health(found)
+    broker = _named(page, health)
+    sizes = found.disks[broker.id].sizes if broker.id in found.disks else {}
+    replicas = [
+        Replica(each, each.leader == broker.id, sizes.get((each.topic, each.partition)))
+        for each in health.partitions
+        if broker.id in each.replicas
+    ]
+    return page.render(
+        "broker_partitions.html",
+        broker=broker,
+        is_controller=_is_controller(page, found, broker),
+        listeners=await _listeners(page, broker) if _answers(broker) else {},
+        order=order,
+        rows=page.rows(order.sorted(replicas)),
+    )
+
+
+async def configs(page: Page) -> Response:
+    """Show a broker's configs, those that somebody has set first."""
+    found = await survey(page.cluster)
+    broker, described = _named(page, Health(found)), []
+    with page.attempt():
+        if not _answers(broker):
+            raise Unreachable(f"only broker {broker.id} knows its configs, and it is {broker.state}")
+        described = await admin.describe_configs(page.cluster, admin.BROKER, str(broker.id))
+    return page.render(
+        "broker_configs.html",
+        broker=broker,
+        is_controller=_is_controller(page, found, broker),
+        configs=sorted(described, key=lambda each: (each.config_source == DEFAULT, each.name)),
+        sources=SOURCES,
+        own=OF_THE_BROKER,
+    )
+
+
+def _named(page: Page, health: Health) -> BrokerHealth:
+    for broker in health.brokers:
+        if str(broker.id) == page.name:
+            return broker
+    raise Missing(f"there is no broker {page.name!r}: the overview lists them")
+
+
+def _answers(broker: BrokerHealth) -> bool:
+    return broker.state not in ("down", "silent")
+
+
+def _is_controller(page: Page, found: Survey, broker: BrokerHealth) -> bool:
+    leader = page.cluster.controller_id if found.quorum.leader is None else found.quorum.leader
+    return found.quorum.has_majority and broker.id == leader
+
+
+async def _listeners(page: Page, broker: BrokerHealth) -> dict[str, str]:
+    """Return the configs that name listeners; none if the broker does not tell them to this visitor."""
+    try:
+        described = await admin.describe_configs(page.cluster, admin.BROKER, str(broker.id), LISTENER_CONFIGS)
+    except (KafkaError, Unreachable, Disconnected):
+        return {}
+    return {each.name: each.value for each in described if each.value}

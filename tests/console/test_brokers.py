@@ -1,0 +1,45 @@
+"""A broker's pages."""
+
+import re
+
+from kbroker.testing import Cluster
+from tests.support.console import Visitor, console
+from tests.support.prometheus import eventually
+
+
+def test_the_overview_leads_to_a_broker_with_its_listeners_partitions_and_configs(
+    broker, visitor, topic, send
+):
+    send(b"x" * 100_000)
+    path = re.search(r'href="(/brokers/\d+)"', visitor.get("/").body.decode())[1]
+
+    page = visitor.get(path, sort="-size")
+    configs = visitor.get(page.link("Configs")).text
+
+    assert re.search(r"Listeners \w+://", page.text)
+    assert f"Address {broker.bootstrap_servers} " in page.text
+    assert f"{topic}-0 healthy leader" in page.text
+    assert configs.index(" 11000000 ") < configs.index(" default ")
+
+
+def test_a_broker_that_does_not_exist_is_not_found(visitor):
+    missing = visitor.get("/brokers/77")
+
+    assert (404, True) == (missing.status, "There is no broker '77'" in missing.text)
+
+
+def test_a_broker_that_is_down_shows_its_partitions_and_why_it_has_no_configs():
+    with Cluster(3) as cluster:
+        cluster.create_topic("orders")
+        down = (cluster.controller() + 1) % 3
+        cluster.stop(down)
+        with console(cluster[(down + 1) % 3].bootstrap_servers) as running:
+            visitor = Visitor.with_link(running.link)
+
+            eventually(
+                lambda: "orders-0 under-replicated follower" in visitor.get(f"/brokers/{down}").text,
+                "the page has the replica",
+            )
+            configs = visitor.get(f"/brokers/{down}/configs")
+
+    assert (503, True) == (configs.status, f"Only broker {down} knows its configs" in configs.text)
