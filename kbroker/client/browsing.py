@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from kbroker.client.batches import ConsumedRecord, body_of, records_of
 from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
@@ -177,7 +177,7 @@ class Browser:
         async with aclosing(self._stretches(partition, offsets, SEARCH_SPAN)) as stretches:
             async for stretch in stretches:
                 pause_at = time.monotonic() + TURN_SECONDS
-                for _, entry in self._judged(partition, stretch):
+                for _, entry, _ in self._judged(partition, stretch):
                     if entry:
                         yield entry
                     if time.monotonic() >= pause_at:
@@ -198,9 +198,11 @@ class Browser:
         offsets = self.ahead(lane.partition, lane.at)
         async with aclosing(self._stretches(lane.partition, offsets, span)) as stretches:
             async for stretch in stretches:
-                overdue = time.monotonic() + TURN_SECONDS_MAX
-                for record, entry in self._judged(lane.partition, stretch):
-                    if entry is None:
+                overdue = None
+                for record, entry, is_judged in self._judged(lane.partition, stretch):
+                    # Counted from the first record: a batch that is slow to unpack must not end each turn at once.
+                    overdue = overdue or time.monotonic() + TURN_SECONDS_MAX
+                    if not is_judged:
                         lane.unjudged.append(record.offset)
                     elif entry:
                         lane.waiting.append(entry.cut(self._decoder))
@@ -224,8 +226,8 @@ class Browser:
 
     def _judged(
         self, partition: int, stretch: Stretch
-    ) -> Iterator[tuple[ConsumedRecord, Entry | Literal[False] | None]]:
-        """Yield each record with its entry; with False if it is not wanted, and None if it cannot be judged."""
+    ) -> Iterator[tuple[ConsumedRecord, Entry | None, bool]]:
+        """Yield each record, its entry if it is wanted, and whether the filter could judge it."""
         wanted = self._wanted
         for batch, kind in stretch.batches:
             if kind in (Kind.MARKER, Kind.ABORTED) and not self._as_stored:
@@ -238,9 +240,9 @@ class Browser:
                 if is_wanted:
                     header = header or _header_of(batch)
                     sizes = len(record.key or b""), len(record.value or b""), len(record.headers)
-                    yield record, Entry(partition, record, kind, header, *sizes, note)
+                    yield record, Entry(partition, record, kind, header, *sizes, note), True
                 else:
-                    yield record, None if is_wanted is None else False
+                    yield record, None, is_wanted is not None
 
     def _records(
         self, batch: RecordBatch, kind: Kind, offsets: range

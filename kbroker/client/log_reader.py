@@ -21,6 +21,8 @@ from kbroker.protocol.records import RecordBatch, split_batches
 
 # The size of a response. A broker sends the first batch whole, however large it is.
 FETCH_BYTES = 512 << 10
+# Reading backwards aims at whole batches of this share of a response. The rest is room for larger ones.
+FILLED_PERCENT = 96
 
 
 class Bounds(NamedTuple):
@@ -56,6 +58,7 @@ class LogReader:
         self.topic = topic
         self.bounds = bounds  # without the partitions that did not tell theirs
         self._cluster, self._fetch_bytes = cluster, fetch_bytes
+        self._spans: dict[int, int] = {}  # by partition: the span at which reading backwards has arrived
 
     @classmethod
     async def open(
@@ -80,8 +83,9 @@ class LogReader:
         """Yield the batches of a range, the newest first, beginning with the last `span` offsets.
 
         Fetch reads only forwards. The span grows while responses have room, which crosses the gaps of a compacted log in
-        few requests. It shrinks when a response ends too early.
+        few requests. It shrinks when a response ends too early. A later call goes on with the span that this one reached.
         """
+        span = self._spans.get(partition, span)
         at = offsets.stop
         low = offsets.start
         while at > low:
@@ -90,13 +94,22 @@ class LogReader:
             if stretch.offsets.stop < at:
                 span = max(1, min(span // 2, at - stretch.offsets.stop))
                 continue
-            size = sum(batch.size for batch, _ in stretch.batches)
-            # A response is full however little of it lies in the span. So aim at three quarters of one.
-            span = max(span, min(4 * span, span * 3 * self._fetch_bytes // (4 * size + 1)))
             first = stretch.batches[0][0].base_offset if stretch.batches else at
             covered = range(max(low, min(first, stretch.offsets.start)), at)
-            at = covered.start
+            at, span = covered.start, max(span, self._span_that_fits(len(covered), stretch))
+            self._spans[partition] = span
             yield Stretch(covered, stretch.batches[::-1])
+
+    def _span_that_fits(self, offsets: int, stretch: Stretch) -> int:
+        """Return the offsets that fill most of a response, judged by those of a stretch; four times these at most.
+
+        A response is full however little of it is wanted, and one that ends too early is asked for again.
+        """
+        size = sum(batch.size for batch, _ in stretch.batches)
+        if 4 * size <= self._fetch_bytes * 3 // 4:
+            return 4 * offsets
+        count = len(stretch.batches)
+        return offsets * (count * self._fetch_bytes * FILLED_PERCENT // (100 * size)) // count
 
     async def _fetch(self, partition: int, offsets: range) -> Stretch:
         """Return the stretch that one response has of a range: at least its first offset."""

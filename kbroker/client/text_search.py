@@ -1,6 +1,6 @@
 """`Needle`: a text that is looked for in what pages show of records. Knows nothing of partitions and offsets.
 
-Decoding takes many times as long as a search of bytes. So `may_be_in` first looks at stored bytes, for the text itself
+Decoding takes many times as long as a search of bytes. So a needle first looks at stored bytes, for the text itself
 and for the marks of the formats that show other text than they store.
 """
 
@@ -13,7 +13,8 @@ from kbroker.client.decoding.automatic import GZIP_MARK, MSGPACK_MARK, SNIFFED_B
 from kbroker.client.decoding.decoded import NO_LETTER, Decoded, Form, hex_dump, letters_in, visible
 from kbroker.client.decoding.formats import UTF_16_MARKS
 
-_SPACES = re.compile(r"[ \t\n\r]+")
+_SPACES = re.compile(r"[ \t\n\r]{2,}|[\t\n\r]")
+_PUNCTUATION = re.compile(r"[ \t\n\r{}\[\],:]")
 _SPACE_OF_INDENTATION = re.compile(r" (?:(?<=[{}\[\],:] )|(?=[{}\[\],:]))")
 _IN_HEX = re.compile(r"[0-9a-f]{1,2}(?: [0-9a-f]{1,2})*")
 _ACROSS_A_DUMP = re.compile(r"(?:^|\s)(?:[0-9a-f]{1,2}|[0-9a-f]{6})\s\s")
@@ -22,7 +23,7 @@ _IN_AN_INTEGER = re.compile(r"-?[0-9]*")
 _POSITIVE = (b"\x08\x00", b"\x10\x00\x00\x00", b"\x10\x00\x00\x01")
 _NEGATIVE = (b"\x08\xff\xff", b"\x10\xff\xff")
 # Finding one byte is so much faster than finding several that it pays to try each place of a byte as rare as this.
-RARE_BYTES = 2000
+RARE_BYTES = 500
 # Indentation adds spaces, and UTF-16 adds a zero to each character of ASCII.
 _SKIPPED = b" \t\n\r\x00"
 # Lowers ASCII, and makes `_SMALL_MAP` of each beginning of a small map of MessagePack: MSGPACK_MARK is slow to search.
@@ -37,9 +38,9 @@ class Needle:
 
     def __init__(self, text: str) -> None:
         self._folded = folded(text).strip(" ")
-        self._is_ascii = text.isascii()
+        self._is_ascii, self._is_one_word = text.isascii(), not _PUNCTUATION.search(self._folded)
         # The part that stored bytes must have: all but the spaces, or the longest word that is not ASCII.
-        words = (word.casefold() for word in re.split(r"[ \t\n\r{}\[\],:]", text) if not word.isascii())
+        words = (word.casefold() for word in _PUNCTUATION.split(text) if not word.isascii())
         self._core = max(words, key=len, default=re.sub("[ \0]", "", self._folded))
         self._bytes = self._core.encode(errors="replace")
         self._is_in_hex = bool(_IN_HEX.fullmatch(self._folded))
@@ -66,7 +67,7 @@ class Needle:
         """Tell whether the text is in another one."""
         if "\\" in self._folded:
             text = visible(text)
-        return self._folded in text.casefold() or self._folded in folded(text)
+        return self._folded in text.casefold() or (not self._is_one_word and self._folded in folded(text))
 
     def may_be_in_batch(self, body: bytes) -> bool:
         """Tell whether the automatic choice may show the text of a record in a batch's body."""
@@ -109,7 +110,7 @@ class Needle:
         """Return bytes as folded text, with characters in place of all of JSON's escapes for them."""
         escaped = data.replace(b"\\/", b"/").decode(errors="ignore").encode("raw_unicode_escape")
         text = escaped.decode("raw_unicode_escape", "ignore")
-        if max(self._core) > "\uffff":  # JSON writes such a character as two escapes
+        if max(self._core, default="") > "\uffff":  # JSON writes such a character as two escapes
             text = text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
         return text.casefold()
 
@@ -120,13 +121,21 @@ def folded(text: str) -> str:
 
 
 def _has(data: bytes, mark: bytes) -> bool:
-    return mark[0] in data and next(_places(data, mark), None) is not None
+    return mark[0] in data and _find(data, mark, 0) >= 0
 
 
 def _places(data: bytes, mark: bytes) -> Iterator[int]:
-    """Yield the places of a mark. Goes by its first byte while that is rare."""
-    at, tries = -1, 0
-    while (at := data.find(mark[0] if tries * RARE_BYTES <= at + 4 * RARE_BYTES else mark, at + 1)) >= 0:
-        tries += 1
-        if data.startswith(mark, at):
-            yield at
+    at = -1
+    while (at := _find(data, mark, at + 1)) >= 0:
+        yield at
+
+
+def _find(data: bytes, mark: bytes, start: int) -> int:
+    """Return the next place of a mark, or -1. Goes by its first byte while that is rare."""
+    at = data.find(mark[0], start)
+    while at >= 0 and not data.startswith(mark, at):
+        start = at + 1
+        at = data.find(mark[0], start)
+        if 0 <= at < start + RARE_BYTES:
+            return data.find(mark, at)
+    return at

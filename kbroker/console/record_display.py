@@ -24,7 +24,7 @@ LINE_LENGTH_MAX = 200
 
 _SPACES = re.compile(r"[ \t\n\r]+")
 _JSON_TOKEN = re.compile(
-    r'(?P<name>"(?:[^"\\]|\\.)*+"(?=\s*:))|(?P<string>"(?:[^"\\]|\\.?)*+"?)|(?P<literal>[-\w][-+.\w]*)'
+    r'(?P<name>"(?:[^"\\]++|\\.)*+"(?=\s*:))|(?P<string>"(?:[^"\\]++|\\.?)*+"?)|(?P<literal>[-\w][-+.\w]*)'
     r"|(?P<empty>\[\s*\]|\{\s*\})|\S"
 )
 

@@ -18,7 +18,7 @@ from tests.support.encoded import damaged, encoded, seeded, texts
 
 NEIGHBOUR = ConsumedRecord(0, 0, b"k", b"[]", ())
 # An escape stands for one character, and a row's position for none of the record: each is copied whole.
-_PIECE = re.compile(r"(?:\\u[0-9a-f]{4})+|\\x[0-9a-f]{2}|\n?^[0-9a-f]{6}  ..|.", re.DOTALL | re.MULTILINE)
+_PIECE = re.compile(r"(?:\\u[0-9a-f]{0,4})+|\\x[0-9a-f]{0,2}|\n?^[0-9a-f]{6}  ..|.", re.DOTALL | re.MULTILINE)
 formats = st.just(AUTO) | st.sampled_from(list(FORMATS))
 
 

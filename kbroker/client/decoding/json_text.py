@@ -11,7 +11,7 @@ import msgspec
 # MessagePack, records of internal topics and JSON beyond the standard become objects, which can take 60 times their bytes.
 PARSED_BYTES_MAX = 1 << 20
 
-_ESCAPE = re.compile(r"\\\\|\\/|(?:\\u[0-9a-fA-F]{4})+")
+_ESCAPE = re.compile(r"\\\\|\\/|(?:\\u[0-9a-fA-F]{4})++")
 # Python's json writes these, and msgspec refuses them: numbers that are not finite, and halves of characters.
 _BEYOND_THE_STANDARD = re.compile(rb"NaN|Infinity|\\u[dD][89a-fA-F]")
 _skip = msgspec.json.Decoder(msgspec.Raw).decode
