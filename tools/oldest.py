@@ -33,7 +33,8 @@ TESTS = {
     "jinja2": "console/test_display.py",
     "jmespath": "client/test_record_filters.py",
     "joserfc": "security/sasl/test_tokens.py",
-    "msgspec": "peers/test_hello.py cluster/test_commands.py cluster/test_journal.py cluster/test_state.py",
+    "msgspec": "peers/test_hello.py cluster/test_commands.py cluster/test_journal.py cluster/test_state.py"
+    " client/test_decoding.py",
     "opentelemetry-exporter-otlp-proto-http": "tracing",
     "opentelemetry-sdk": "tracing",
     "prometheus-client": "observe/test_exposition.py admin/test_metrics.py",
