@@ -151,7 +151,7 @@ class ByExpression:
             ) from None
         tree = self._expression.parsed
         _check(tree)
-        self._decoder = decoder
+        self._header = RecordDecoder().header  # whatever the format of the value is
         named = (
             FIELDS
             if any(node["type"] == "current" for node in _nodes(tree))
@@ -182,14 +182,14 @@ class ByExpression:
             if (part := decode(record)) is None:
                 continue
             value = values[name] = self._parsed(name, part)
-            if name in self._opened and (part.form is Form.HEX or part.reason):
+            if isinstance(value, str) and name in self._opened and (part.form is Form.HEX or part.reason):
                 unread.add(name)
-            if part.form is Form.HEX or (name in self._opened and isinstance(value, str)):
+            if isinstance(value, str) and (part.form is Form.HEX or name in self._opened):
                 is_judged = False
             elif self._names_envelope and part.steps == ("connect",):
                 values[name] = _with_envelope(value, getattr(record, name))
         if self._names_headers:
-            headers = ((name, self._decoder.header(data)) for name, data in record.headers)
+            headers = ((name, self._header(data)) for name, data in record.headers)
             values["headers"] = {name: each and each.text for name, each in headers}
         if not self._is_true(self._expression, values):
             return False if is_judged else None
@@ -220,13 +220,11 @@ class ByExpression:
 
     def _parsed(self, name: str, part: Decoded) -> Any:
         """Return the JSON in a key or value, else its text. 1001 is a text where the expression treats it as one."""
-        if part.form is Form.HEX:
-            return part.data.decode(errors="replace")
         try:
             value = json_text.parsed(part.data)
         except (ValueError, RecursionError):
-            return part.text
-        return part.text if name in self._texts and isinstance(value, int | float) else value
+            return part.data.decode(errors="replace")
+        return part.data.decode() if name in self._texts and isinstance(value, int | float) else value
 
 
 def _with_envelope(payload: Any, stored: bytes) -> Any:

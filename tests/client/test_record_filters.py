@@ -131,6 +131,11 @@ def test_an_expression_matches_avro_only_if_that_holds_whatever_its_fields_are(e
     assert expected is ByExpression(expression, AUTOMATIC).matches(0, avro)
 
 
+@pytest.mark.parametrize("shown_as", ["text", "hex"])
+def test_an_expression_still_parses_json_that_is_shown_as_text_or_hex(shown_as):
+    assert ByExpression(EXAMPLE, RecordDecoder(value_as=shown_as)).matches(0, ORDER)
+
+
 def test_a_text_search_does_not_judge_a_value_that_is_too_large_to_unpack():
     record = ORDER._replace(value=gzip.compress(b"needle" * 1_000_000))
 
