@@ -21,7 +21,7 @@ from kbroker.protocol.records import RecordBatch, split_batches
 
 # The size of a response. A broker sends the first batch whole, however large it is.
 FETCH_BYTES = 512 << 10
-# Reading backwards aims at whole batches of this share of a response. The rest is room for larger ones.
+# Reading backwards aims at this share of a response. The rest is room for larger records.
 FILLED_PERCENT = 96
 
 
@@ -108,8 +108,9 @@ class LogReader:
         size = sum(batch.size for batch, _ in stretch.batches)
         if 4 * size <= self._fetch_bytes * 3 // 4:
             return 4 * offsets
-        count = len(stretch.batches)
-        return offsets * (count * self._fetch_bytes * FILLED_PERCENT // (100 * size)) // count
+        # The first offset of a span is anywhere in a batch, which comes whole.
+        room = self._fetch_bytes - max(batch.size for batch, _ in stretch.batches)
+        return offsets * room * FILLED_PERCENT // (100 * size)
 
     async def _fetch(self, partition: int, offsets: range) -> Stretch:
         """Return the stretch that one response has of a range: at least its first offset."""
