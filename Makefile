@@ -78,6 +78,9 @@ UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 # Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
+WITH_CLIENTS := compiled-tenth compiled-compat compiled-cluster-tenth browser
+WITH_FAULTS := compiled-faults+more-seeds compiled-power-cuts
+WITH_CONTAINERS := kubernetes+containers
 # The Python of Debian 13, which docker/Dockerfile builds on.
 IMAGE_PYTHON := 3.13
 # macOS has no timeout(1); there each test's own limit must do.
@@ -101,18 +104,17 @@ test: $(DEV_STAMP)  ## style, types, unit tests, the simulation and the Python c
 	@SHORT=yes $(STAGES) style+types+collected unit+few-seeds python-clients+aimed
 
 integration: $(DEV_STAMP)  ## the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
-	@SHORT=yes $(STAGES) --keep-going compiled+drivers+kubernetes-programs+image compiled-compat browser compiled-faults \
-		compiled-power-cuts kubernetes+beside-kubernetes+more-seeds
+	@SHORT=yes $(STAGES) --keep-going beside-image+image $(WITH_CLIENTS) $(WITH_FAULTS) $(WITH_CONTAINERS)
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+drivers compiled-tenth compiled-compat compiled-cluster-tenth browser oldest
+	@SHORT=yes $(STAGES) --keep-going compiled+drivers $(WITH_CLIENTS) oldest
 
 integration-faults: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+jars compiled-faults+more-seeds compiled-power-cuts
+	@SHORT=yes $(STAGES) --keep-going compiled+jars $(WITH_FAULTS)
 
 integration-containers: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs kubernetes+containers
+	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs $(WITH_CONTAINERS)
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
 	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest aimed many-seeds spec fuzz recipes-and-chaos faults failover \
@@ -204,10 +206,9 @@ clean:  ## remove the environment, caches and build results
 compiled-%:
 	@$(MAKE) ON=compiled $*
 
-# The chart's tests mostly wait for pods. The browser and the power cuts cannot use that time: Chromium drops its requests
-# when a network interface comes or goes, and a new container keeps the mounts that it finds.
-beside-kubernetes:
-	@$(STAGES) --keep-going containers compiled-tenth compiled-cluster-tenth oldest
+# The image's build keeps one core busy for minutes. This is the work of the other one.
+beside-image:
+	@$(STAGES) --keep-going compiled+drivers+kubernetes-programs oldest
 
 jars: $(RUN_STAMP)
 	$(BIN)/python -m tools.kafka install
