@@ -10,7 +10,7 @@ from typing import Any
 
 from kbroker.net.responses import Slot
 from kbroker.node.node import Node
-from kbroker.protocol.frames import decode_response, encode_response
+from kbroker.protocol.frames import SIZE_BYTES, decode_response, encode_response
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
 from kbroker.server.call import Call, Caller
@@ -19,7 +19,6 @@ from kbroker.testing.external import Address, ExternalBroker
 
 # Runs a function in the broker's thread, and returns its result, awaited if it is a coroutine.
 InBroker = Callable[[Callable[[Node], Any]], Any]
-SIZE_BYTES = 4  # before each frame
 
 
 class InsideClient(ExternalBroker):
