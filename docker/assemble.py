@@ -34,7 +34,7 @@ __pycache__ __phello__ _pyrepl config-3* curses dbm ensurepip idlelib pydoc* sql
 xmlrpc doctest.py pdb.py sitecustomize.py _pydecimal.py _pydatetime.py _pyio.py
 _codecs_*.so _ctypes_test*.so _curses*.so _dbm*.so _sqlite3*.so _test*.so _xx*.so readline*.so xx*.so
 """
-# rich needs the first three for Markdown and syntax highlighting; kbroker uses only its tables and progress bars.
+# rich needs the first three for Markdown and syntax highlighting; kbroker uses only its cell widths and progress bars.
 # Of cffi, cryptography needs only the extension _cffi_backend, not the compiler of declarations with its parser.
 UNUSED_PACKAGES = (
     "pygments*",

@@ -45,7 +45,7 @@ def test_every_module_that_the_source_imports_is_in_the_image(docker):
     optional = re.compile("pytest|opentelemetry|_typeshed|kbroker|mypy_extensions|typing_extensions")
     names = sorted({name for name in map("".join, found) if not optional.search(name)})
 
-    assert {"ssl", "rich.table", "cramjam"} <= set(names)
+    assert {"ssl", "rich.progress", "cramjam"} <= set(names)
     assert "" == shell(docker, f"python3 -c 'import {', '.join(names)}'")
 
 
