@@ -11,7 +11,7 @@ from kbroker.errors import KafkaError
 from kbroker.model import TopicPartition
 from kbroker.node.startup import Progress
 from kbroker.server.services import Services
-from kbroker.storage.checks.spot_checks import check_last_batch
+from kbroker.storage.checks.spot_checks import check_last_batch, check_recovery_point
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments.scan import Damaged
 
@@ -59,9 +59,10 @@ def reports(services: Services, damaged: dict[TopicPartition, UUID], *, crashed:
 
 
 def _ends_well(log: PartitionLog, view: PartitionState, node_id: int) -> bool:
-    """Check the batch that gives a log its end and its last epoch: other replicas are compared with both."""
+    """Check the batches that give a log its end and its last epochs: other replicas are compared with these."""
     try:
         gap = check_last_batch(log, view.leader_epoch)
+        check_recovery_point(log)
         if gap is None or log.end <= log.saved_to:
             return True
         # Either its offset is damaged, or the crash has interrupted the copy of a compacted log.

@@ -279,3 +279,30 @@ def test_the_check_of_a_damaged_leader_passes_over_a_follower_whose_replica_is_g
     sim.wait(producing)
 
     assert b"acknowledged" == check.histories["t", 0].records[-1].value
+
+
+@pytest.mark.parametrize("epochs_in_tail", [1, 2])
+def test_an_older_file_of_leader_epochs_is_found_behind_the_epochs_of_the_tail(sim, epochs_in_tail):
+    def produce_in_a_new_epoch():
+        first = (damaged.view(sim).leader + 1) % 3
+        sim.wait(sim.client.reassign("t", 0, [first, (first + 1) % 3, (first + 2) % 3]))
+        sim.wait(sim.client.elect_preferred("t", 0))
+        sim.run(0.5)
+        values.append(b"in epoch %d" % damaged.view(sim).leader_epoch)
+        sim.wait(sim.client.produce("t", 0, values[-1]))
+
+    values = list(damaged.VALUES)
+    damaged.fill(sim, config={"segment.ms": "600000"})
+    produce_in_a_new_epoch()
+    sim.stop(sim[0])
+    damaged.until_whole(sim)
+    for _ in range(epochs_in_tail):
+        produce_in_a_new_epoch()
+    sim[0].kill()
+    sim[0].rewrite("t-0/leader-epoch-checkpoint", b"0\n1\n0 0\n")
+
+    sim.start(sim[0])
+
+    assert "offset 30 has leader epoch" in sim[0].lines("log damaged")[0]
+    damaged.assert_all_serve(sim, values)
+    assert [] == sim[1].lines("log truncated") + sim[2].lines("log truncated")

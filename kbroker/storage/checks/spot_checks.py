@@ -43,6 +43,13 @@ def check_epochs(log: PartitionLog, *offsets: int) -> None:
                 _check_epoch(log, next(scan.walk(region.file, region.at, region.at + region.size)))
 
 
+def check_recovery_point(log: PartitionLog) -> None:
+    """Check that the file's epochs reach up to the recovery point. The batches behind it would hide an older file."""
+    point = log.saved_to
+    if log.start < point < log.end and log.epochs.epoch_at(point - 1) != log.epochs.epoch_at(point):
+        check_epochs(log, point - 1)
+
+
 def check_last_batch(log: PartitionLog, leader_epoch: int) -> int | None:
     """Check the epoch of a recovered log's last batch. Return the first offset of a gap before that batch, if any."""
     segment = next((each for each in reversed(log.segments) if each.size), None)
