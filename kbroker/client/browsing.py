@@ -16,7 +16,7 @@ from kbroker.client.batches import ConsumedRecord, body_of, records_of
 from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Kind, LogReader, Stretch
-from kbroker.client.tasks import all_of
+from kbroker.client.tasks import all_of, one_ahead
 from kbroker.errors import KafkaError
 from kbroker.protocol.compression import CODEC_NAMES
 from kbroker.protocol.markers import COMMIT, marker_in
@@ -26,7 +26,7 @@ from kbroker.protocol.records import RecordBatch
 KEPT_BYTES, KEPT_HEADERS, KEPT_HEADER_BYTES = 4096, 20, 256
 # A page ends early when its records had this size: ten-megabyte records come a few at a time.
 PAGE_BYTES_MAX = 24 << 20
-# Partitions that are read at the same time. Each holds one response.
+# Partitions that are read at the same time. Each holds one response, or two in a search.
 READS_MAX = 4
 # A search reads one partition for so long, and then the one that may have the next match. Other tasks get a turn as often.
 TURN_SECONDS = 0.05
@@ -220,9 +220,14 @@ class Browser:
                     return
 
     def _stretches(self, partition: int, offsets: range, span: int) -> AsyncGenerator[Stretch, None]:
-        if self._backwards:
-            return self._reader.backwards(partition, offsets, span)
-        return self._reader.forwards(partition, offsets)
+        reader = self._reader
+        stretches = (
+            reader.backwards(partition, offsets, span)
+            if self._backwards
+            else reader.forwards(partition, offsets)
+        )
+        # The broker prepares the next response while a search goes through this one.
+        return stretches if self._wanted is None else one_ahead(stretches)
 
     def _judged(
         self, partition: int, stretch: Stretch

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Iterable, Sequence
+from contextlib import aclosing
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -25,3 +26,17 @@ async def all_of(work: Iterable[Awaitable[T]]) -> list[T]:
     tasks = [asyncio.ensure_future(each) for each in work]
     await asyncio.gather(*tasks, return_exceptions=True)
     return [task.result() for task in tasks]
+
+
+async def one_ahead(items: AsyncGenerator[T, None]) -> AsyncGenerator[T, None]:
+    """Yield items that are not None, and wait for the next one while the caller works on this one."""
+    async with aclosing(items):
+        following = asyncio.ensure_future(anext(items, None))
+        try:
+            while (item := await following) is not None:
+                following = asyncio.ensure_future(anext(items, None))
+                await asyncio.sleep(0)  # the task sends its request
+                yield item
+        finally:
+            following.cancel()
+            await asyncio.gather(following, return_exceptions=True)

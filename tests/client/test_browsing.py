@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import math
+from contextlib import aclosing
 
 import pytest
 from confluent_kafka import Producer
@@ -17,6 +19,7 @@ from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.log_reader import Bounds, LogReader
 from kbroker.client.maintenance import delete_records
 from kbroker.client.record_filters import ByExpression, ByText
+from kbroker.client.tasks import one_ahead
 from kbroker.testing import Broker
 from tests.support.prometheus import eventually
 
@@ -187,3 +190,21 @@ async def test_a_page_of_large_records_is_short_and_keeps_only_their_beginnings(
 
     assert [(4096, 100_000)] * 3 == [(len(each.record.value), each.value_bytes) for each in entries]
     assert {0: 3} == cursor
+
+
+async def test_the_next_response_is_asked_for_before_this_one_is_searched_and_dropped_at_the_end():
+    events = []
+
+    async def responses():
+        try:
+            for number in range(1, 10):
+                events.append(f"asked for {number}")
+                await asyncio.sleep(0.001)
+                yield number
+        finally:
+            events.append("closed")
+
+    async with aclosing(one_ahead(responses())) as ahead:
+        events.append(f"searched {await anext(ahead)}")
+
+    assert ["asked for 1", "asked for 2", "searched 1", "closed"] == events
