@@ -79,8 +79,7 @@ UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
 WITH_CLIENTS := compiled-tenth compiled-compat compiled-cluster-tenth browser
-WITH_FAULTS := compiled-faults+more-seeds compiled-power-cuts
-WITH_CONTAINERS := kubernetes+containers
+WITH_FAULTS := compiled-faults compiled-power-cuts
 # The Python of Debian 13, which docker/Dockerfile builds on.
 IMAGE_PYTHON := 3.13
 # macOS has no timeout(1); there each test's own limit must do.
@@ -101,20 +100,20 @@ run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127
 	@exec env KBROKER_PORT_OPTION='make run ARGS="--port 9093"' $(KBROKER) start $(ARGS)
 
 test: $(DEV_STAMP)  ## style, types, unit tests, the simulation and the Python clients: needs only Python and make
-	@SHORT=yes $(STAGES) style+types+collected unit+few-seeds python-clients+aimed
+	@SHORT=yes $(STAGES) style python-clients+types+collected+few-seeds unit+aimed
 
 integration: $(DEV_STAMP)  ## the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
-	@SHORT=yes $(STAGES) --keep-going beside-image+image $(WITH_CLIENTS) $(WITH_FAULTS) $(WITH_CONTAINERS)
+	@SHORT=yes $(STAGES) --keep-going beside-image+image $(WITH_CLIENTS) $(WITH_FAULTS) kubernetes+beside-kubernetes
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going compiled+drivers $(WITH_CLIENTS) oldest
 
 integration-faults: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+jars $(WITH_FAULTS)
+	@SHORT=yes $(STAGES) --keep-going compiled+jars+more-seeds $(WITH_FAULTS)
 
 integration-containers: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs $(WITH_CONTAINERS)
+	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs kubernetes+containers
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
 	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest aimed many-seeds spec fuzz recipes-and-chaos faults failover \
@@ -146,7 +145,7 @@ aimed: $(DEV_STAMP)
 
 # Their clock is virtual, so these runs can take the CPU time that other stages leave.
 seeds: $(DEV_STAMP)
-	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) nice -n 19 $(BIN)/python -m tests.sim --seeds $(SEEDS)
+	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) nice -n 19 $(BIN)/python -m tests.sim --seeds $(SEEDS) $(SEED_OPTIONS)
 
 fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, patterns beside RE2, decoders of records, and kcat's lines (ROUNDS=200000; SEED=N repeats a run)
 	KBROKER_FUZZ_SEED=$(or $(SEED),$(shell date +%s)) KBROKER_FUZZ_ROUNDS=$(or $(ROUNDS),200000) \
@@ -210,6 +209,10 @@ compiled-%:
 beside-image:
 	@$(STAGES) --keep-going compiled+drivers+kubernetes-programs oldest
 
+# The chart's tests mostly wait for pods, and last longer than these two together.
+beside-kubernetes:
+	@$(STAGES) --keep-going containers more-seeds
+
 jars: $(RUN_STAMP)
 	$(BIN)/python -m tools.kafka install
 
@@ -228,7 +231,7 @@ few-seeds:
 	@$(MAKE) seeds SEEDS=5
 
 more-seeds:
-	@$(MAKE) seeds SEEDS=40
+	@$(MAKE) seeds SEEDS=40 SEED_OPTIONS=--jobs=1
 
 many-power-cuts:
 	@$(MAKE) power-cuts CUTS=100

@@ -6,6 +6,7 @@ python -m tests.structure            every finding with its file and line
 from __future__ import annotations
 
 import ast
+import gc
 from collections import defaultdict
 from collections.abc import Container, Iterator
 from functools import cache
@@ -29,7 +30,9 @@ NO_SUBJECT = frozenset(
 
 @cache
 def parsed(path: Path) -> ast.Module:
-    return ast.parse(path.read_text())
+    tree = ast.parse(path.read_text())
+    gc.freeze()  # millions of nodes stay in the cache, and would slow every later collection
+    return tree
 
 
 def module_of(path: Path) -> str:

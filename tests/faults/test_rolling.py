@@ -25,7 +25,7 @@ LAST_WITHOUT_JOURNAL = "c7b9579"
 LAST_RELEASE = "b8c787d"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
     LAST_RELEASE,
-    FIRST_CLUSTER,
+    pytest.param(FIRST_CLUSTER, marks=pytest.mark.long),
     pytest.param(LAST_WITHOUT_JOURNAL, marks=pytest.mark.long),
     pytest.param(FIRST_REPLICATED, marks=pytest.mark.long),
 ]

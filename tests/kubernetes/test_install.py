@@ -76,6 +76,7 @@ def test_a_release_of_the_first_chart_stays_one_broker_and_grows_to_three_with_i
     assert 3 == len(release.containers())
 
 
+@pytest.mark.long
 def test_declared_topics_are_created_and_updated_but_never_shrunk(release, tmp_path):
     def declared(partitions, config):
         topics = [{"name": "orders", "partitions": partitions, "config": config}, {"name": "plain"}]

@@ -24,7 +24,7 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
         ("election-outside-the-set", "record lost"),
         ("marker-before-decision", "marker before its decision"),
         ("acceptance-not-stored", "delivered after its acceptance"),
-        ("released-records-dropped", "shared record forgotten"),
+        pytest.param("released-records-dropped", "shared record forgotten", marks=pytest.mark.long),
     ],
 )
 def test_a_planted_defect_is_found_within_50_seeds(defect, harm):
@@ -36,7 +36,12 @@ def test_a_planted_defect_is_found_within_50_seeds(defect, harm):
     "switched_off, kinds, harm",
     [
         ("kbroker.cluster.isolation.Isolation._is_cut_off", ["two-way partition"], "outage"),
-        ("kbroker.storage.health.DirectoryHealth.damage_found", ["flipped bit"], "not repaired"),
+        pytest.param(
+            "kbroker.storage.health.DirectoryHealth.damage_found",
+            ["flipped bit"],
+            "not repaired",
+            marks=pytest.mark.long,
+        ),
     ],
 )
 def test_a_fault_that_the_brokers_do_not_notice_is_found_within_50_seeds(switched_off, kinds, harm):

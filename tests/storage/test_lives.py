@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker
 from kbroker.protocol.records import RecordBatch, split_batches
+from tests.support.long import more_examples
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, ManualClock, batch, config, region_bytes
 from tests.support.transactions import shown, stable_end, told_by
@@ -484,7 +485,7 @@ def live(seed: int, kind: type[Lives] = Lives) -> None:
     lives._lives(lives.settle)
 
 
-@settings(max_examples=100, deadline=None)
+@more_examples(2)
 @given(seed=st.integers(0, 1 << 32))
 def test_no_acknowledged_record_is_lost_in_random_histories(seed: int) -> None:
     live(seed)
@@ -502,7 +503,7 @@ def test_nothing_acknowledged_is_lost_when_the_disk_fails(seed: int) -> None:
     live(seed, LivesOnABadDisk)
 
 
-@settings(max_examples=100, deadline=None)
+@more_examples(2)
 @given(seed=st.integers(0, 1 << 32))
 def test_read_committed_sees_the_committed_records_in_random_histories(seed: int) -> None:
     live(seed, LivesWithTransactions)

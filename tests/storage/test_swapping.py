@@ -15,6 +15,7 @@ from kbroker.storage.compaction.cleaner import clean, remove_cleaned
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments import scan
 from tests.support.compacting import batches, compact, job, made, no_pace, records
+from tests.support.long import long_except
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config, region_bytes
 
@@ -116,19 +117,19 @@ def _operations() -> list[tuple[str, str]]:
     return disk.log
 
 
-def test_the_last_record_of_every_key_survives_any_power_cut():
+@pytest.mark.parametrize("keep", long_except(["none", "torn", "all"], "torn"))
+def test_the_last_record_of_every_key_survives_any_power_cut(keep):
     for crash_at in range(1, len(_operations()) + 1):
-        life = _crashed(crash_at, seed=crash_at)
-        for keep in ("none", "torn", "all"):
-            _check_after(life, keep, seed=crash_at)
+        _check_after(_crashed(crash_at, seed=crash_at), keep, seed=crash_at)
 
 
-def test_a_swap_recovers_whichever_unsynced_renames_survive_a_power_cut():
+@pytest.mark.parametrize("seeds", long_except([range(3), range(3, SEEDS)], range(3)))
+def test_a_swap_recovers_whichever_unsynced_renames_survive_a_power_cut(seeds):
     """The steps of a swap once more, each with many outcomes: what was not synced is there or not, each for itself."""
     for crash_at, (what, path) in enumerate(_operations(), 1):
         if what in ("rename", "sync_dir") and "orders-0" in path:
             life = _crashed(crash_at)
-            for seed in range(SEEDS):
+            for seed in seeds:
                 _check_after(life, "torn", seed=seed)
 
 
