@@ -44,7 +44,10 @@ def check_epochs(log: PartitionLog, *offsets: int) -> None:
 
 
 def check_recovery_point(log: PartitionLog) -> None:
-    """Check that the file's epochs reach up to the recovery point. The batches behind it would hide an older file."""
+    """Check that `leader-epoch-checkpoint` has the epoch of the last batch before the recovery point.
+
+    Recovery takes later epochs from the batches, so the log's last batch agrees even with an outdated file.
+    """
     point = log.saved_to
     if log.start < point < log.end and log.epochs.epoch_at(point - 1) != log.epochs.epoch_at(point):
         check_epochs(log, point - 1)
