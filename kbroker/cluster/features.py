@@ -6,12 +6,15 @@ Each broker registers the highest level that it knows, and the cluster uses the 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from kbroker.cluster import commands as c
 from kbroker.cluster.entities import Broker
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.errors import ErrorCode, KafkaError
 
 CLUSTER = 1  # several brokers; each partition has one replica
+CLASSIC_GROUPS = CLUSTER
 REPLICATION = 2  # followers, in-sync sets, reassignments
 MOVE_LEADERS = 3  # leaders leave a full disk
 DAMAGED_LOGS = 4  # a registration tells damaged logs from lost ones
@@ -22,6 +25,22 @@ CONSUMER_GROUPS = 8  # groups of the consumer protocol (KIP-848) and their recor
 SHARE_GROUPS = 9  # share groups (KIP-932), their records and their calls between brokers
 
 LEVEL = SHARE_GROUPS  # the highest that this version knows
+
+
+class FirstUse(NamedTuple):
+    """The steps before a feature's first record, which `coordination/feature_gate.py` takes."""
+
+    topic: str | None  # the internal topic to create
+    command: c.Command | None  # keeps older versions out
+
+
+# The features that a cluster begins to use on demand, by level.
+FIRST_USES = {
+    CLASSIC_GROUPS: FirstUse(GROUPS_TOPIC, None),
+    TRANSACTIONS: FirstUse(TRANSACTIONS_TOPIC, c.EnableTransactions()),
+    CONSUMER_GROUPS: FirstUse(None, c.UseLevel(CONSUMER_GROUPS)),
+    SHARE_GROUPS: FirstUse(SHARE_STATE_TOPIC, c.EnableShareGroups()),
+}
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
 _LEVELS: dict[type, int] = {
@@ -40,7 +59,11 @@ _LEVELS: dict[type, int] = {
 
 def check(command: c.Command, brokers: Iterable[Broker]) -> None:
     """Raise UNSUPPORTED_VERSION unless all of these brokers can apply `command`."""
-    level = level_of(command)
+    check_level(level_of(command), brokers)
+
+
+def check_level(level: int, brokers: Iterable[Broker]) -> None:
+    """Raise UNSUPPORTED_VERSION unless all of these brokers know `level`."""
     behind = [str(broker.id) for broker in brokers if max(broker.feature_level, CLUSTER) < level]
     if behind:
         raise KafkaError(

@@ -19,7 +19,7 @@ from kbroker.config.groups import GroupConfig
 from kbroker.config.options import ResourceType
 from kbroker.cooperative import RoundRobin, Work, run_now
 from kbroker.coordination.alarms import AlarmOwner, Alarms
-from kbroker.coordination.levels import Done
+from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.shards import Shards, spread
 from kbroker.coordination.state_machine_log import batch_room
 from kbroker.errors import ErrorCode, KafkaError
@@ -81,7 +81,7 @@ class GroupCoordinator:
         threads: Threads,
         random: Random,
         leased: Callable[[], bool] = lambda: True,
-        when_in_use: Callable[[int, Done], None] = lambda level, done: done(ErrorCode.NONE),
+        require_level: Callable[[int, Done], None] = lambda level, done: done(None),
     ) -> None:
         self._settings = settings
         self._state = state
@@ -111,7 +111,7 @@ class GroupCoordinator:
             alarms=Alarms(clock, _tick_group),
             env=self.env,
             feature_level=lambda: max(state.feature_level, state.level_in_use),
-            when_in_use=when_in_use,
+            require_level=require_level,
             commit_timeout_ms=lambda: settings.offsets_commit_timeout_ms,
             loaders=RoundRobin(clock, partial(logger.exception, "reading groups broke")),
             work=RoundRobin(clock, partial(logger.exception, "work on groups ended")),

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from kbroker.cooperative import RoundRobin, Work
 from kbroker.coordination.alarms import Alarms
 from kbroker.coordination.failures import client_error_of
-from kbroker.coordination.levels import Done
+from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups import classic_kind, group_logging
@@ -77,7 +77,7 @@ class GroupContext(NamedTuple):
     alarms: Alarms
     env: GroupEnvironment
     feature_level: Callable[[], int]
-    when_in_use: Callable[[int, Done], None]  # a feature level
+    require_level: Callable[[int, Done], None]  # `FeatureGate.require`
     commit_timeout_ms: Callable[[], int]
     loaders: RoundRobin  # partitions whose groups are being loaded
     work: RoundRobin  # on groups, in slices
@@ -189,12 +189,12 @@ class HostedGroup:
         elif isinstance(effect, Log):
             logger.info(effect.event, group=self.group.group_id, **effect.fields)
 
-    def _when_writable(self, done: Done) -> None:
+    def _when_writable(self, done: Callable[[ErrorCode], None]) -> None:
         """Call `done` once the group's feature level is in use. A group from Kafka's log changes without a request."""
-        self.shard.context.when_in_use(KINDS[self.group.kind].level, partial(self._unless_gone, done))
+        self.shard.context.require_level(KINDS[self.group.kind].level, partial(self._unless_gone, done))
 
-    def _unless_gone(self, done: Done, error: ErrorCode) -> None:
-        done(ErrorCode.NOT_COORDINATOR if self.gone else error)
+    def _unless_gone(self, done: Callable[[ErrorCode], None], error: KafkaError | None) -> None:
+        done(ErrorCode.NOT_COORDINATOR if self.gone else ErrorCode.NONE if error is None else error.code)
 
     def _run(self, group: Group, work: Work[Any]) -> Iterator[None]:
         yield  # the group may be in the middle of its effects

@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from kbroker.cooperative import RoundRobin
 from kbroker.coordination.failures import client_error_of
-from kbroker.coordination.levels import Done
 from kbroker.coordination.record_building import Record, size_of
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode
@@ -23,7 +22,8 @@ from kbroker.groups.events import Reply
 # Changes that may wait, in batches, while writes fail. Beyond it they are dropped, and the log is read again.
 UNWRITTEN_BATCHES_MAX = 8
 
-Waiter = Reply | Callable[[ErrorCode], None]
+Done = Callable[[ErrorCode], None]
+Waiter = Reply | Done
 
 
 class _Change(NamedTuple):

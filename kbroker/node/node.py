@@ -17,7 +17,7 @@ from kbroker.cluster.commands import Command
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.coordination.calls import Calls
-from kbroker.coordination.levels import when_in_use
+from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.errors import DiskFailed, ErrorCode, Expelled, KafkaError, StartError
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
@@ -296,6 +296,7 @@ class Node:
             turn=self._turn,
             clock=clock,
         )
+        gate = FeatureGate(storage.cluster, settings, clock=clock, random=self._random)
         groups = GroupCoordinator(
             settings=settings,
             state=storage.cluster.state,
@@ -305,7 +306,7 @@ class Node:
             threads=self._threads,
             random=self._random,
             leased=self.membership.leased,
-            when_in_use=partial(when_in_use, storage.cluster),
+            require_level=gate.require,
         )
         calls = Calls(settings.node_id, self.membership.calls)
         shares = Shares(
@@ -322,11 +323,13 @@ class Node:
             node_id=settings.node_id,
             settings=settings,
             cluster=storage.cluster,
+            gate=gate,
             partitions=partitions,
             groups=groups,
             transactions=TransactionCoordinator(
                 settings=settings,
                 cluster=storage.cluster,
+                gate=gate,
                 partitions=partitions,
                 calls=calls,
                 write_to_groups=groups.write_marker,

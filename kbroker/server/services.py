@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from kbroker.cluster.log import ReplicatedLog
     from kbroker.cluster.moves.mover import Mover
     from kbroker.config import Settings
+    from kbroker.coordination.feature_gate import FeatureGate
     from kbroker.groups.coordinator import GroupCoordinator
     from kbroker.model import BrokerId
     from kbroker.replication.replicas import Replicas
@@ -36,6 +37,7 @@ class Services:
     node_id: BrokerId
     settings: Settings
     cluster: ReplicatedLog
+    gate: FeatureGate
     partitions: Replicas
     groups: GroupCoordinator
     transactions: TransactionCoordinator

@@ -18,6 +18,7 @@ from kbroker.cooperative import Pace, RoundRobin
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.catch_up import CatchUp
+from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.coordination.shards import Shards
 from kbroker.coordination.state_machine_log import LogState
 from kbroker.errors import ErrorCode, KafkaError
@@ -51,6 +52,7 @@ class TransactionCoordinator:
         *,
         settings: Settings,
         cluster: ReplicatedLog,
+        gate: FeatureGate,
         partitions: Replicas,
         calls: Calls,
         write_to_groups: WriteToGroups,
@@ -77,7 +79,9 @@ class TransactionCoordinator:
         )
         self.permits = Permits(calls, state)
         self.marker_writer = MarkerWriter(partitions, write_to_groups)
-        self.left_open = LeftOpen(partitions, cluster, calls=calls, writer=self.marker_writer, clock=clock)
+        self.left_open = LeftOpen(
+            partitions, cluster, gate=gate, calls=calls, writer=self.marker_writer, clock=clock
+        )
         self._calls = calls
 
     def _new_shard(self, partition: Partition) -> TransactionShard:

@@ -12,10 +12,10 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from kbroker.cluster import features
-from kbroker.cluster.commands import EnableTransactions
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.names import TRANSACTIONS_TOPIC
 from kbroker.coordination.calls import Calls
+from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
 from kbroker.observe import logs
@@ -54,12 +54,14 @@ class LeftOpen:
         partitions: Replicas,
         cluster: ReplicatedLog,
         *,
+        gate: FeatureGate,
         calls: Calls,
         writer: MarkerWriter,
         clock: Clock,
     ) -> None:
         self._partitions = partitions
         self._cluster = cluster
+        self._gate = gate
         self._calls = calls
         self._writer = writer
         self._clock = clock
@@ -110,12 +112,12 @@ class LeftOpen:
                 for producer_id, first in transactions.open.items():
                     yield partition, partition.leader_epoch, producer_id, first
 
-    def _caught_up(self, suspects: list[_Suspect], refusal: Any, error: BaseException | None) -> None:
+    def _caught_up(self, suspects: list[_Suspect], result: Any, error: BaseException | None) -> None:
         state = self._cluster.state
-        if error is not None or isinstance(refusal, KafkaError):
+        if error is not None:
             self._asking = False
-        elif TRANSACTIONS_TOPIC in state.topics and TRANSACTIONS_TOPIC not in state.shard_counts:
-            self._cluster.propose(EnableTransactions(), partial(self._caught_up, suspects))
+        elif TRANSACTIONS_TOPIC in state.topics and not self._gate.is_in_use(features.TRANSACTIONS):
+            self._gate.require(features.TRANSACTIONS, partial(self._caught_up, suspects, None))
         else:
             self._ask(suspects, [Fate.UNKNOWN] * len(suspects), state.shard_counts.get(TRANSACTIONS_TOPIC, 0))
 

@@ -22,6 +22,7 @@ from kbroker.cluster.features import REPLICATION
 from kbroker.cluster.local import LocalLog
 from kbroker.cluster.state import Change, Topic
 from kbroker.config import ResourceType, Settings
+from kbroker.coordination.feature_gate import FeatureGate
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import BrokerId, Endpoint, new_uuid
 from kbroker.net.responses import Slot
@@ -105,6 +106,7 @@ class House:
             "node_id": NODE,
             "settings": self.settings,
             "cluster": self.log,
+            "gate": FeatureGate(self.log, self.settings, clock=self.clock, random=self.random),
             "random": self.random,
             "directory": Broker(MemoryDisk()).directory,
             "propose": self.propose,

@@ -6,7 +6,6 @@ from functools import partial
 from typing import Any
 
 from kbroker.cluster import features
-from kbroker.cluster.commands import UseLevel
 from kbroker.cooperative import Pace, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer import assignors, patterns
@@ -62,7 +61,7 @@ def handle_consumer_group_heartbeat(
     where `group.coordinator.rebalance.protocols` lacks `consumer`.
     v1 the member makes its id (KIP-1082), subscriptions by pattern
     """
-    if services.cluster.state.level_in_use < features.CONSUMER_GROUPS or request.member_epoch == JOIN_EPOCH:
+    if not services.gate.is_in_use(features.CONSUMER_GROUPS) or request.member_epoch == JOIN_EPOCH:
         return in_slices(call, _join(services, call, request))
     try:
         _check(services, call, request)
@@ -113,7 +112,7 @@ def _check_enabled(services: Services) -> None:
             ErrorCode.UNSUPPORTED_VERSION,
             "The consumer protocol is off: add consumer to the broker's group.coordinator.rebalance.protocols.",
         )
-    features.check(UseLevel(features.CONSUMER_GROUPS), services.cluster.state.brokers.values())
+    services.gate.check(features.CONSUMER_GROUPS)
 
 
 def _check(services: Services, call: Call, request: ConsumerGroupHeartbeatRequest) -> None:

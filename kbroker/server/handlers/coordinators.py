@@ -6,19 +6,15 @@ from collections.abc import Coroutine
 from typing import Any
 
 from kbroker.cluster import features
-from kbroker.cluster.commands import CreateTopics, EnableTransactions, NewTopic
-from kbroker.cluster.internal_topics import internal_topics
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
-from kbroker.cluster.placement import place_in, replicas_max
-from kbroker.config.checks import check_topic
 from kbroker.cooperative import Pace, Work, breathe
 from kbroker.coordination.shards import coordinator_of, hashing_items
-from kbroker.errors import ErrorCode, KafkaError
-from kbroker.model import NO_BROKER, BrokerId, new_uuid
+from kbroker.errors import ErrorCode
+from kbroker.model import NO_BROKER, BrokerId
 from kbroker.protocol.messages.groups import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.proposals import proposed_briefly
+from kbroker.server.handlers.levels import required
 from kbroker.server.handlers.shared import endpoint_of, reason
 from kbroker.server.large_requests import Answer, Large, in_slices
 from kbroker.server.needs import denial
@@ -30,6 +26,7 @@ GROUP, TRANSACTION, SHARE = range(3)  # key types
 MANY_KEYS_FROM = 4
 _RESOURCES = {GROUP: Resource.GROUP, TRANSACTION: Resource.TRANSACTIONAL_ID}
 _TOPICS = {GROUP: GROUPS_TOPIC, TRANSACTION: TRANSACTIONS_TOPIC}
+_LEVELS = {GROUP: features.CLASSIC_GROUPS, TRANSACTION: features.TRANSACTIONS}
 
 
 def handle_find_coordinator(
@@ -45,8 +42,8 @@ def handle_find_coordinator(
     v1 key types (KIP-98) · v3 flexible · v4 many keys at once (KIP-699) · v5 TRANSACTION_ABORTABLE (KIP-890) · v6 share
     groups (KIP-932)
     """
-    topic = _TOPICS.get(request.key_type)
-    if topic is not None and topic not in services.cluster.state.shard_counts and _is_served(services, topic):
+    level = _LEVELS.get(request.key_type)
+    if level is not None and not services.gate.is_in_use(level) and _is_served(services, request.key_type):
         return _create_topic_and_answer(services, call, request)
     return _answer(services, call, request)
 
@@ -55,7 +52,7 @@ async def _create_topic_and_answer(services: Services, call: Call, request: Find
     pace = Pace()
     for key in request.coordinator_keys or [request.key]:
         if call.shows(_RESOURCES[request.key_type], key):
-            await _begin_use(services, call, _TOPICS[request.key_type])
+            await required(services, _LEVELS[request.key_type])  # if it fails, the client asks again
             break
         if pace.over():
             await breathe()
@@ -63,50 +60,8 @@ async def _create_topic_and_answer(services: Services, call: Call, request: Find
     return answer if isinstance(answer, FindCoordinatorResponse) else await answer
 
 
-def _is_served(services: Services, topic: str) -> bool:
-    return topic == GROUPS_TOPIC or services.cluster.state.feature_level >= features.TRANSACTIONS
-
-
-async def _begin_use(services: Services, call: Call, topic: str) -> None:
-    state = services.cluster.state
-    if topic not in state.topics:
-        await create_internal_topic(services, call, topic)
-    if topic == TRANSACTIONS_TOPIC and topic in state.topics and _is_served(services, topic):
-        await proposed_briefly(services, EnableTransactions(), 1)  # if it fails, the client asks again
-
-
-async def create_internal_topic(services: Services, call: Call, name: str) -> None:
-    """Create a coordinators' topic by the broker's options. If that fails, log why: the client will ask again."""
-    try:
-        [result] = await proposed_briefly(services, CreateTopics([_new_topic(services, name)]), 1)
-    except KafkaError as error:
-        result = error
-    # others may have made it meanwhile
-    if isinstance(result, KafkaError) and result.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-        services.unsupported_clients.tell(
-            call,
-            "topic of the groups not created" if name == GROUPS_TOPIC else "internal topic not created",
-            topic=name,
-            error=str(result),
-            cure="start the brokers that are missing; clients ask again by themselves",
-        )
-
-
-def _new_topic(services: Services, name: str) -> NewTopic:
-    """Return an internal topic with Kafka's configs for it, and not more replicas than the cluster has brokers.
-
-    Voters count before they have registered: KafkaError while those that the replicas need are missing.
-    """
-    settings, state = services.settings, services.cluster.state
-    wanted = internal_topics(settings)[name]
-    brokers = max(len(state.brokers), len(settings.cluster.voters) if settings.cluster else 1)
-    factor = min(wanted.replication_factor, replicas_max(state, brokers))
-    start = services.random.randrange(0, brokers)
-    replicas = place_in(
-        state, partitions=wanted.partitions, replication_factor=factor, start=start, internal=True
-    )
-    configs = check_topic(settings, wanted.configs_for(factor))
-    return NewTopic(name, new_uuid(services.random), replicas, configs)
+def _is_served(services: Services, key_type: int) -> bool:
+    return services.cluster.state.feature_level >= _LEVELS[key_type]
 
 
 def _answer(
@@ -144,7 +99,7 @@ def _coordinator(services: Services, call: Call, key_type: int, key: str) -> Coo
     topic = _TOPICS.get(key_type)
     if topic is None:
         return _no_coordinator(key, ErrorCode.INVALID_REQUEST, f"This broker has no keys of type {key_type}.")
-    if not _is_served(services, topic):
+    if not _is_served(services, key_type):
         return _coordinator_at(services, call, key, services.node_id)
     if topic not in services.cluster.state.shard_counts:
         return _no_coordinator(

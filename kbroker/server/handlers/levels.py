@@ -1,25 +1,24 @@
-"""Begin to use a feature level before the first record that needs it is written."""
+"""Let a handler wait at the gate of feature levels."""
 
 from __future__ import annotations
 
-from kbroker.cluster import features
-from kbroker.cluster.commands import UseLevel
 from kbroker.cooperative import Work
-from kbroker.errors import ErrorCode, KafkaError
-from kbroker.server.handlers.proposals import proposed_briefly
-from kbroker.server.large_requests import result_of
+from kbroker.errors import KafkaError
+from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 
-def use_level(services: Services, level: int) -> Work[None]:
-    """Return once older versions are kept out of the cluster.
+def required(services: Services, level: int) -> Awaited[KafkaError | None]:
+    """Begin to use a feature. Its value is the error of `FeatureGate.require`."""
+    ended: Awaited[KafkaError | None] = Awaited()
+    services.gate.require(level, ended)
+    return ended
 
-    KafkaError: UNSUPPORTED_VERSION while an older broker is registered, COORDINATOR_NOT_AVAILABLE without a majority.
-    """
-    state = services.cluster.state
-    features.check(UseLevel(level), state.brokers.values())
-    if state.level_in_use < level:
-        yield from result_of(proposed_briefly(services, UseLevel(level), 1))
-        features.check(UseLevel(level), state.brokers.values())
-    if state.level_in_use < level:
-        raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+
+def use_level(services: Services, level: int) -> Work[None]:
+    """Return once a feature is in use. KafkaError as `FeatureGate.require` gives it."""
+    if not services.gate.is_in_use(level):
+        ended = required(services, level)
+        yield ended
+        if ended.value is not None:
+            raise ended.value

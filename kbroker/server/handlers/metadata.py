@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from uuid import UUID
 
+from kbroker.cluster.features import CLASSIC_GROUPS
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS, check_topic_name
 from kbroker.cluster.state import Topic
 from kbroker.cooperative import Pace, Work, slices
@@ -28,6 +29,7 @@ from kbroker.protocol.messages.metadata import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
+from kbroker.server.handlers.levels import required
 from kbroker.server.handlers.shared import (
     OPERATIONS_NOT_ASKED,
     reachable,
@@ -158,9 +160,7 @@ def _why_missing(name: str) -> ErrorCode:
 
 async def _create(services: Services, call: Call, missing: list[str]) -> dict[str, KafkaError]:
     if GROUPS_TOPIC in missing:
-        from kbroker.server.handlers.coordinators import create_internal_topic
-
-        await create_internal_topic(services, call, GROUPS_TOPIC)  # with configs of its own
+        await required(services, CLASSIC_GROUPS)  # with configs of its own
     return await auto_create(services, call, [name for name in missing if name != GROUPS_TOPIC])
 
 

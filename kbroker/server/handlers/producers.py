@@ -6,7 +6,6 @@ from collections.abc import Coroutine
 from typing import Any
 
 from kbroker.cluster import features
-from kbroker.cluster.commands import EnableTransactions
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.producers import InitProducerIdRequest, InitProducerIdResponse
 from kbroker.security.acls import Operation, Resource
@@ -48,7 +47,7 @@ async def _init_transactions(
     services: Services, call: Call, name: str, request: InitProducerIdRequest
 ) -> InitProducerIdResponse:
     try:
-        features.check(EnableTransactions(), services.cluster.state.brokers.values())
+        services.gate.check(features.TRANSACTIONS)
     except KafkaError as behind:
         cure = str(behind.message)
         services.unsupported_clients.tell(

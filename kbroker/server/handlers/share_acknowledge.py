@@ -6,9 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from itertools import groupby
 
-from kbroker.cluster.commands import EnableShareGroups
-from kbroker.cluster.features import check
-from kbroker.cluster.names import SHARE_STATE_TOPIC
+from kbroker.cluster.features import SHARE_GROUPS
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.share_fetch import (
@@ -79,9 +77,8 @@ def _respond(services: Services, call: Call, member: Member, slot: Slot, outcome
 
 def member_of(services: Services, call: Call, request: Request) -> Member:
     """Return the sender of a request. KafkaError if the request as a whole is not valid."""
-    state = services.cluster.state
-    if SHARE_STATE_TOPIC not in state.shard_counts:
-        check(EnableShareGroups(), state.brokers.values())
+    if not services.gate.is_in_use(SHARE_GROUPS):
+        services.gate.check(SHARE_GROUPS)
     if not request.group_id:
         raise KafkaError(ErrorCode.INVALID_REQUEST, "The request names no group.")
     if not request.member_id or len(request.member_id) > MEMBER_ID_CHARACTERS_MAX:

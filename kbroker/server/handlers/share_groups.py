@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from kbroker.cluster import features
-from kbroker.cluster.commands import EnableShareGroups
-from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.cooperative import Pace, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
@@ -24,12 +22,11 @@ from kbroker.protocol.messages.share_groups import (
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.assignments import described_assignment, heartbeat_assignment
-from kbroker.server.handlers.coordinators import create_internal_topic
+from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.pending import PendingResponse
-from kbroker.server.handlers.proposals import proposed_briefly
 from kbroker.server.handlers.share_acknowledge import MEMBER_ID_CHARACTERS_MAX
 from kbroker.server.handlers.shared import named_too_often, shortened
-from kbroker.server.large_requests import Answer, Awaited, in_slices, result_of
+from kbroker.server.large_requests import Answer, Awaited, in_slices
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
@@ -51,7 +48,7 @@ def handle_share_group_heartbeat(
         beat = _heartbeat_of(call, request)
     except KafkaError as error:
         return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
-    if beat.epoch == JOIN_EPOCH or SHARE_STATE_TOPIC not in services.cluster.state.shard_counts:
+    if beat.epoch == JOIN_EPOCH or not services.gate.is_in_use(features.SHARE_GROUPS):
         return in_slices(call, _first_heartbeat(services, call, request.group_id, beat))
     to = PendingResponse(_heartbeat_response, call.version)
     services.groups.handle(request.group_id, beat._replace(to=to), SHARE)
@@ -93,7 +90,7 @@ def _first_heartbeat(
 ) -> Work[ShareGroupHeartbeatResponse]:
     """Handle a heartbeat that may create a group. Log the reason of a refusal: librdkafka does not show it."""
     try:
-        yield from begin_use(services, call)
+        yield from use_level(services, features.SHARE_GROUPS)
         services.shares.check_not_changing(group_id)
     except KafkaError as error:
         result = ShareHeartbeatResult(error.code, error.message)
@@ -108,21 +105,6 @@ def _first_heartbeat(
             cure += " Give the share consumer another group.id."
         services.unsupported_clients.tell(call, "share consumer refused", group=group_id, cure=cure)
     return _heartbeat_response(result, call.version)
-
-
-def begin_use(services: Services, call: Call) -> Work[None]:
-    """Create `__share_group_state` and keep older versions out, unless that is done. KafkaError if it cannot be."""
-    state = services.cluster.state
-    if SHARE_STATE_TOPIC in state.shard_counts:
-        return
-    features.check(EnableShareGroups(), state.brokers.values())
-    if SHARE_STATE_TOPIC not in state.topics:
-        yield from result_of(create_internal_topic(services, call, SHARE_STATE_TOPIC))
-    if SHARE_STATE_TOPIC in state.topics:
-        yield from result_of(proposed_briefly(services, EnableShareGroups(), 1))
-    if SHARE_STATE_TOPIC not in state.shard_counts:
-        why = f"The topic {SHARE_STATE_TOPIC} cannot be created yet."
-        raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, why)
 
 
 def _heartbeat_response(result: ShareHeartbeatResult, version: int) -> ShareGroupHeartbeatResponse:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 
+from kbroker.cluster import features
 from kbroker.cooperative import Pace, Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
@@ -17,7 +18,8 @@ from kbroker.groups.target import NOTHING, Assignment
 from kbroker.protocol.messages import share_offsets as m
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.share_groups import begin_use, share_group
+from kbroker.server.handlers.levels import use_level
+from kbroker.server.handlers.share_groups import share_group
 from kbroker.server.handlers.shared import named_too_often, shortened
 from kbroker.server.large_requests import Answer, Awaited, in_slices
 from kbroker.server.needs import denial
@@ -89,7 +91,8 @@ def _describe(
         if pace.over():
             yield None
     for some in slices(stored):
-        yield from begin_use(services, call)  # a directory of Kafka has states before their first use here
+        # a directory of Kafka has states before their first use here
+        yield from use_level(services, features.SHARE_GROUPS)
         yield from _fill(services, some)
     return topics
 
@@ -239,7 +242,7 @@ def _change(services: Services, call: Call, group_id: str, change: ChangePartiti
     """Change the partitions that a group lists, and return them. KafkaError unless the group is empty."""
     if not change.creates:
         share_group(services, group_id)  # without a group, no topic need be created
-    yield from begin_use(services, call)
+    yield from use_level(services, features.SHARE_GROUPS)
     changed: Awaited[PartitionsChanged] = Awaited()
     services.groups.handle(group_id, change._replace(to=changed), SHARE)
     yield changed

@@ -8,7 +8,7 @@ import pytest
 
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.config import ResourceType
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode
 from kbroker.protocol.codec import encode_body
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.server.handlers.coordinators import GROUP, SHARE, TRANSACTION, handle_find_coordinator
@@ -48,7 +48,7 @@ async def test_the_groups_topic_is_made_once_with_kafkas_configs(house):
         "compression.type": "producer",
         "segment.bytes": str(100 << 20),
     } == house.state.config(ResourceType.TOPIC, GROUPS_TOPIC)
-    assert 1 == len(house.proposed)
+    assert 1 == len([change for change in house.changes if change.topics_created])
 
 
 async def test_two_concurrent_first_requests_are_both_answered(house):
@@ -67,10 +67,7 @@ async def test_the_topic_has_no_more_replicas_than_there_are_brokers(house):
 
 
 async def test_there_is_no_coordinator_if_the_offsets_topic_cannot_be_created(house):
-    async def refuse(command):
-        raise KafkaError(ErrorCode.NOT_CONTROLLER)
-
-    house.services = house.services_with(groups=FakeGroups(), propose=refuse)
+    house.log.close()
 
     answer = await house.ask(handle_find_coordinator, request(3, "group"), version=3)
 
