@@ -25,25 +25,31 @@ ITS_STARLETTE = "0.46.2"
 
 # Each dependency with a lower bound, and the tests that use it.
 TESTS = {
+    "avro": "schemas/test_avro.py",
     "click": "cli/test_main.py cli/test_completion.py cli/test_habits.py cli/test_topic.py",
     "cramjam": "protocol/test_compression.py",
     "crc32c": "protocol/test_markers.py",
     "cryptography": "cli/test_certs.py security/test_java_stores.py",
+    "googleapis-common-protos": "schemas/test_formats.py",
+    "grpcio-tools": "schemas/test_formats.py",
     "h11": "admin/test_port.py",
     "jinja2": "console/test_display.py",
     "jmespath": "client/test_record_filters.py",
     "joserfc": "security/sasl/test_tokens.py",
+    "jsonschema": "schemas/test_formats.py",
     "msgspec": "peers/test_hello.py cluster/test_commands.py cluster/test_journal.py cluster/test_state.py"
     " client/test_decoding.py",
     "opentelemetry-exporter-otlp-proto-http": "tracing",
     "opentelemetry-sdk": "tracing",
     "prometheus-client": "observe/test_exposition.py admin/test_metrics.py",
+    "protobuf": "schemas/test_formats.py",
+    "referencing": "schemas/test_formats.py",
     "rich": "cli/test_output.py cli/test_table_layout.py",
     "starlette": "console/test_access.py console/test_pages.py",
     "uvicorn": "console/test_access.py",
 }
-# An old OpenTelemetry chooses these packages itself.
-NOT_CONSTRAINED = ("opentelemetry-", "protobuf", "googleapis-", "wrapt")
+# An old OpenTelemetry or jsonschema chooses these packages itself.
+NOT_CONSTRAINED = ("opentelemetry-", "wrapt", "jsonschema-specifications")
 
 
 def lower_bounds(project: dict) -> dict[str, str]:
@@ -81,7 +87,7 @@ def install(folder: Path, bounds: dict[str, str]) -> Path:
     (wheel,) = folder.glob("*.whl")
     _run(sys.executable, "-m", "venv", "--without-pip", folder / "venv")
     _run(*pip, FASTAPI)
-    _run(*pip, f"{wheel}[patterns,tracing]", *pins.values())
+    _run(*pip, f"{wheel}[patterns,registry,tracing]", *pins.values())
     found = _run(python, "-c", "import starlette; print(starlette.__version__)").strip()
     if found != ITS_STARLETTE:
         raise SystemExit(f"the wheel replaced starlette {ITS_STARLETTE} of {FASTAPI} by {found}")

@@ -1,0 +1,35 @@
+"""Avro, Protobuf and JSON Schema: parse, print and compare them. Knows no subjects, ids, HTTP or brokers.
+
+    references = resolve(stored.references, find)       # every schema that it needs, by name
+    new = parse("AVRO", text, references)
+    new.text, new.normalized_text, new.identity         # to store it, and to find it again
+    reasons = incompatibilities(reader=new, writer=old) # empty if the change is BACKWARD compatible
+    new.native()                                        # the library's object, for a codec
+
+Each call blocks, for as long as limits.py allows: a server calls it on a thread. Several threads may call at once.
+A format's modules and libraries are imported at its first use, so importing this package costs next to nothing.
+"""
+
+from kbroker.schemas.errors import InvalidSchema, MissingLibrary, ParserFailed, SchemaError, SchemaTooLarge
+from kbroker.schemas.formats import incompatibilities, parse, require_libraries
+from kbroker.schemas.model import AVRO, JSON, PROTOBUF, SCHEMA_TYPES, Incompatibility, Reference, Schema
+from kbroker.schemas.references import resolve
+
+__all__ = [
+    "AVRO",
+    "JSON",
+    "PROTOBUF",
+    "SCHEMA_TYPES",
+    "Incompatibility",
+    "InvalidSchema",
+    "MissingLibrary",
+    "ParserFailed",
+    "Reference",
+    "Schema",
+    "SchemaError",
+    "SchemaTooLarge",
+    "incompatibilities",
+    "parse",
+    "require_libraries",
+    "resolve",
+]

@@ -1,0 +1,59 @@
+"""Check that the default of each field is a value of the field's type."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from kbroker.schemas.avro.types import NO_DEFAULT, Type
+from kbroker.schemas.comparison import Steps
+from kbroker.schemas.errors import InvalidSchema
+from kbroker.schemas.json_text import shown
+
+_BITS = {"int": 31, "long": 63}
+_NO_NUMBERS = ("NaN", "Infinity", "-Infinity")  # JSON has none of them, so they are written as strings
+
+
+def check_defaults(named: Iterable[Type]) -> None:
+    steps = Steps("the check of the defaults")
+    for record in named:
+        for field in record.fields.values():
+            if field.default is not NO_DEFAULT and not _is_value(field.default, field.type, steps):
+                fix = ': make the type a union with "null"' if field.default is None else ""
+                raise InvalidSchema(
+                    f"the default {shown(field.default)} of the field {shown(f'{record.name}.{field.name}')} "
+                    f"is no value of its type {shown(field.type.label)}{fix}"
+                )
+
+
+def _is_value(value: Any, of: Type, steps: Steps) -> bool:
+    steps.take()
+    match of.kind:
+        case "null":
+            return value is None
+        case "boolean":
+            return isinstance(value, bool)
+        case "int" | "long":
+            return type(value) is int and -(2 ** _BITS[of.kind]) <= value < 2 ** _BITS[of.kind]
+        case "float" | "double":
+            return type(value) in (int, float) or value in _NO_NUMBERS
+        case "enum":
+            return isinstance(value, str) and value in of.symbols
+        case "union":  # any branch, since Avro 1.12
+            parts = [(value, branch) for branch in of.inner]
+        case "array" if isinstance(value, list):
+            parts = [(each, of.inner[0]) for each in value]
+        case "map" if isinstance(value, dict):
+            parts = [(each, of.inner[0]) for each in value.values()]
+        case "record" if isinstance(value, dict):
+            steps.take(len(of.fields))
+            fields = [each for each in of.fields.values() if each.name in value or each.default is NO_DEFAULT]
+            parts = [(value.get(each.name, NO_DEFAULT), each.type) for each in fields]
+        case _:
+            return of.kind in ("string", "bytes", "fixed") and isinstance(value, str)
+    steps.take(len(parts))
+    one_is_enough = of.kind == "union"
+    for part, part_type in parts:
+        if _is_value(part, part_type, steps) == one_is_enough:
+            return one_is_enough
+    return not one_is_enough

@@ -1,0 +1,213 @@
+"""Turn the JSON of Avro schemas into types, and refuse what the specification forbids."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+from kbroker.schemas.avro.types import NAMED, NO_DEFAULT, PRIMITIVES, Field, Type, full_name
+from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
+from kbroker.schemas.json_text import shown
+
+# A namespace is repeated in the full name of each type inside it.
+NAME_CHARACTERS_MAX = 1000
+_TYPE_KEYS = frozenset(
+    {"type", "name", "namespace", "doc", "fields", "items", "values", "size", "symbols", "aliases"}
+)
+_FIELD_KEYS = frozenset({"name", "type", "doc", "default", "order", "aliases"})
+_ORDERS = ("ascending", "descending", "ignore")
+_UNRESOLVED = "unresolved"
+
+
+class Reader:
+    """The named types of a schema and its references. A name may be used before its definition."""
+
+    def __init__(self) -> None:
+        self.named: dict[str, Type] = {}
+        self._repeated: list[Type] = []  # further definitions of a name
+        self._containers: list[Type] = []
+
+    def read(self, value: Any, *, checks_names: bool) -> Type:
+        """Read one schema. Its type is usable once `link` has returned it."""
+        self._checks_names = checks_names
+        return self._type(value, "")
+
+    def link(self, root: Type) -> Type:
+        """Replace each use of a name by the named type."""
+        for container in self._containers:
+            container.inner = [self._resolved(each) for each in container.inner]
+            for field in container.fields.values():
+                field.type = self._resolved(field.type)
+            if container.kind == "union":
+                _check_union(container)
+        for again in self._repeated:
+            if _definition(again) != _definition(self.named[again.label]):
+                raise InvalidSchema(f"the type {shown(again.label)} has two different definitions")
+        return self._resolved(root)
+
+    def _resolved(self, used: Type) -> Type:
+        if used.kind != _UNRESOLVED:
+            return used
+        # Java's library looks for a simple name in the enclosing namespace, and then outside all namespaces.
+        found = self.named.get(used.label) or self.named.get(used.name)
+        if found is None:
+            raise InvalidSchema(
+                f"the type {shown(used.label)} is not defined: define it, or add it as a reference"
+            )
+        return found
+
+    def _type(self, value: Any, namespace: str) -> Type:
+        if isinstance(value, str):
+            if value in PRIMITIVES:
+                return Type(value)
+            return Type(_UNRESOLVED, name=value, label=full_name(value, namespace))
+        if isinstance(value, list):
+            return self._container(Type("union", inner=[self._type(each, namespace) for each in value]))
+        if not isinstance(value, dict):
+            raise InvalidSchema(f"{shown(value)} is no type: write a name, an object or an array")
+        kind = _text(value, "type")
+        if kind in PRIMITIVES:
+            return Type(kind, _others(value, _TYPE_KEYS))
+        if kind in ("array", "map"):
+            inner = self._type(_required(value, "items" if kind == "array" else "values"), namespace)
+            return self._container(Type(kind, _others(value, _TYPE_KEYS), [inner]))
+        if kind in NAMED or kind == "error":
+            return self._named(value, kind, namespace)
+        return self._type(kind, namespace)
+
+    def _container(self, container: Type) -> Type:
+        self._containers.append(container)
+        return container
+
+    def _named(self, value: dict[str, Any], kind: str, enclosing: str) -> Type:
+        own = _optional_text(value, "namespace")
+        label = full_name(_text(value, "name"), enclosing if own is None else own)
+        if len(label) > NAME_CHARACTERS_MAX:
+            raise SchemaTooLarge(f"the name {shown(label)} has more than {NAME_CHARACTERS_MAX} characters")
+        namespace, _, name = label.rpartition(".")
+        self._check_name(name)
+        if label in PRIMITIVES:
+            raise InvalidSchema(f"a named type cannot be called {shown(label)}, as a primitive type is")
+        made = Type(
+            "record" if kind == "error" else kind,
+            _others(value, _TYPE_KEYS | {"default"} if kind == "enum" else _TYPE_KEYS),
+            name=name,
+            namespace=namespace,
+            label=label,
+            aliases=tuple(dict.fromkeys(full_name(each, namespace) for each in _aliases(value))),
+            doc=_optional_text(value, "doc"),
+            is_error=kind == "error",
+        )
+        if self.named.setdefault(label, made) is not made:
+            self._repeated.append(made)
+        if kind == "enum":
+            self._read_symbols(made, value)
+        elif kind == "fixed":
+            made.size = _required(value, "size")
+            if type(made.size) is not int or not 0 <= made.size < 2**31:
+                raise InvalidSchema(
+                    f"the size of {shown(label)} is {shown(made.size)}, which is no count of bytes"
+                )
+        else:
+            self._read_fields(self._container(made), value)
+        return self.named[label]
+
+    def _read_symbols(self, enum: Type, value: dict[str, Any]) -> None:
+        for symbol in _texts(value, "symbols"):
+            self._check_name(symbol)
+            if symbol in enum.symbols:
+                raise InvalidSchema(f"the enum {shown(enum.label)} has the symbol {shown(symbol)} twice")
+            enum.symbols[symbol] = None
+        enum.default_symbol = _optional_text(value, "default")
+        if enum.default_symbol is not None and enum.default_symbol not in enum.symbols:
+            raise InvalidSchema(f"the default of the enum {shown(enum.label)} is none of its symbols")
+
+    def _read_fields(self, record: Type, value: dict[str, Any]) -> None:
+        fields = _required(value, "fields")
+        if not isinstance(fields, list) or not all(isinstance(each, dict) for each in fields):
+            raise InvalidSchema(f"the fields of {shown(record.label)} must be an array of objects")
+        for each in fields:
+            name = _text(each, "name")
+            self._check_name(name)
+            if name in record.fields:
+                raise InvalidSchema(f"the record {shown(record.label)} has the field {shown(name)} twice")
+            order = (_optional_text(each, "order") or _ORDERS[0]).lower()
+            if order not in _ORDERS:
+                raise InvalidSchema(
+                    f"the order of the field {shown(name)} must be one of {', '.join(_ORDERS)}"
+                )
+            record.fields[name] = Field(
+                name,
+                self._type(_required(each, "type"), record.namespace),
+                doc=_optional_text(each, "doc"),
+                default=each.get("default", NO_DEFAULT),
+                order=order,
+                aliases=tuple(dict.fromkeys(_aliases(each))),
+                properties=_others(each, _FIELD_KEYS),
+            )
+
+    def _check_name(self, name: str) -> None:
+        """Check a simple name. Namespaces stay unchecked: Java's library accepted any before its version 1.12."""
+        letters = name.replace("_", "a")
+        if not name or (self._checks_names and not (letters.isalnum() and letters[0].isalpha())):
+            raise InvalidSchema(
+                f"{shown(name)} is no valid name: use letters, digits and underscores, and no digit first"
+            )
+
+
+def _check_union(union: Type) -> None:
+    labels = set()
+    for branch in union.inner:
+        if branch.kind == "union":
+            raise InvalidSchema("a union cannot contain a union directly")
+        label = (branch.kind in NAMED, branch.label)
+        if label in labels:
+            raise InvalidSchema(f"a union has the branch {shown(branch.label)} twice")
+        labels.add(label)
+
+
+def _definition(named: Type) -> object:
+    """Return what two definitions of one name must agree on."""
+    fields = [(each.name, _use(each.type), each.default) for each in named.fields.values()]
+    return named.kind, fields, list(named.symbols), named.size, named.properties
+
+
+def _use(used: Type) -> object:
+    return (
+        used.label
+        if used.kind in NAMED
+        else (used.kind, used.properties, [_use(each) for each in used.inner])
+    )
+
+
+def _others(value: dict[str, Any], known: Collection[str]) -> dict[str, Any]:
+    return {key: each for key, each in value.items() if key not in known}
+
+
+def _required(value: dict[str, Any], key: str) -> Any:
+    if key not in value:
+        raise InvalidSchema(f'"{key}" is missing in {shown(value)}')
+    return value[key]
+
+
+def _text(value: dict[str, Any], key: str) -> str:
+    found = _required(value, key)
+    if not isinstance(found, str):
+        raise InvalidSchema(f'"{key}" must be a string in {shown(value)}')
+    return found
+
+
+def _optional_text(value: dict[str, Any], key: str) -> str | None:
+    found = value.get(key)
+    return found if isinstance(found, str) else None
+
+
+def _texts(value: dict[str, Any], key: str) -> list[str]:
+    found = _required(value, key)
+    if not isinstance(found, list) or not all(isinstance(each, str) for each in found):
+        raise InvalidSchema(f'"{key}" must be an array of strings in {shown(value)}')
+    return found
+
+
+def _aliases(value: dict[str, Any]) -> list[str]:
+    return _texts(value, "aliases") if "aliases" in value else []

@@ -1,0 +1,67 @@
+"""An Avro schema with its references."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Any, Self
+
+from kbroker.schemas import json_text
+from kbroker.schemas.avro import resolution
+from kbroker.schemas.avro.defaults import check_defaults
+from kbroker.schemas.avro.printing import Printer
+from kbroker.schemas.avro.reading import Reader
+from kbroker.schemas.errors import InvalidSchema, MissingLibrary
+from kbroker.schemas.model import AVRO, Incompatibility, Schema
+
+
+class AvroSchema(Schema):
+    schema_type = AVRO
+
+    def __init__(self, text: str, references: Mapping[str, str], *, is_new: bool) -> None:
+        reader = Reader()
+        for name, referenced in references.items():
+            try:
+                reader.read(json_text.read(referenced), checks_names=False)
+            except InvalidSchema as error:
+                raise InvalidSchema(
+                    f"the reference {json_text.shown(name)} is no Avro schema: {error}"
+                ) from None
+        self._referenced = frozenset(reader.named)
+        self._root = reader.link(reader.read(json_text.read(text), checks_names=is_new))
+        if is_new:
+            check_defaults(named for label, named in reader.named.items() if label not in self._referenced)
+        self.text = self._printed(normalize=False)
+
+    @cached_property
+    def normalized_text(self) -> str:
+        return self._printed(normalize=True)
+
+    def native(self) -> Any:
+        return self._native
+
+    def compare(self, writer: Self) -> list[Incompatibility]:
+        return resolution.compare(self._root, writer._root)
+
+    def _printed(self, *, normalize: bool) -> str:
+        try:
+            value = Printer(self._referenced, normalize=normalize).value(self._root)
+        except RecursionError:  # each type is used before its definition, and moves into the one before it
+            raise json_text.too_deep() from None
+        json_text.check_nesting(value)
+        return json_text.write(value)
+
+    @cached_property
+    def _native(self) -> Any:
+        try:
+            import avro.errors
+            import avro.schema
+        except ImportError:
+            raise MissingLibrary("avro") from None
+        try:
+            whole = Printer().value(self._root)
+            return avro.schema.make_avsc_object(whole, validate_enum_symbols=False, validate_names=False)
+        except RecursionError:
+            raise json_text.too_deep() from None
+        except (avro.errors.AvroException, TypeError, ValueError) as error:
+            raise InvalidSchema(f"the library avro cannot use the schema: {error}") from None

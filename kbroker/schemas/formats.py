@@ -1,0 +1,78 @@
+"""Choose the format of a schema, and check the limits that hold for all formats."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from importlib.util import find_spec
+
+from kbroker.schemas.errors import InvalidSchema, MissingLibrary, SchemaTooLarge
+from kbroker.schemas.limits import REFERENCED_CHARACTERS_MAX, REFERENCES_MAX, TEXT_CHARACTERS_MAX
+from kbroker.schemas.model import AVRO, JSON, PROTOBUF, SCHEMA_TYPES, Incompatibility, Schema
+
+# The packages of the extra `registry` that each format needs, by the module that they install.
+LIBRARIES = {
+    AVRO: {"avro": "avro"},
+    JSON: {"jsonschema": "jsonschema", "referencing": "referencing"},
+    PROTOBUF: {
+        "google.protobuf": "protobuf",
+        "grpc_tools": "grpcio-tools",
+        "google.type": "googleapis-common-protos",
+    },
+}
+
+
+def parse(
+    schema_type: str, text: str, references: Mapping[str, str] | None = None, *, is_new: bool = True
+) -> Schema:
+    """Parse a schema. Protobuf may be .proto text or a FileDescriptorProto in base64, and so may its references.
+
+    `references` holds the texts of all direct and indirect references by name, in any order: see `resolve`.
+    Pass `is_new=False` for a schema that a registry has stored. That skips checks which other registries do not make,
+    such as those of Avro's defaults. Raises a SchemaError.
+    """
+    references = references or {}
+    _check_sizes(text, references)
+    if schema_type == AVRO:
+        from kbroker.schemas.avro.schema import AvroSchema
+
+        return AvroSchema(text, references, is_new=is_new)
+    raise InvalidSchema(f"the schema type {schema_type!r} is unknown: use one of {', '.join(SCHEMA_TYPES)}")
+
+
+def incompatibilities(*, reader: Schema, writer: Schema) -> list[Incompatibility]:
+    """Return the reasons why the reader cannot read the writer's data. Raises SchemaTooLarge.
+
+    BACKWARD takes the new schema as the reader, FORWARD as the writer.
+    """
+    if reader.schema_type != writer.schema_type:
+        reason = (
+            f"the reader is a schema of type {reader.schema_type}, the writer of type {writer.schema_type}"
+        )
+        return [Incompatibility("SCHEMA_TYPE_CHANGED", "schemaType", reason)]
+    return reader.compare(writer)
+
+
+def require_libraries(*schema_types: str) -> None:
+    """Raise MissingLibrary unless the libraries of these formats, or of all, are installed. Imports none of them."""
+    for schema_type in schema_types or SCHEMA_TYPES:
+        for module, package in LIBRARIES[schema_type].items():
+            try:
+                is_installed = find_spec(module) is not None
+            except ImportError:  # the package `google` is missing
+                is_installed = False
+            if not is_installed:
+                raise MissingLibrary(package)
+
+
+def _check_sizes(text: str, references: Mapping[str, str]) -> None:
+    if len(text) > TEXT_CHARACTERS_MAX:
+        raise SchemaTooLarge(
+            f"the schema has {len(text):,} characters, and the limit is {TEXT_CHARACTERS_MAX:,}: "
+            "move some of its types into references"
+        )
+    if len(references) > REFERENCES_MAX:
+        raise SchemaTooLarge(f"the schema has more than {REFERENCES_MAX} direct and indirect references")
+    if sum(map(len, references.values())) > REFERENCED_CHARACTERS_MAX:
+        raise SchemaTooLarge(
+            f"the schema's references have more than {REFERENCED_CHARACTERS_MAX:,} characters"
+        )

@@ -1,0 +1,19 @@
+"""The limits on a schema and on a comparison. Beyond one of them the call raises SchemaTooLarge."""
+
+from __future__ import annotations
+
+# Characters of one schema's text. A record of `_schemas` holds little more with a broker's default message.max.bytes.
+TEXT_CHARACTERS_MAX = 1_000_000
+# Schemas that one schema refers to, directly or through others, and the characters of all their texts.
+REFERENCES_MAX = 200
+REFERENCED_CHARACTERS_MAX = 4_000_000
+# Arrays and objects inside each other in the JSON of a schema. The libraries recurse, and Python's stack is limited.
+NESTING_MAX = 100
+# Steps of one comparison. A step compares two types, or looks at one field, branch or symbol.
+COMPARISON_STEPS_MAX = 500_000
+# Types that a comparison enters one inside the other. Named types and `$ref` reach deeper than the text is nested.
+COMPARISON_DEPTH_MAX = 150
+# Reasons that one comparison returns. It leaves the others out, and raises nothing.
+REASONS_MAX = 50
+# Seconds for the parser of Protobuf to read one file. After them its process is ended.
+PARSER_SECONDS_MAX = 10
