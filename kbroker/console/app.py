@@ -17,7 +17,6 @@ from starlette.types import ASGIApp
 from kbroker import __version__
 from kbroker.client.errors import Cause, ClientError, LoginRefused
 from kbroker.console import display, record_display
-from kbroker.console.guard import Guard
 from kbroker.console.page import Console, Missing, Page, status_of
 from kbroker.console.pages import (
     brokers,
@@ -35,6 +34,7 @@ from kbroker.console.static_files import static_routes
 from kbroker.console.tables import breakable
 from kbroker.console.visitors import same
 from kbroker.errors import KafkaError
+from kbroker.web.guard import Guard, Offence
 
 HERE = Path(__file__).parent
 # A request that is not answered after this time gets a page that says so.
@@ -96,7 +96,19 @@ def build_app(console: Console) -> ASGIApp:
 
     static = static_routes(HERE / "static")
     routes = [*static, *(route(*row) for row in PAGES), route("/{rest:path}", _unknown, Use.READ)]
-    return Guard(Starlette(routes=routes), console.site)
+    site = console.site
+    return Guard(Starlette(routes=routes), answers_to=site.answers_to, refusal=_refusal, origin=site.origin)
+
+
+def _refusal(offence: Offence) -> Response:
+    if offence is Offence.HOST:
+        words = (
+            "This console does not answer to this host name. Its operator names the address by --url, "
+            "and a proxy must pass the Host header on.\n"
+        )
+    else:
+        words = "This console refuses requests from other sites. Open its own address.\n"
+    return Response(words, 403, media_type="text/plain")
 
 
 def build_templates() -> Environment:

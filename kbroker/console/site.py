@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import errno
 import secrets
 import socket
 from dataclasses import dataclass, field
-from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
 from kbroker.client.errors import ClientError
+from kbroker.web import listening
+from kbroker.web.listening import LOOPBACK as LOOPBACK
+from kbroker.web.listening import is_loopback, origin_of
 
 DEFAULT_PORT = 9088  # not 8080, which a developer's own application wants
-LOOPBACK = "127.0.0.1"
 TOKEN_VARIABLE = "KBROKER_CONSOLE_TOKEN"
 # A shorter token could be guessed: attempts are not counted.
 TOKEN_LENGTH_MIN = 16
@@ -79,33 +79,23 @@ class Site:
         """Whether browsers speak TLS, to the console or to its proxy."""
         return self.certificate is not None or (self.origin or "").startswith("https:")
 
+    def answers_to(self, name: str) -> bool:
+        """Tell whether a Host header may have this name."""
+        return is_loopback(name) or name == self.url_host
+
     def link(self, port: int) -> str:
         """Return the link with the token, for a console that listens on `port`."""
-        host = "localhost" if self.host == LOOPBACK else f"[{self.host}]" if ":" in self.host else self.host
-        origin = self.origin or f"{'https' if self.is_https else 'http'}://{host}:{port}"
+        origin = self.origin or origin_of(self.host, port, is_https=self.is_https)
         return f"{origin}/?token={quote(self.token, safe='')}"
-
-
-def is_loopback(host: str) -> bool:
-    """Tell whether a name or an address means this machine alone, without asking a name service."""
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def listen(host: str, port: int | None) -> socket.socket:
     """Return a listening socket. Without `port`: on the default one, or on any if that is taken."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
-        return socket.create_server((host, DEFAULT_PORT if port is None else port), family=family)
-    except OSError as error:
-        if error.errno != errno.EADDRINUSE:
-            raise ClientError(
-                f"the console cannot listen on {host}: {error.strerror}; choose another address or port"
-            ) from None
-    if port is not None:
-        raise ClientError(f"port {port} of {host} is taken: choose another one for the console")
+        return listening.listen(host, DEFAULT_PORT if port is None else port, "the console")
+    except listening.PortTaken:
+        if port is not None:
+            raise
     return listen(host, 0)
 
 

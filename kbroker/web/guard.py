@@ -1,0 +1,93 @@
+"""`Guard`: refuses requests that another site has caused, and puts the security headers on every response."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from kbroker.web.listening import is_loopback
+
+if TYPE_CHECKING:
+    from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+_HEADERS = {
+    b"content-security-policy": b"default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+    b"x-content-type-options": b"nosniff",
+    b"referrer-policy": b"same-origin",
+    b"cross-origin-opener-policy": b"same-origin",
+    b"cross-origin-resource-policy": b"same-origin",
+}
+
+
+class Offence(Enum):
+    """The reasons to refuse a request."""
+
+    HOST = auto()  # the Host header has a name that the server does not answer to
+    SITE = auto()  # a page of another site has caused the request
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    """A whole response, as an ASGI application. Importing starlette's would slow a registry's start."""
+
+    status: int
+    media_type: str
+    body: bytes
+    headers: Sequence[tuple[bytes, bytes]] = ()
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Send the response."""
+        headers = [(b"content-type", self.media_type.encode()), (b"content-length", b"%d" % len(self.body))]
+        await send(
+            {"type": "http.response.start", "status": self.status, "headers": [*headers, *self.headers]}
+        )
+        await send({"type": "http.response.body", "body": self.body})
+
+
+class Guard:
+    """The outermost ASGI application."""
+
+    def __init__(
+        self,
+        app: ASGIApp,
+        *,
+        answers_to: Callable[[str], bool],
+        refusal: Callable[[Offence], ASGIApp],
+        origin: str | None = None,
+    ) -> None:
+        """`answers_to` judges a host name. `origin` is the server's address, where that is not the listener's own."""
+        self._app, self._answers_to, self._refusal, self._origin = app, answers_to, refusal, origin
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        is_static = scope["path"].startswith("/static/")
+
+        async def send_guarded(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                caching = (b"cache-control", b"no-cache" if is_static else b"no-store")
+                message["headers"] = [*message["headers"], *_HEADERS.items(), caching]
+            await send(message)
+
+        offence = self._offence({name: value.decode("latin-1") for name, value in reversed(scope["headers"])})
+        app = self._app if offence is None else self._refusal(offence)
+        # Routes see the path with its escapes: the name of a group or a subject may have a slash.
+        await app({**scope, "path": scope["raw_path"].decode("latin-1")}, receive, send_guarded)
+
+    def _offence(self, headers: dict[bytes, str]) -> Offence | None:
+        host = headers.get(b"host", "").lower()
+        try:
+            name = urlsplit(f"//{host}").hostname or ""
+        except ValueError:
+            name = ""
+        # Another name that leads here is DNS rebinding. Any port will do: tunnels and containers change it.
+        if not self._answers_to(name):
+            return Offence.HOST
+        if b"origin" in headers:
+            own = [self._origin, f"https://{host}", f"http://{host}" if is_loopback(name) else None]
+            if headers[b"origin"] not in own:
+                return Offence.SITE
+        is_foreign = headers.get(b"sec-fetch-site") in ("cross-site", "same-site")
+        return Offence.SITE if is_foreign and headers.get(b"sec-fetch-dest") != "document" else None

@@ -1,0 +1,47 @@
+"""Addresses and listening sockets of a web server. Imports no web library."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from ipaddress import ip_address
+
+from kbroker.client.errors import ClientError
+
+LOOPBACK = "127.0.0.1"
+
+
+class PortTaken(ClientError):
+    """Another program listens on the port."""
+
+
+def is_loopback(host: str) -> bool:
+    """Tell whether a name or an address means this machine alone, without asking a name service."""
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def listen(host: str, port: int, server: str) -> socket.socket:
+    """Return a listening socket. `server` names its user in errors: "the console"."""
+    try:
+        listener = socket.create_server(
+            (host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET
+        )
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            raise PortTaken(f"port {port} of {host} is taken: choose another one for {server}") from None
+        raise ClientError(
+            f"{server} cannot listen on {host}: {error.strerror}; choose another address or port"
+        ) from None
+    # Connections inherit it, and asyncio does not set it on those of this socket. Without it a response's body waits
+    # 40 ms for the acknowledgement of its head.
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return listener
+
+
+def origin_of(host: str, port: int, *, is_https: bool) -> str:
+    """Return the URL of a listener, without a path."""
+    name = "localhost" if host == LOOPBACK else f"[{host}]" if ":" in host else host
+    return f"{'https' if is_https else 'http'}://{name}:{port}"
