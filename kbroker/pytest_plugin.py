@@ -1,4 +1,5 @@
-"""Fixtures: `kafka_broker` (or `kbroker`), `kafka_topic`, `kafka_broker_factory`, `kafka_faults`, `kafka_cluster`.
+"""Fixtures: `kafka_broker` (or `kbroker`), `kafka_topic`, `kafka_broker_factory`, `kafka_faults`, `kafka_cluster` and
+`kafka_schema_registry`.
 
 pytest loads this module in every run, by its entry point. So it imports nothing of kbroker before a test asks for a
 broker. KBROKER_TEST_BOOTSTRAP=host:port points the same tests at another Kafka. It uses only what pytest 7 and
@@ -193,6 +194,24 @@ def kafka_broker(pytestconfig: pytest.Config) -> Iterator[Any]:
 def kbroker(kafka_broker: Any) -> Any:
     """`kafka_broker` under its other name."""
     return kafka_broker
+
+
+@pytest.fixture(scope="session")
+def kafka_schema_registry(kafka_broker: Any) -> Iterator[Any]:
+    """A schema registry on `kafka_broker` for the whole run: `.url`, `.reset()`. Needs the extra `registry`."""
+    from kbroker.testing import SchemaRegistry, StartError
+
+    # Another Kafka may have a registry of its own, and keeps its topics after the run.
+    is_external = bool(os.environ.get(BOOTSTRAP_VARIABLE))
+    topic = f"_schemas-test-{os.urandom(8).hex()}" if is_external else "_schemas"  # noqa: TID251
+    try:
+        registry = SchemaRegistry(kafka_broker, topic=topic).start()
+    except StartError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+    yield registry
+    registry.stop()
+    if is_external and topic in kafka_broker.topics():
+        kafka_broker.delete_topic(topic)
 
 
 @pytest.fixture

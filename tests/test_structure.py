@@ -143,6 +143,8 @@ KEPT_OUT = (
     "structlog",
     "pysyncobj",
     "kbroker.console",
+    "kbroker.registry",
+    "kbroker.web",
     "cramjam",
     "shutil",
     "pathlib",

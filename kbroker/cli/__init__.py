@@ -44,6 +44,9 @@ VERBS = {
     "console": Verb(
         "kbroker.cli.console", "console", "Serve web pages of a cluster's topics, records and groups."
     ),
+    "registry": Verb(
+        "kbroker.cli.registry", "registry", "Serve Avro, Protobuf and JSON schemas by Confluent's REST API."
+    ),
     "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics, brokers and groups."),
     "cluster": Verb(
         "kbroker.cli.cluster", "cluster", "Show a cluster's state, balance it, remove brokers, elect leaders."

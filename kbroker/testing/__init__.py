@@ -1,7 +1,8 @@
 """Brokers for tests: `Broker` starts a kbroker beside the test, `ExternalBroker` uses a Kafka that is already running.
 
 Both have the same methods, so the same tests run against either. `Cluster` starts several brokers that can be killed
-one by one, and a `FaultyBroker` fails requests on command. `kbroker.pytest_plugin` makes fixtures of them.
+one by one, and a `FaultyBroker` fails requests on command. `SchemaRegistry` serves schemas on any of them.
+`kbroker.pytest_plugin` makes fixtures of them.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from kbroker.testing.external import ExternalBroker
     from kbroker.testing.faults.timeline import Request
     from kbroker.testing.faulty_broker import Fault, FaultyBroker
+    from kbroker.testing.registry import SchemaRegistry
 
 __all__ = [
     "Broker",
@@ -29,6 +31,7 @@ __all__ = [
     "KafkaError",
     "Record",
     "Request",
+    "SchemaRegistry",
     "StartError",
 ]
 
@@ -40,6 +43,7 @@ _HOMES = {
     "Fault": "kbroker.testing.faulty_broker",
     "FaultyBroker": "kbroker.testing.faulty_broker",
     "Request": "kbroker.testing.faults.timeline",
+    "SchemaRegistry": "kbroker.testing.registry",
 }
 
 

@@ -1,5 +1,6 @@
-"""The process of brokers: it runs all embedded brokers of one test process. `main` is its program; `process` is its client.
+"""The process of brokers: it runs all embedded brokers and registries of one test process.
 
+`main` is its program; `process` is its client.
 Nothing that a test changes in its own process reaches it: it is no child of that one, and has a session, a working
 directory and an environment of its own. It ends with the test's process, however that ends, and removes temporary folders.
 """
@@ -33,6 +34,7 @@ from kbroker.testing.messages import (
     OWNER,
     PART,
     READY,
+    REGISTRY,
     Line,
     pack_error,
     pack_records,
@@ -45,6 +47,7 @@ from kbroker.testing.text import NOT_RUNNING
 if TYPE_CHECKING:
     from kbroker.testing.broker_thread import BrokerThread
     from kbroker.testing.faults.script import Script
+    from kbroker.testing.registry_thread import RegistryThread
 
 CONTROL_FD = 0  # the socket that brings the test's connections
 # Log lines kept for the test's process until it asks for something; beyond it the oldest go.
@@ -142,6 +145,7 @@ class Host:
         self._begin = BrokerThread
         self._control = _socket.socket(fileno=CONTROL_FD)
         self._brokers: dict[str, HostedBroker] = {}
+        self._registries: dict[str, RegistryThread] = {}
         self._lines = Lines()
         self._ending = threading.Lock()
 
@@ -190,6 +194,12 @@ class Host:
             return
         if what == END_OF_ALL:
             self.end()
+        if what == REGISTRY:
+            from kbroker.testing.registry_thread import RegistryThread
+
+            method, *rest = arguments
+            yield getattr(self._registries.setdefault(name, RegistryThread()), method)(*rest), b""
+            return
         broker = self._brokers.setdefault(name, HostedBroker(self._begin))
         if what in ACTS:
             getattr(broker, what)(*arguments)

@@ -22,6 +22,7 @@ VALUE_BYTES_MAX = 64 << 20
 # A request is [what, broker, *arguments]. These two concern no broker.
 LINES, END_OF_ALL = "lines", "end of all"
 FAULTS = "faults"  # its arguments are a command of `faults.commands` and that one's arguments
+REGISTRY = "registry"  # its arguments are a method of `RegistryThread` and that one's arguments
 # An answer is one or more messages [kind, value, log lines]: any number of parts, then DONE or FAILED.
 PART, DONE, FAILED = 0, 1, 2
 # A new connection is announced by one of these: it comes from the test's process, or from a forked child.

@@ -1,0 +1,96 @@
+"""`kbroker registry`: options become a `Site`, and the process serves schemas until a signal."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import click
+
+from kbroker import __version__
+from kbroker.cli import GivenPath
+from kbroker.cli.common import Session, remote
+from kbroker.registry.site import DEFAULT_PORT, DEFAULT_TOPIC, Site
+from kbroker.web.listening import LOOPBACK, listen
+
+_FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
+
+
+@click.command()
+@click.option(
+    "--port",
+    type=click.IntRange(0, 65_535),
+    default=DEFAULT_PORT,
+    help=f"Listen on this port [default: {DEFAULT_PORT}; 0: any free one].",
+)
+@click.option(
+    "--listen",
+    "host",
+    default=LOOPBACK,
+    metavar="ADDRESS",
+    help=f"Listen on this address [default: {LOOPBACK}]. Beyond loopback it needs --https-cert, --behind-proxy or "
+    "--insecure.",
+)
+@click.option(
+    "--topic",
+    default=DEFAULT_TOPIC,
+    metavar="NAME",
+    help=f"Keep the schemas in this topic [default: {DEFAULT_TOPIC}].",
+)
+@click.option(
+    "--https-cert", type=_FILE, metavar="FILE", help="Serve HTTPS with this certificate chain, PEM."
+)
+@click.option(
+    "--https-key", type=_FILE, metavar="FILE", help="Its private key, PEM [default: in --https-cert's file]."
+)
+@click.option("--behind-proxy", is_flag=True, help="Serve plain HTTP to a proxy that has TLS. Users log in.")
+@click.option("--insecure", is_flag=True, help="Ask for no login: everybody may read and change all schemas.")
+@click.option(
+    "--host-name",
+    "host_names",
+    multiple=True,
+    metavar="NAME",
+    help="Answer to this host name beside localhost; may be repeated [default: beyond loopback, to any].",
+)
+@click.option("--socket-fd", type=int, hidden=True)  # a listening socket of the parent
+@remote
+async def registry(
+    session: Session,
+    port: int,
+    host: str,
+    topic: str,
+    https_cert: Path | None,
+    https_key: Path | None,
+    behind_proxy: bool,
+    insecure: bool,
+    host_names: tuple[str, ...],
+    socket_fd: int | None,
+) -> None:
+    """Serve Avro, Protobuf and JSON schemas by Confluent's REST API.
+
+    Keeps them in a topic, so several instances may run at once. Needs: pip install 'kbroker[registry]'
+    """
+    from kbroker.observe.logs import to_stderr
+    from kbroker.registry.server import serve
+
+    if not host.strip() or host.count(":") == 1:
+        raise click.UsageError("--listen takes an address such as 0.0.0.0, and --port the port")
+    if any(":" in name or "/" in name for name in host_names):
+        raise click.UsageError(
+            "--host-name takes a name such as schemas.example.com, without a scheme or a port"
+        )
+    site = Site(
+        host, tuple(name.lower() for name in host_names), behind_proxy, https_cert, https_key, insecure
+    )
+    to_stderr()
+    with (
+        listen(host, port, "the registry")
+        if socket_fd is None
+        else socket.socket(fileno=socket_fd) as listener
+    ):
+        url = site.url(listener.getsockname()[1])
+
+        def on_ready() -> None:
+            session.done(f"kbroker {__version__} registry at {url}", {"url": url})
+
+        await serve(site, session.reach, listener, topic=topic, on_ready=on_ready)

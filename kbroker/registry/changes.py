@@ -1,0 +1,145 @@
+"""Deletions, configs and modes: each function takes a `State` and returns the records to write, or refuses. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from kbroker.registry import records
+from kbroker.registry.errors import Code, Refusal, no_subject
+from kbroker.registry.model import IMPORT, LATEST, READONLY, READONLY_OVERRIDE, Document, Version
+from kbroker.registry.records import CONFIG, DELETE_SUBJECT, HIGHEST_ID, MODE, SCHEMA, Key, Record
+from kbroker.registry.state import State
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Change(Generic[T]):
+    """Records to append as one batch, and the answer once they are in the topic."""
+
+    records: list[Record]
+    result: T
+
+
+def check_writable(state: State, subject: str | None) -> None:
+    """Refuse a change of a subject that is read-only."""
+    if state.mode(subject) in (READONLY, READONLY_OVERRIDE):
+        name = "The registry" if subject is None else f"Subject {subject}"
+        raise Refusal(Code.NOT_PERMITTED, f"{name} is in read-only mode: set the mode READWRITE first")
+
+
+def delete_version(state: State, subject: str, number: int, *, permanent: bool) -> Change[int]:
+    """Delete a version softly, or a soft-deleted one for good."""
+    version = state.version(subject, number, deleted=permanent or number != LATEST)
+    check_writable(state, subject)
+    name = f"Subject '{subject}' Version {version.number}"
+    if version.is_deleted and not permanent:
+        raise Refusal(
+            Code.VERSION_SOFT_DELETED, f"{name} was soft deleted. Set permanent=true to delete permanently"
+        )
+    if permanent and not version.is_deleted:
+        raise Refusal(
+            Code.VERSION_NOT_SOFT_DELETED, f"{name} was not deleted first before being permanently deleted"
+        )
+    _check_unreferenced(state, [version], permanent=permanent)
+    if permanent:
+        return Change(_removal(state, [version]), version.number)
+    was_last = state.versions(subject) == [version]
+    written = records.of_version(version._replace(is_deleted=True))
+    return Change([written, *(_without_settings(state, subject) if was_last else ())], version.number)
+
+
+def delete_subject(state: State, subject: str, *, permanent: bool) -> Change[list[int]]:
+    """Delete a subject's versions softly, with its config and mode; or delete a soft-deleted subject for good."""
+    live, versions = state.versions(subject), state.versions(subject, deleted=True)
+    if not versions:
+        raise no_subject(subject)
+    check_writable(state, subject)
+    name = f"Subject '{subject}'"
+    if not live and not permanent:
+        raise Refusal(
+            Code.SUBJECT_SOFT_DELETED, f"{name} was soft deleted. Set permanent=true to delete permanently"
+        )
+    if live and permanent:
+        raise Refusal(
+            Code.SUBJECT_NOT_SOFT_DELETED, f"{name} was not deleted first before being permanently deleted"
+        )
+    deleted = versions if permanent else live
+    _check_unreferenced(state, deleted, permanent=permanent)
+    key = Key(DELETE_SUBJECT, subject)
+    if permanent:
+        written = [*_removal(state, deleted), *state.tombstones(key)]
+    else:
+        # The record replaces an earlier one of its key, so it also covers the versions that were deleted before.
+        written = [records.of_document(key, {"version": versions[-1].number})]
+    return Change([*written, *_without_settings(state, subject)], [version.number for version in deleted])
+
+
+def delete_everything(state: State) -> Change[None]:
+    """Remove all subjects, configs and modes. Their ids are not given out again."""
+    others = [key for key in state.document_keys() if key != HIGHEST_ID]
+    tombstones = [tombstone for key in others for tombstone in state.tombstones(key)]
+    return Change([*_removal(state, list(state.all_versions())), *tombstones], None)
+
+
+def set_config(state: State, subject: str | None, fields: Document) -> Change[None]:
+    """Set some fields of a subject's config, or of the global one."""
+    check_writable(state, subject)
+    key = Key(CONFIG, subject)
+    return Change([records.of_document(key, (state.document(key) or {}) | fields)], None)
+
+
+def delete_config(state: State, subject: str | None) -> Change[Document]:
+    """Remove a config. The answer is the config that was in force."""
+    check_writable(state, subject)
+    return Change(_unset(state, Key(CONFIG, subject)), state.config(subject))
+
+
+def set_mode(state: State, subject: str | None, mode: str, *, force: bool) -> Change[None]:
+    """Set a subject's mode, or the global one."""
+    if mode == IMPORT != state.mode(subject) and not force:
+        present = state.subjects() if subject is None else state.versions(subject)
+        if present:
+            raise Refusal(
+                Code.NOT_PERMITTED,
+                "Cannot import since found existing subjects: delete them, or set the mode with force=true",
+            )
+    return Change([records.of_document(Key(MODE, subject), {"mode": mode})], None)
+
+
+def delete_mode(state: State, subject: str | None) -> Change[str]:
+    """Remove a mode. The answer is the mode that was in force."""
+    return Change(_unset(state, Key(MODE, subject)), state.mode(subject))
+
+
+def _unset(state: State, key: Key) -> list[Record]:
+    if state.document(key) is not None:
+        return state.tombstones(key)
+    if key.subject is not None:
+        raise no_subject(key.subject)
+    return []
+
+
+def _without_settings(state: State, subject: str) -> list[Record]:
+    keys = [key for key in (Key(CONFIG, subject), Key(MODE, subject)) if state.document(key) is not None]
+    return [tombstone for key in keys for tombstone in state.tombstones(key)]
+
+
+def _removal(state: State, versions: list[Version]) -> list[Record]:
+    """Return the tombstones of versions, after a record that keeps their ids from being given out again."""
+    keys = [Key(SCHEMA, version.subject, version.number) for version in versions]
+    highest = records.of_document(HIGHEST_ID, {"id": state.highest_id})
+    return [highest, *(tombstone for key in keys for tombstone in state.tombstones(key))]
+
+
+def _check_unreferenced(state: State, versions: list[Version], *, permanent: bool) -> None:
+    """Refuse to delete what another version needs. A soft-deleted one still needs it to read old records."""
+    places = {(version.subject, version.number) for version in versions}
+    for referrer in state.referrers(places, deleted=permanent):
+        if (referrer.subject, referrer.number) not in places:
+            raise Refusal(
+                Code.STILL_REFERENCED,
+                f"One or more references exist to the schema: delete the one with id {referrer.id} first"
+                f"{', permanently' if referrer.is_deleted else ''}",
+            )

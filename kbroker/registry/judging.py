@@ -1,0 +1,78 @@
+"""Parse and compare the schemas of a `Case`. These functions block, so they run on threads, and never see the state."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from kbroker.registry.model import IMPORT, Version
+from kbroker.registry.registration import Case, Source, Submission, Verdict, candidates
+from kbroker.schemas import PROTOBUF, InvalidSchema, Schema, SchemaTooLarge, incompatibilities, parse
+
+# Stored schemas whose digest is remembered, at about 300 bytes each. Another one is parsed again.
+IDENTITIES_KEPT_MAX = 20_000
+# Stored Protobuf schemas whose descriptor is remembered.
+FORMS_KEPT_MAX = 1000
+
+
+def parse_new(source: Source) -> Schema:
+    """Parse a submitted schema with all checks. Raises SchemaError."""
+    return parse(source.content.schema_type, source.content.text, dict(source.references))
+
+
+def recognize(case: Case, submission: Submission) -> Verdict:
+    """Find a submitted schema among those that are stored, and choose the form to store. Raises SchemaError."""
+    given = case.source.content
+    schema = _parse_stored(case.source)  # another registry may have stored what `parse_new` refuses
+    texts = [schema.text, schema.normalized_text]
+    try:
+        schema.text.encode()
+    except UnicodeEncodeError:
+        raise InvalidSchema("it has half of a surrogate pair, which is no character") from None
+    if case.mode == IMPORT and (given.schema_type != PROTOBUF or ";" in given.text):
+        texts = [given.text]  # the GUID depends on the text; only a descriptor is printed
+    elif submission.normalize or case.config.get("normalize"):
+        texts.reverse()
+    equal = next(
+        (version for version, source in candidates(case, submission) if _identity(source) == schema.identity),
+        None,
+    )
+    equals_holder = (
+        case.holder is not None
+        and case.holder.content._replace(text=given.text) == given
+        and _identity(case.holder) == schema.identity
+    )
+    return Verdict(tuple(given._replace(text=text) for text in texts), equal, equals_holder)
+
+
+def compare(new: Schema, version: Version, source: Source, level: str) -> list[str]:
+    """Return why a level refuses a new schema after a version. Raises SchemaError."""
+    try:
+        old = _parse_stored(source)
+    except InvalidSchema as error:
+        return [f"version {version.number} cannot be parsed, so delete it or set the level NONE: {error}"]
+    reasons = []
+    if not level.startswith("FORWARD"):
+        start = f"the new schema cannot read the data of version {version.number} ({level})"
+        reasons += [f"{start}: {each}" for each in incompatibilities(reader=new, writer=old)]
+    if not level.startswith("BACKWARD"):
+        start = f"version {version.number} cannot read the data of the new schema ({level})"
+        reasons += [f"{start}: {each}" for each in incompatibilities(reader=old, writer=new)]
+    return reasons
+
+
+@lru_cache(FORMS_KEPT_MAX)
+def serialized(source: Source) -> str:
+    """Return a stored Protobuf schema as a descriptor in base64. Raises SchemaError."""
+    return _parse_stored(source).serialized
+
+
+@lru_cache(IDENTITIES_KEPT_MAX)
+def _identity(source: Source) -> bytes | None:
+    try:
+        return _parse_stored(source).identity
+    except (InvalidSchema, SchemaTooLarge):
+        return None
+
+
+def _parse_stored(source: Source) -> Schema:
+    return parse(source.content.schema_type, source.content.text, dict(source.references), is_new=False)

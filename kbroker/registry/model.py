@@ -1,0 +1,101 @@
+"""The values of a registry: the content that an id names, a version of a subject, levels and modes."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Any, NamedTuple
+
+import msgspec
+
+from kbroker.schemas import AVRO, Reference
+
+# An id takes four bytes in a record, and Java reads them with a sign. Versions have the same type.
+NUMBER_MAX = 2**31 - 1
+LATEST = -1  # as a version
+
+LEVELS = (
+    "NONE",
+    "BACKWARD",
+    "BACKWARD_TRANSITIVE",
+    "FORWARD",
+    "FORWARD_TRANSITIVE",
+    "FULL",
+    "FULL_TRANSITIVE",
+)
+DEFAULT_LEVEL = "BACKWARD"
+READWRITE, READONLY, IMPORT = "READWRITE", "READONLY", "IMPORT"
+READONLY_OVERRIDE = (
+    "READONLY_OVERRIDE"  # as the global mode, it also holds for subjects with a mode of their own
+)
+MODES = (READWRITE, READONLY, READONLY_OVERRIDE, IMPORT)
+
+# A JSON object as it came. A config is one, with `compatibilityLevel`, `normalize` and further fields.
+Document = dict[str, Any]
+
+
+class Content(NamedTuple):
+    """All that an id names. `metadata` and `rule_set` are canonical JSON, or empty."""
+
+    schema_type: str
+    text: str
+    references: tuple[Reference, ...] = ()
+    metadata: bytes = b""
+    rule_set: bytes = b""
+
+    def guid(self) -> str:
+        """Return the MD5 of the text, the references, the metadata and the rules, written as a UUID."""
+        digest = hashlib.md5(self.text.encode(), usedforsecurity=False)
+        for each in self.references:
+            digest.update(
+                f"{each.name}{each.subject}".encode() + each.version.to_bytes(4, "big", signed=True)
+            )
+        digest.update(self.metadata + self.rule_set)
+        digits = digest.hexdigest()
+        return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+
+    def document(self) -> Document:
+        """Return the fields that a response and a record have. Confluent leaves out the type of Avro."""
+        fields: Document = {}
+        if self.schema_type != AVRO:
+            fields["schemaType"] = self.schema_type
+        if self.references:
+            fields["references"] = self.references
+        if self.metadata:
+            fields["metadata"] = msgspec.Raw(self.metadata)
+        if self.rule_set:
+            fields["ruleSet"] = msgspec.Raw(self.rule_set)
+        fields["schema"] = self.text
+        return fields
+
+
+class Version(NamedTuple):
+    """A version of a subject."""
+
+    subject: str
+    number: int
+    id: int
+    guid: str
+    content: Content
+    is_deleted: bool = False  # softly: its id still resolves
+
+    def document(self) -> Document:
+        """Return the fields that a response and a record have."""
+        place = {"subject": self.subject, "version": self.number, "id": self.id, "guid": self.guid}
+        return place | self.content.document()
+
+
+def canonical(document: Document | None) -> bytes:
+    """Return metadata or a rule set as JSON that is equal for equal ones: sorted, and without empty parts."""
+    kept = {name: part for name, part in (document or {}).items() if part not in (None, [], {})}
+    return msgspec.json.encode(_sorted(kept)) if kept else b""
+
+
+def document_of(encoded: bytes) -> Document:
+    """Return the object that `canonical` has encoded."""
+    return msgspec.json.decode(encoded, type=Document) if encoded else {}
+
+
+def _sorted(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _sorted(value[name]) for name in sorted(value) if value[name] is not None}
+    return [_sorted(each) for each in value] if isinstance(value, list) else value

@@ -1,0 +1,123 @@
+"""The keys and values of `_schemas`: written as Confluent writes them, and also read as Karapace does."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+
+from kbroker.registry.model import NUMBER_MAX, Content, Document, Version, canonical
+from kbroker.schemas import AVRO, Reference
+
+SCHEMA, CONFIG, MODE = "SCHEMA", "CONFIG", "MODE"
+DELETE_SUBJECT, CLEAR_SUBJECT, NOOP = "DELETE_SUBJECT", "CLEAR_SUBJECT", "NOOP"
+# Confluent writes a subject of another context as `:.context:subject`. Each context has ids of its own.
+CONTEXT_PREFIX = ":."
+
+
+class Key(NamedTuple):
+    """The meaning of a record's key. `subject` is None for the global config and mode."""
+
+    kind: str
+    subject: str | None = None
+    version: int = 0
+
+    def encode(self) -> bytes:
+        """Return the key in Confluent's spelling. Compaction compares bytes, so the order of the fields is fixed."""
+        fields: Document = {"keytype": self.kind}
+        if self.subject is not None:
+            fields["subject"] = self.subject
+        if self.kind == SCHEMA:
+            fields["version"] = self.version
+        return msgspec.json.encode(fields | {"magic": int(self.kind == SCHEMA)})
+
+
+# The record that keeps the highest id when its schema is deleted for good. A NOOP has no effect on other registries.
+HIGHEST_ID = Key(NOOP, "kbroker.highest.id")
+
+
+class Record(NamedTuple):
+    """A record of the topic. A tombstone has no value."""
+
+    key: bytes
+    value: bytes | None
+
+
+class Unreadable(ValueError):
+    """A key or a value is in no known format."""
+
+
+class _Key(msgspec.Struct):
+    keytype: str
+    subject: str | None = None
+    version: int = 0
+
+
+class _Version(msgspec.Struct, rename="camel"):
+    id: int
+    schema: str
+    guid: str | None = None
+    schema_type: str | None = None
+    references: tuple[Reference, ...] | None = None
+    metadata: Document | None = None
+    rule_set: Document | None = None
+    deleted: bool | None = None
+
+
+_KEY, _VERSION, _DOCUMENT = (
+    msgspec.json.Decoder(_Key),
+    msgspec.json.Decoder(_Version),
+    msgspec.json.Decoder(Document),
+)
+_FAULTS = (msgspec.MsgspecError, ValueError, RecursionError, OverflowError)
+
+
+def decode_key(data: bytes) -> Key:
+    """Read a key, whatever the order of its fields and its white space."""
+    try:
+        key = _KEY.decode(data)
+    except _FAULTS as error:
+        raise Unreadable(f"its key is none of a registry: {error}") from None
+    if key.keytype == SCHEMA and key.subject is None:
+        raise Unreadable("its key has no subject")
+    return Key(key.keytype, key.subject, key.version if key.keytype == SCHEMA else 0)
+
+
+def decode_version(key: Key, data: bytes) -> Version:
+    """Read the value of a SCHEMA record. The schema itself is not parsed."""
+    try:
+        value = _VERSION.decode(data)
+        content = Content(
+            value.schema_type or AVRO,
+            value.schema,
+            value.references or (),
+            canonical(value.metadata),
+            canonical(value.rule_set),
+        )
+        guid = content.guid()
+    except _FAULTS as error:
+        raise Unreadable(f"its value is no schema: {error}") from None
+    if not 0 <= value.id <= NUMBER_MAX:
+        raise Unreadable(f"its id {value.id} does not fit into a record")
+    return Version(key.subject or "", key.version, value.id, value.guid or guid, content, bool(value.deleted))
+
+
+def decode_document(data: bytes) -> Document:
+    """Read the value of another record, without its subject and its null fields."""
+    try:
+        fields = _DOCUMENT.decode(data)
+    except _FAULTS as error:
+        raise Unreadable(f"its value is no JSON object: {error}") from None
+    return {name: value for name, value in fields.items() if value is not None and name != "subject"}
+
+
+def of_version(version: Version) -> Record:
+    """Return the record of a version."""
+    value = version.document() | {"deleted": version.is_deleted}
+    return Record(Key(SCHEMA, version.subject, version.number).encode(), msgspec.json.encode(value))
+
+
+def of_document(key: Key, fields: Document) -> Record:
+    """Return the record of a config, a mode, a subject's deletion or the highest id."""
+    subject = {} if key.subject is None else {"subject": key.subject}
+    return Record(key.encode(), msgspec.json.encode(subject | fields))

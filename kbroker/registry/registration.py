@@ -1,0 +1,246 @@
+"""Registration, in two pure steps around the slow work on schemas.
+
+`case_of` copies all that the verdict depends on out of the state. The case is judged on a thread while the state moves
+on. `register` then turns the verdict into a record, provided that the state still gives the same case.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from kbroker.registry import records
+from kbroker.registry.changes import Change, check_writable
+from kbroker.registry.errors import Code, Refusal, invalid_schema, no_subject
+from kbroker.registry.model import (
+    IMPORT,
+    LATEST,
+    NUMBER_MAX,
+    Content,
+    Document,
+    Version,
+    canonical,
+    document_of,
+)
+from kbroker.registry.state import State
+from kbroker.schemas import Reference, SchemaError, resolve
+
+INCOMPATIBLE = (
+    "Schema being registered is incompatible with an earlier schema"  # clients look for these words
+)
+
+
+class Submission(NamedTuple):
+    """A schema as a client sent it. `id` and `number` are 0 unless it names them."""
+
+    content: Content
+    id: int = 0
+    number: int = 0
+    normalize: bool = False
+
+
+class Source(NamedTuple):
+    """A content with the texts of its direct and indirect references, by name."""
+
+    content: Content
+    references: tuple[tuple[str, str], ...]
+
+
+class Case(NamedTuple):
+    """A submitted schema, with all that its verdict depends on."""
+
+    source: Source  # with fixed versions of references, and with inherited metadata and rules
+    versions: tuple[tuple[Version, Source], ...]  # of the subject, the newest first
+    config: Document
+    mode: str
+    holder: Source | None  # the schema that has the submitted id
+
+
+class Verdict(NamedTuple):
+    """The result of parsing and comparing a case."""
+
+    contents: tuple[Content, ...]  # the form to store, then other forms that may have an id already
+    equal: Version | None  # a version of the subject with the same schema
+    equals_holder: bool
+    reasons: tuple[str, ...] = ()  # why it is incompatible
+
+
+def source_of(state: State, content: Content) -> Source:
+    """Collect the references of a content. Raises SchemaError."""
+
+    def find(reference: Reference) -> tuple[str, tuple[Reference, ...]] | None:
+        found = state.find(reference.subject, reference.version)
+        return None if found is None else (found.content.text, found.content.references)
+
+    return Source(content, tuple(resolve(content.references, find).items()) if content.references else ())
+
+
+def stored_source_of(state: State, content: Content) -> Source:
+    """Collect the references of a stored content. Another registry may have let one of them be deleted."""
+    try:
+        return source_of(state, content)
+    except SchemaError:
+        return Source(content, ())  # the parser names what is missing
+
+
+def case_of(state: State, subject: str, submission: Submission) -> Case:
+    """Return the case of a schema that is to be registered or checked. Raises SchemaError and Refusal."""
+    config, mode = state.config(subject), state.mode(subject)
+    versions = state.versions(subject)
+    content = _with_fixed_references(state, submission.content)
+    if mode != IMPORT:
+        content = _with_inherited(content, versions[-1].content if versions else None, config)
+    holders = state.with_id(submission.id) if submission.id else []
+    holder = stored_source_of(state, holders[0].content) if holders else None
+    return Case(source_of(state, content), _with_sources(state, versions), config, mode, holder)
+
+
+def case_of_look_up(state: State, subject: str, submission: Submission, *, deleted: bool) -> Case:
+    """Return the case of a schema that is only looked for."""
+    versions = state.versions(subject, deleted=deleted)
+    if not versions:
+        raise no_subject(subject)
+    versions.sort(key=lambda version: not version.is_deleted)  # a live one is found first
+    source = source_of(state, _with_fixed_references(state, submission.content))
+    return Case(source, _with_sources(state, versions), state.config(subject), state.mode(subject), None)
+
+
+def candidates(case: Case, submission: Submission) -> list[tuple[Version, Source]]:
+    """Return the versions that are the submitted schema if their text means the same.
+
+    A serializer sends no metadata and no rules, and must find the version that has them.
+    """
+    given, wanted = submission.content, case.source.content
+    return [
+        (version, source)
+        for version, source in case.versions
+        if version.content.schema_type == wanted.schema_type
+        and set(version.content.references) == set(wanted.references)
+        and (not given.metadata or version.content.metadata in (given.metadata, wanted.metadata))
+        and (not given.rule_set or version.content.rule_set in (given.rule_set, wanted.rule_set))
+        and submission.number in (0, version.number)
+    ]
+
+
+def predecessors(case: Case) -> list[tuple[Version, Source]]:
+    """Return the versions that the level compares a new schema with."""
+    versions = list(case.versions)
+    if group := case.config.get("compatibilityGroup"):
+        own = properties_of(case.source.content).get(group)
+        versions = [each for each in versions if own in (None, properties_of(each[0].content).get(group))]
+    return versions if str(case.config["compatibilityLevel"]).endswith("_TRANSITIVE") else versions[:1]
+
+
+def properties_of(content: Content) -> Document:
+    """Return the properties in a content's metadata."""
+    properties = document_of(content.metadata).get("properties")
+    return properties if isinstance(properties, dict) else {}
+
+
+def register(state: State, subject: str, submission: Submission, verdict: Verdict) -> Change[Version]:
+    """Decide a registration whose case is still the one that was judged."""
+    if verdict.equal is not None and submission.id in (0, verdict.equal.id):
+        return Change([], verdict.equal)
+    check_writable(state, subject)
+    content = verdict.contents[0]
+    following = max((version.number for version in state.versions(subject, deleted=True)), default=0) + 1
+    if state.mode(subject) == IMPORT:
+        _check_import(state, subject, submission, verdict)
+        schema_id, holders = submission.id, state.with_id(submission.id)
+        content = holders[0].content if holders else content
+    else:
+        _check_new(state, subject, submission, verdict, following)
+        known = [(found, form) for form in verdict.contents if (found := state.id_of(form)) is not None]
+        schema_id, content = known[0] if known else (state.highest_id + 1, content)
+    number = submission.number or following
+    if max(schema_id, number) > NUMBER_MAX:
+        raise Refusal(Code.NOT_PERMITTED, f"No id or version above {NUMBER_MAX} fits into a record")
+    version = Version(subject, number, schema_id, content.guid(), content)
+    return Change([records.of_version(version)], version)
+
+
+def _check_new(state: State, subject: str, submission: Submission, verdict: Verdict, following: int) -> None:
+    if submission.id:
+        raise Refusal(
+            Code.NOT_PERMITTED,
+            f"Subject {subject} is not in import mode: leave out the id, or set the mode IMPORT",
+        )
+    if submission.number not in (0, following):
+        raise invalid_schema(f"the next version of the subject is {following}, not {submission.number}")
+    for reference in verdict.contents[0].references:
+        if state.version(reference.subject, reference.version, deleted=True).is_deleted:
+            raise invalid_schema(f"the reference {reference.name!r} names a version that is deleted")
+    if verdict.reasons:
+        details = "; ".join(verdict.reasons)
+        raise Refusal(Code.INCOMPATIBLE, f'{INCOMPATIBLE} for subject "{subject}", details: [{details}]')
+
+
+def _check_import(state: State, subject: str, submission: Submission, verdict: Verdict) -> None:
+    if not submission.id:
+        raise Refusal(
+            Code.NOT_PERMITTED,
+            f"Subject {subject} is not in read-write mode: give an id, or set the mode READWRITE",
+        )
+    if verdict.equal is not None:
+        raise Refusal(
+            Code.ID_DOES_NOT_MATCH,
+            f"Schema already registered with id {verdict.equal.id} instead of input id {submission.id}",
+        )
+    if state.with_id(submission.id) and not verdict.equals_holder:
+        raise Refusal(
+            Code.NOT_PERMITTED,
+            f"Overwrite new schema with id {submission.id} is not permitted: it names another schema",
+        )
+    present = state.find(subject, submission.number)
+    if present is not None and present.id != submission.id:
+        raise Refusal(
+            Code.NOT_PERMITTED, f"Version {present.number} of {subject} has the id {present.id} already"
+        )
+
+
+def _with_sources(state: State, versions: list[Version]) -> tuple[tuple[Version, Source], ...]:
+    return tuple((version, stored_source_of(state, version.content)) for version in reversed(versions))
+
+
+def _with_fixed_references(state: State, content: Content) -> Content:
+    """Replace LATEST by the version that it means now."""
+    fixed = [
+        Reference(each.name, each.subject, versions[-1].number)
+        if each.version == LATEST and (versions := state.versions(each.subject))
+        else each
+        for each in content.references
+    ]
+    return content._replace(references=tuple(fixed))
+
+
+def _with_inherited(content: Content, latest: Content | None, config: Document) -> Content:
+    """Add what a new version takes from the latest one and from the config. A dropped rule could end an encryption."""
+    if latest is not None:
+        if not content.text and (content.metadata or content.rule_set):
+            content = latest._replace(metadata=content.metadata, rule_set=content.rule_set)
+        content = content._replace(
+            metadata=content.metadata or latest.metadata, rule_set=content.rule_set or latest.rule_set
+        )
+    return content._replace(
+        metadata=_layered(config.get("defaultMetadata"), content.metadata, config.get("overrideMetadata")),
+        rule_set=_layered(config.get("defaultRuleSet"), content.rule_set, config.get("overrideRuleSet")),
+    )
+
+
+def _layered(default: Any, own: bytes, override: Any) -> bytes:
+    if not default and not override:
+        return own
+    merged: Document = {}
+    for layer in (default, document_of(own), override):
+        for name, part in layer.items() if isinstance(layer, dict) else ():
+            merged[name] = _merged(merged.get(name), part)
+    return canonical(merged)
+
+
+def _merged(lower: Any, upper: Any) -> Any:
+    """Merge properties and tags by key, and rules by name."""
+    if isinstance(lower, dict) and isinstance(upper, dict):
+        return lower | upper
+    if isinstance(lower, list) and isinstance(upper, list):
+        named = {str(each.get("name") if isinstance(each, dict) else each): each for each in lower + upper}
+        return list(named.values())
+    return lower if upper is None else upper

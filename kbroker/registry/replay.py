@@ -1,0 +1,115 @@
+"""`Replay`: turns the batches of `_schemas` into a `State`, and decides which batches count. Does no I/O.
+
+A writer that has read to offset E sends its batch under the producer id `producer_id_at(E)`. So each batch of ours says
+where it was meant to be. One that is elsewhere is misplaced: its writer had not seen all records before it.
+docs/decisions/0035-a-conditional-append.md has the whole argument.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from kbroker.client.batches import body_of, records_of
+from kbroker.protocol.records import RecordBatch
+from kbroker.registry.records import Record, Unreadable
+from kbroker.registry.state import State
+
+# Brokers hand out producer ids from 0 upwards, and never get here.
+FIRST_PRODUCER_ID = 1 << 62
+# Some other brokers hand out random ids. So narrow a range makes it unlikely that one of those is taken for ours.
+OFFSETS_MAX = 1 << 36
+# The bytes of one batch of repairs, beyond its first record. The next batch takes the rest.
+REPAIR_BYTES_MAX = 200_000
+
+
+def producer_id_at(offset: int) -> int:
+    """Return the producer id of the batch that is meant for an offset."""
+    return FIRST_PRODUCER_ID + offset
+
+
+class Origin(Enum):
+    """The kinds of batches."""
+
+    PLACED = auto()  # of a kbroker registry, at the offset that it was meant for
+    MISPLACED = auto()
+    FOREIGN = auto()  # of any other producer; it always counts
+    NO_DATA = auto()  # a marker, or a batch of an aborted transaction
+
+
+def origin_of(batch: RecordBatch, *, is_aborted: bool) -> Origin:
+    """Tell the kind of a batch by its header, which compaction keeps."""
+    if is_aborted or batch.is_control:
+        return Origin.NO_DATA
+    meant_for = batch.producer_id - FIRST_PRODUCER_ID
+    if not 0 <= meant_for < OFFSETS_MAX:
+        return Origin.FOREIGN
+    return Origin.PLACED if meant_for == batch.base_offset else Origin.MISPLACED
+
+
+class Replay:
+    """The state at `offset`, and the keys whose last record is a misplaced one."""
+
+    def __init__(self, offset: int, highest_id: int = 0) -> None:
+        self.state = State(highest_id)
+        self.offset = offset  # of the next batch
+        self.last_base_offset = offset  # of the last batch, where the next read begins
+        self._last_crc: int | None = None
+        self._overwritten: dict[bytes, None] = {}
+        self._skipped: list[tuple[int, str]] = []
+
+    def unread(self, batches: list[RecordBatch]) -> list[RecordBatch] | None:
+        """Return the new batches of a read from `last_base_offset`; None if the log is no longer the one that was read.
+
+        The last batch comes again, and shows whether the topic was replaced or truncated.
+        """
+        if self._last_crc is not None and batches:
+            if (batches[0].base_offset, batches[0].crc) != (self.last_base_offset, self._last_crc):
+                return None
+            batches = batches[1:]
+        return self.without_gaps(batches)
+
+    def without_gaps(self, batches: list[RecordBatch]) -> list[RecordBatch] | None:
+        """Return batches that follow `offset`; None if compaction was there first, and may have removed a tombstone."""
+        offset = self.offset
+        for batch in batches:
+            if batch.base_offset != offset or batch.next_offset != offset + batch.count:
+                return None
+            offset = batch.next_offset
+        return batches
+
+    def take(self, batch: RecordBatch, origin: Origin) -> list[Record]:
+        """Take the log's next batch, and return the records that count."""
+        found = [] if origin is Origin.NO_DATA else records_of(batch, body_of(batch))
+        self.offset, self.last_base_offset, self._last_crc = batch.next_offset, batch.base_offset, batch.crc
+        records = [Record(each.key or b"", each.value) for each in found]
+        if origin is Origin.MISPLACED:
+            self._overwritten |= dict.fromkeys(record.key for record in records)
+            return []
+        for each, record in zip(found, records, strict=True):
+            self._overwritten.pop(record.key, None)
+            try:
+                self.state.apply(record)
+            except Unreadable as error:
+                self._skipped.append((each.offset, str(error)))
+        return records
+
+    def take_skipped(self) -> list[tuple[int, str]]:
+        """Return the offset of each record that could not be read since the last call, with the reason."""
+        skipped, self._skipped = self._skipped, []
+        return skipped
+
+    def repairs(self) -> list[Record]:
+        """Return records that restate what misplaced batches overwrote. Compaction keeps only a key's last record."""
+        repairs: list[Record] = []
+        size = 0
+        for key in list(self._overwritten):
+            try:
+                record = self.state.restating(key)
+            except Unreadable:
+                del self._overwritten[key]
+                continue
+            size += len(key) + len(record.value or b"")
+            if repairs and size > REPAIR_BYTES_MAX:
+                break
+            repairs.append(record)
+        return repairs

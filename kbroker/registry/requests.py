@@ -1,0 +1,205 @@
+"""`Request`: the path, query and body of an HTTP request as checked values. Unknown fields and parameters are ignored."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import msgspec
+
+from kbroker.registry.errors import Code, Refusal, invalid_schema
+from kbroker.registry.model import LATEST, LEVELS, MODES, NUMBER_MAX, Content, Document, canonical
+from kbroker.registry.records import CONTEXT_PREFIX
+from kbroker.registry.registration import Submission
+from kbroker.schemas import AVRO, SCHEMA_TYPES, Reference
+from kbroker.schemas.limits import REFERENCES_MAX
+
+T = TypeVar("T")
+
+# A subject may be a topic's name and a record's full name.
+SUBJECT_CHARACTERS_MAX = 1000
+# Metadata, a rule set or a config: its JSON, and the objects and arrays inside each other.
+DOCUMENT_BYTES_MAX, DOCUMENT_NESTING_MAX = 100_000, 16
+
+_DEFAULT_CONTEXT, _ANY_CONTEXT = ":.:", ":*:"
+_CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_NUMBER = re.compile(r"-?[0-9]{1,18}")
+
+
+class _Schema(msgspec.Struct, rename="camel"):
+    schema: str | None = None
+    schema_type: str | None = None
+    references: list[Reference] | None = None
+    metadata: Document | None = None
+    rule_set: Document | None = None
+    id: int | None = None
+    version: int | None = None
+
+
+class _Config(msgspec.Struct, rename="camel", omit_defaults=True):
+    compatibility: str | None = None
+    normalize: bool | None = None
+    alias: str | None = None
+    compatibility_group: str | None = None
+    default_metadata: Document | None = None
+    override_metadata: Document | None = None
+    default_rule_set: Document | None = None
+    override_rule_set: Document | None = None
+
+
+class _Mode(msgspec.Struct):
+    mode: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """One request. Each method raises the Refusal that Confluent's clients expect for its value."""
+
+    path: Mapping[str, str]  # the route's variables, without escapes
+    query: Mapping[str, list[str]]
+    body: bytes
+
+    def text(self, name: str) -> str:
+        """Return a query parameter, or the empty string."""
+        return self.query.get(name, [""])[0]
+
+    def flag(self, name: str) -> bool:
+        """Tell whether a query parameter is true. Python's client sends `True`."""
+        return self.text(name).lower() == "true"
+
+    def page(self, items: list[T]) -> list[T]:
+        """Return the items that `offset` and `limit` select. A negative limit is none."""
+        offset, limit = _number(self.text("offset") or "0"), _number(self.text("limit") or "-1")
+        if offset is None or limit is None:
+            raise Refusal(Code.BAD_REQUEST, "The parameters offset and limit must be numbers")
+        items = items[max(offset, 0) :]
+        return items if limit < 0 else items[:limit]
+
+    def prefix(self) -> str:
+        """Return the text that the listed subjects must begin with."""
+        return self.text("subjectPrefix").removeprefix(_ANY_CONTEXT).removeprefix(_DEFAULT_CONTEXT)
+
+    def subject(self) -> str:
+        """Return the subject in the path."""
+        return _subject(self.path["subject"])
+
+    def scope(self) -> str | None:
+        """Return the subject of a config or a mode, or None for the global one."""
+        return None if self.path.get("subject", _DEFAULT_CONTEXT) == _DEFAULT_CONTEXT else self.subject()
+
+    def version(self) -> int:
+        """Return the version in the path, or LATEST."""
+        text = self.path["version"]
+        number = LATEST if text.lower() == "latest" else _number(text)
+        if number is None or not (number == LATEST or 1 <= number <= NUMBER_MAX):
+            raise Refusal(
+                Code.INVALID_VERSION,
+                f"The specified version '{text[:40]}' is not a valid version id: give a number from 1 to "
+                f'{NUMBER_MAX}, or "latest"',
+            )
+        return number
+
+    def schema_id(self) -> int:
+        """Return the id in the path."""
+        number = _number(self.path["id"])
+        if number is None:
+            raise Refusal(Code.NO_SCHEMA, "Schema not found: an id is a number")
+        return number
+
+    def submission(self) -> Submission:
+        """Return the schema in the body."""
+        given = self._decode(_Schema, Code.INVALID_SCHEMA, "Invalid schema")
+        schema_type = (given.schema_type or AVRO).upper()
+        if schema_type not in SCHEMA_TYPES:
+            raise invalid_schema(
+                f"the type {schema_type[:40]!r} is unknown: use one of {', '.join(SCHEMA_TYPES)}"
+            )
+        if len(given.references or ()) > REFERENCES_MAX:
+            raise Refusal(
+                Code.TOO_LARGE, f"Schema is too large: it has more than {REFERENCES_MAX} references"
+            )
+        references = [
+            Reference(each.name, _subject(each.subject), each.version) for each in given.references or ()
+        ]
+        if len({each.name for each in references}) < len(set(references)):
+            raise invalid_schema("two of its references have one name")
+        content = Content(
+            schema_type,
+            given.schema or "",
+            tuple(dict.fromkeys(references)),
+            canonical(_within_limits(given.metadata)),
+            canonical(_within_limits(given.rule_set)),
+        )
+        return Submission(content, max(given.id or 0, 0), max(given.version or 0, 0), self.flag("normalize"))
+
+    def config(self) -> Document:
+        """Return the fields of a config in the body, by the names that a PUT has for them."""
+        given = self._decode(_Config, Code.INVALID_LEVEL, "Invalid config")
+        if given.compatibility is not None:
+            given.compatibility = given.compatibility.upper()
+        if given.alias:
+            given.alias = _subject(given.alias)
+        _within_limits(dict(enumerate(msgspec.structs.astuple(given))))
+        fields: Document = msgspec.to_builtins(given)
+        if not fields or given.compatibility not in (None, *LEVELS):
+            raise Refusal(
+                Code.INVALID_LEVEL,
+                f'Invalid compatibility level: give "compatibility" as one of {", ".join(LEVELS)}',
+            )
+        return fields
+
+    def mode(self) -> str:
+        """Return the mode in the body."""
+        mode = (self._decode(_Mode, Code.INVALID_MODE, "Invalid mode").mode or "").upper()
+        if mode not in MODES:
+            raise Refusal(Code.INVALID_MODE, f'Invalid mode: give "mode" as one of {", ".join(MODES)}')
+        return mode
+
+    def _decode(self, kind: type[T], code: Code, words: str) -> T:
+        try:
+            return msgspec.json.decode(self.body.removeprefix(b"\xef\xbb\xbf"), type=kind, strict=False)
+        except msgspec.ValidationError as error:
+            hint = (
+                "; the schema is a string, so its quotes need escapes" if "`$.schema`" in str(error) else ""
+            )
+            raise Refusal(code, f"{words}: {error}{hint}") from None
+        except RecursionError:
+            raise Refusal(Code.TOO_LARGE, "The request is nested too deeply") from None
+        except (msgspec.DecodeError, ValueError) as error:
+            raise Refusal(Code.BAD_REQUEST, f"The request's body is no JSON in UTF-8: {error}") from None
+
+
+def _number(text: str) -> int | None:
+    return int(text) if _NUMBER.fullmatch(text) else None
+
+
+def _subject(text: str) -> str:
+    subject = text.removeprefix(_DEFAULT_CONTEXT)
+    if subject.startswith(CONTEXT_PREFIX):
+        why = "it names a context, and this registry has only the default one"
+    elif not 0 < len(subject) <= SUBJECT_CHARACTERS_MAX:
+        why = f"it must have 1 to {SUBJECT_CHARACTERS_MAX} characters"
+    elif _CONTROL_CHARACTER.search(subject):
+        why = "it has a control character"
+    else:
+        return subject
+    raise Refusal(Code.INVALID_SUBJECT, f"The specified subject {text[:100]!r} is not valid: {why}")
+
+
+def _within_limits(document: T) -> T:
+    level: list[Any] = [document]
+    for _ in range(DOCUMENT_NESTING_MAX):
+        level = [
+            part
+            for each in level
+            if isinstance(each, dict | list)
+            for part in (each.values() if isinstance(each, dict) else each)
+        ]
+    if level or len(msgspec.json.encode(document)) > DOCUMENT_BYTES_MAX:
+        raise Refusal(
+            Code.TOO_LARGE,
+            f"Metadata, rules and configs may have {DOCUMENT_BYTES_MAX:,} bytes and {DOCUMENT_NESTING_MAX} levels",
+        )
+    return document

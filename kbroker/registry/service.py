@@ -1,0 +1,139 @@
+"""`Registry`: the requests that parse or compare schemas. That work runs on threads, outside the store's locks."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import TypeVar
+from weakref import WeakValueDictionary
+
+from kbroker.registry import judging, registration
+from kbroker.registry.changes import Change
+from kbroker.registry.errors import Code, Refusal
+from kbroker.registry.model import IMPORT, LATEST, Content, Version
+from kbroker.registry.registration import Case, Source, Submission, Verdict
+from kbroker.registry.state import State
+from kbroker.registry.store import Store
+from kbroker.schemas import PROTOBUF
+
+T = TypeVar("T")
+
+# Comparisons have a thread of their own, so that no look-up queues behind one. A second lets a small one pass.
+COMPARING_THREADS, PARSING_THREADS = 2, 2
+# The comparisons of one request, with their wait for a thread. After this time no further one begins.
+COMPARING_SECONDS_MAX = 20.0
+# Reasons in one answer. The versions beyond them are not compared.
+REASONS_MAX = 50
+
+
+class Registry:
+    """Registers, finds and checks schemas. Its methods raise Refusal and SchemaError."""
+
+    def __init__(self, store: Store) -> None:
+        self.store = store
+        self._parsing = ThreadPoolExecutor(PARSING_THREADS, "parsing")
+        self._comparing = ThreadPoolExecutor(COMPARING_THREADS, "comparing")
+        self._registering: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def close(self) -> None:
+        """Drop the work that waits for a thread."""
+        for threads in (self._parsing, self._comparing):
+            threads.shutdown(wait=False, cancel_futures=True)
+
+    async def register(self, subject: str, submission: Submission) -> Version:
+        """Return the subject's version with this schema, which is a new one unless the subject has it."""
+        case = registration.case_of(await self.store.catch_up(), subject, submission)
+        found = _with_same_text(case, submission)
+        if found is not None and submission.id in (0, found.id):
+            return found
+        verdict = await _on(self._parsing, judging.recognize, case, submission)
+        if verdict.equal is not None and submission.id in (0, verdict.equal.id):
+            return verdict.equal
+        # Each new version changes the case of the others that wait, so they take turns.
+        async with self._registering.setdefault(subject, asyncio.Lock()):
+            deadline = time.monotonic() + COMPARING_SECONDS_MAX
+            while True:
+                if (current := registration.case_of(self.store.state, subject, submission)) != case:
+                    case, verdict = current, await _on(self._parsing, judging.recognize, current, submission)
+                if verdict.equal is None and case.mode != IMPORT:
+                    reasons = await self._compare(case, registration.predecessors(case), deadline)
+                    verdict = verdict._replace(reasons=tuple(reasons))
+                if version := await self.store.write(partial(_decide, subject, submission, case, verdict)):
+                    return version
+
+    async def look_up(self, subject: str, submission: Submission, *, deleted: bool) -> Version:
+        """Return the subject's version with this schema."""
+        case = registration.case_of_look_up(await self.store.catch_up(), subject, submission, deleted=deleted)
+        found = _with_same_text(case, submission)
+        if found is None or found.is_deleted:
+            found = (await _on(self._parsing, judging.recognize, case, submission)).equal or found
+        if found is None:
+            raise Refusal(Code.NO_SCHEMA, "Schema not found")
+        return found
+
+    async def check(self, subject: str, submission: Submission, number: int | None) -> list[str]:
+        """Return why a schema is incompatible with a version; without one, why it could not be registered."""
+        state = await self.store.catch_up()
+        case = registration.case_of(state, subject, submission)
+        if number is None:
+            versions = registration.predecessors(case)
+        elif number == LATEST:
+            versions = list(case.versions[:1])
+        elif (versions := [each for each in case.versions if each[0].number == number]) == []:
+            raise Refusal(Code.NO_VERSION, f"Version {number} not found.")
+        return await self._compare(case, versions, time.monotonic() + COMPARING_SECONDS_MAX)
+
+    async def serialized(self, content: Content) -> Content:
+        """Return a stored content in the form of `format=serialized`."""
+        if content.schema_type != PROTOBUF:
+            return content
+        source = registration.stored_source_of(self.store.state, content)
+        return content._replace(text=await _on(self._parsing, judging.serialized, source))
+
+    async def _compare(
+        self, case: Case, versions: Sequence[tuple[Version, Source]], deadline: float
+    ) -> list[str]:
+        level = str(case.config["compatibilityLevel"])
+
+        def check_time() -> None:
+            if time.monotonic() > deadline:
+                raise Refusal(
+                    Code.TIMED_OUT,
+                    f"The comparisons took more than {COMPARING_SECONDS_MAX:g} s: try again, delete old versions, or "
+                    "choose a level that is not transitive",
+                )
+
+        def compare_all() -> list[str]:
+            check_time()
+            schema = judging.parse_new(case.source)
+            reasons: list[str] = []
+            for version, source in versions if level != "NONE" else ():
+                check_time()
+                reasons += judging.compare(schema, version, source, level)
+                if len(reasons) >= REASONS_MAX:
+                    break
+            return reasons[:REASONS_MAX]
+
+        return await _on(self._comparing, compare_all)
+
+
+def _decide(
+    subject: str, submission: Submission, case: Case, verdict: Verdict, state: State
+) -> Change[Version | None]:
+    if registration.case_of(state, subject, submission) != case:
+        return Change([], None)
+    change = registration.register(state, subject, submission, verdict)
+    return Change(change.records, change.result)
+
+
+def _with_same_text(case: Case, submission: Submission) -> Version | None:
+    """Find a schema without parsing it."""
+    versions = [version for version, _ in registration.candidates(case, submission)]
+    return next((version for version in versions if version.content.text == case.source.content.text), None)
+
+
+async def _on(threads: ThreadPoolExecutor, work: Callable[..., T], *arguments: object) -> T:
+    return await asyncio.get_running_loop().run_in_executor(threads, work, *arguments)

@@ -1,0 +1,213 @@
+"""`State`: the subjects, versions, configs and modes that the records of `_schemas` add up to. Knows no offsets."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import takewhile
+from typing import TypeVar
+
+from kbroker.registry import records
+from kbroker.registry.errors import Code, Refusal, no_subject
+from kbroker.registry.model import (
+    DEFAULT_LEVEL,
+    LATEST,
+    READONLY_OVERRIDE,
+    READWRITE,
+    Content,
+    Document,
+    Version,
+)
+from kbroker.registry.records import (
+    CLEAR_SUBJECT,
+    CONFIG,
+    DELETE_SUBJECT,
+    HIGHEST_ID,
+    MODE,
+    SCHEMA,
+    Key,
+    Record,
+    Unreadable,
+)
+
+K = TypeVar("K")
+P = TypeVar("P")
+Place = tuple[str, int]  # a subject and a version
+
+
+class State:
+    """A function of the records so far. Only `apply` changes it, and `apply` never judges a schema."""
+
+    def __init__(self, highest_id: int = 0) -> None:
+        self.highest_id = highest_id  # no id up to here is given out again
+        self._subjects: dict[str, dict[int, Version]] = {}
+        self._by_id: dict[int, dict[Place, Version]] = {}
+        self._by_guid: dict[str, dict[Place, Version]] = {}
+        self._documents: dict[Key, Document] = {}  # the values of all other keys
+        self._spellings: dict[Key, set[bytes]] = {}  # keys as other registries wrote them
+
+    # -- records
+
+    def apply(self, record: Record) -> None:
+        """Take the topic's next record. Raises Unreadable, and has changed nothing then."""
+        key = records.decode_key(record.key)
+        if (key.subject or "").startswith(records.CONTEXT_PREFIX):
+            raise Unreadable("it belongs to a context, and contexts are not supported")
+        if record.value is None:
+            self._remove(key)
+        elif key.kind == SCHEMA:
+            self._put(records.decode_version(key, record.value))
+        elif key.kind in (CONFIG, MODE, DELETE_SUBJECT, CLEAR_SUBJECT) or key == HIGHEST_ID:
+            self._apply_document(key, records.decode_document(record.value))
+        else:
+            return
+        if record.value is None:
+            self._spellings.get(key, set()).discard(record.key)
+        elif record.key != key.encode():
+            self._spellings.setdefault(key, set()).add(record.key)
+
+    def _apply_document(self, key: Key, fields: Document) -> None:
+        number = fields.get("id" if key == HIGHEST_ID else "version", 0)
+        if not isinstance(number, int):
+            raise Unreadable(f"its value has {number!r} in place of a number")
+        self._documents[key] = fields
+        if key == HIGHEST_ID:
+            self.highest_id = max(self.highest_id, number)
+        elif key.kind == DELETE_SUBJECT:
+            for version in self.versions(key.subject or ""):
+                if version.number <= number:
+                    self._put(version._replace(is_deleted=True))
+        elif key.kind == CLEAR_SUBJECT:
+            for version in list(self.all_versions()):
+                if version.is_deleted and key.subject in (None, version.subject):
+                    self._remove(Key(SCHEMA, version.subject, version.number))
+
+    def _put(self, version: Version) -> None:
+        place = (version.subject, version.number)
+        self._remove(Key(SCHEMA, *place))
+        self._subjects.setdefault(version.subject, {})[version.number] = version
+        self._by_id.setdefault(version.id, {})[place] = version
+        self._by_guid.setdefault(version.guid, {})[place] = version
+        self.highest_id = max(self.highest_id, version.id)
+
+    def _remove(self, key: Key) -> None:
+        if key.kind != SCHEMA:
+            self._documents.pop(key, None)
+        elif version := self.find(key.subject or "", key.version):
+            _discard(self._subjects, version.subject, version.number)
+            _discard(self._by_id, version.id, (version.subject, version.number))
+            _discard(self._by_guid, version.guid, (version.subject, version.number))
+
+    def tombstones(self, key: Key) -> list[Record]:
+        """Return the records that remove a key, in each spelling that the topic has of it."""
+        return [Record(spelling, None) for spelling in (*sorted(self._spellings.get(key, ())), key.encode())]
+
+    def restating(self, spelling: bytes) -> Record:
+        """Return a record of this key that leaves the state as it is, also when no earlier one of the key is left."""
+        key = records.decode_key(spelling)
+        fields = self._documents.get(key)
+        if key.kind == SCHEMA:
+            version = self.find(key.subject or "", key.version)
+            return Record(spelling, records.of_version(version).value if version else None)
+        if key == HIGHEST_ID:
+            fields = {"id": self.highest_id}
+        elif key.kind == DELETE_SUBJECT:  # its old value may cover a version that was registered since
+            versions = self.versions(key.subject or "", deleted=True)
+            deleted = list(takewhile(lambda version: version.is_deleted, versions))
+            fields = {"version": deleted[-1].number} if deleted else None
+        return Record(spelling, None if fields is None else records.of_document(key, fields).value)
+
+    # -- versions
+
+    def subjects(self, *, deleted: bool = False) -> list[str]:
+        """Return the subjects that have a live version, sorted; with `deleted`, those that have any."""
+        return sorted(
+            subject
+            for subject, versions in self._subjects.items()
+            if deleted or not all(version.is_deleted for version in versions.values())
+        )
+
+    def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
+        """Return a subject's live versions, the oldest first; with `deleted`, all."""
+        versions = sorted(self._subjects.get(subject, {}).values())
+        return [version for version in versions if deleted or not version.is_deleted]
+
+    def all_versions(self) -> Iterator[Version]:
+        """Yield the live and the soft-deleted versions of all subjects."""
+        for versions in self._subjects.values():
+            yield from versions.values()
+
+    def find(self, subject: str, number: int) -> Version | None:
+        """Return a live or a soft-deleted version."""
+        return self._subjects.get(subject, {}).get(number)
+
+    def version(self, subject: str, number: int, *, deleted: bool = False) -> Version:
+        """Return a version, or LATEST. The refusal says whether the subject or only the version is missing."""
+        found = self.find(subject, number)
+        if found is not None and (deleted or not found.is_deleted):
+            return found
+        versions = self.versions(subject, deleted=deleted)
+        if not versions:
+            raise no_subject(subject)
+        if number != LATEST:
+            raise Refusal(Code.NO_VERSION, f"Version {number} not found.")
+        return versions[-1]
+
+    def with_id(self, schema_id: int) -> list[Version]:
+        """Return the versions that have an id, the last written first."""
+        return list(reversed(self._by_id.get(schema_id, {}).values()))
+
+    def with_guid(self, guid: str) -> list[Version]:
+        """Return the versions that have a GUID, the last written first."""
+        return list(reversed(self._by_guid.get(guid, {}).values()))
+
+    def id_of(self, content: Content) -> int | None:
+        """Return the id that some subject has for this content."""
+        for version in self._by_guid.get(content.guid(), {}).values():
+            if self.with_id(version.id)[0].content == content:
+                return version.id
+        return None
+
+    def referrers(self, places: set[Place], *, deleted: bool = False) -> list[Version]:
+        """Return the live versions that refer to one of these; with `deleted`, the soft-deleted ones too."""
+        return [
+            version
+            for version in self.all_versions()
+            if (deleted or not version.is_deleted)
+            and any((each.subject, each.version) in places for each in version.content.references)
+        ]
+
+    def counts(self) -> tuple[int, int]:
+        """Return the numbers of subjects and of ids, with the soft-deleted ones."""
+        return len(self._subjects), len(self._by_id)
+
+    # -- configs and modes
+
+    def document(self, key: Key) -> Document | None:
+        """Return the value of a key that is no schema's."""
+        return self._documents.get(key)
+
+    def document_keys(self) -> list[Key]:
+        """Return the keys that `document` has a value for."""
+        return list(self._documents)
+
+    def config(self, subject: str | None) -> Document:
+        """Return the config in force: the subject's fields, then the global ones, then the default level."""
+        common = self._documents.get(Key(CONFIG), {})
+        own = self._documents.get(Key(CONFIG, subject), {})
+        return {"compatibilityLevel": DEFAULT_LEVEL} | common | own
+
+    def mode(self, subject: str | None) -> str:
+        """Return the mode in force."""
+        common = self._documents.get(Key(MODE), {}).get("mode", READWRITE)
+        own = self._documents.get(Key(MODE, subject), {}).get("mode", common)
+        return str(common if common == READONLY_OVERRIDE else own)
+
+    def target_of(self, subject: str) -> str:
+        """Return the subject that this one is an alias of, else itself."""
+        return str(self._documents.get(Key(CONFIG, subject), {}).get("alias") or subject)
+
+
+def _discard(index: dict[K, dict[P, Version]], key: K, place: P) -> None:
+    del index[key][place]
+    if not index[key]:
+        del index[key]

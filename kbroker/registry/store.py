@@ -1,0 +1,231 @@
+"""`Store`: keeps a `State` in step with the topic, and appends a change only if no other one came first."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from math import inf
+from typing import TypeVar
+
+from kbroker.client.admin import EARLIEST, LATEST
+from kbroker.client.errors import ClientError
+from kbroker.client.producer import TOO_LARGE
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.observe.logs import get_logger
+from kbroker.protocol.records import RecordBatch
+from kbroker.registry.changes import Change
+from kbroker.registry.errors import Code, Refusal
+from kbroker.registry.records import Record
+from kbroker.registry.replay import Origin, Replay, origin_of, producer_id_at
+from kbroker.registry.state import State
+from kbroker.registry.topic import SchemaTopic
+
+T = TypeVar("T")
+
+# A request waits so long for a read or a write of the topic. Then it gets 50002, and its write may still land.
+WAIT_SECONDS_MAX = 10.0
+# Between two looks at the topic's end. Another instance's hard deletion reaches known ids after this time.
+FOLLOW_SECONDS = 1.0
+# A write decides on a read that is at most this old. Its condition needs the broker to remember a rival's batch.
+FRESH_SECONDS = 0.5
+# The longest pause of a writer that has lost twice, and the pause of a reader that got nothing.
+PAUSE_SECONDS = 0.02
+FOREIGN_WARNING_SECONDS = 600.0
+
+logger = get_logger("registry")
+
+
+class Store:
+    """The state of one instance, with the reader and the writer of its topic."""
+
+    def __init__(self, topic: SchemaTopic) -> None:
+        self.topic = topic
+        self.batches: Counter[Origin] = Counter()  # read since the first load
+        self.appends_lost = 0
+        self._replay = Replay(0)
+        self._last_batch_bytes = 0
+        self._must_load = True
+        self._reading, self._writing = asyncio.Lock(), asyncio.Lock()
+        self._reads_begun = self._reads_done = 0
+        self._read_at = self._warned_at = -inf
+        self._awaited: dict[
+            int, list[Record] | None
+        ] = {}  # the offset of our append, and what was read there
+
+    @property
+    def state(self) -> State:
+        """The state as of the last read. It may change, or be replaced, at each `await`."""
+        return self._replay.state
+
+    # -- reading
+
+    async def load(self) -> None:
+        """Create the topic or check its layout, and read all of it. Raises ClientError and KafkaError."""
+        await self._catch_up()
+
+    async def catch_up(self) -> State:
+        """Return the state with every change that any instance has acknowledged before this call."""
+        async with self._for_a_request():
+            await self._catch_up()
+        return self.state
+
+    async def follow(self) -> None:
+        """Read the changes of other instances and repair misplaced batches, until cancelled."""
+        was_failing = False
+        while True:
+            await asyncio.sleep(FOLLOW_SECONDS)
+            try:
+                if await self.topic.offset(LATEST) != self._replay.offset or was_failing or self._must_load:
+                    await self._catch_up()
+                if self._replay.repairs():
+                    await self.write(lambda _: Change([], None))
+            except (KafkaError, ClientError, Refusal) as error:
+                if not was_failing:
+                    logger.warning("topic cannot be followed", topic=self.topic.name, reason=error)
+                was_failing = True
+            else:
+                if was_failing:
+                    logger.info("topic is followed again", topic=self.topic.name)
+                was_failing = False
+
+    async def _catch_up(self) -> None:
+        """Read to the end. Callers that arrive during a read share the next one."""
+        needed = self._reads_begun + 1
+        async with self._reading:
+            if self._reads_done >= needed:
+                return
+            self._reads_begun += 1
+            began_at = time.monotonic()
+            self._must_load = self._must_load or not await self._read_on()
+            if self._must_load:
+                await self._load()
+                self._must_load = False
+            self._reads_done, self._read_at = self._reads_begun, began_at
+
+    async def _read_on(self) -> bool:
+        """Read the new batches. Return False if the log does not continue the one that was read."""
+        replay = self._replay
+        try:
+            end = await self.topic.offset(LATEST)
+            while True:
+                fetched = await self.topic.fetch(replay.last_base_offset, extra_bytes=self._last_batch_bytes)
+                batches = replay.unread(fetched.batches)
+                if batches is None or end < replay.offset:
+                    return False
+                if not batches and replay.offset < end:  # the next batch is larger than a response
+                    fetched = await self.topic.fetch(replay.offset)
+                    batches = replay.without_gaps(fetched.batches)
+                    if batches is None:
+                        return False
+                for batch in batches:
+                    self._note(self._take(replay, batch, fetched.aborted), batch)
+                self._log_skipped(replay)
+                if replay.offset >= end:
+                    return True
+                if not batches:  # a quota, or an open transaction of a tool that mirrors the topic
+                    await asyncio.sleep(PAUSE_SECONDS)
+        except KafkaError as error:
+            if error.code not in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.OFFSET_OUT_OF_RANGE):
+                raise
+            return False
+
+    async def _load(self) -> None:
+        """Read the topic from its start. The former state serves known ids meanwhile, and its ids stay taken."""
+        await self.topic.prepare()
+        replay = Replay(await self.topic.offset(EARLIEST), self.state.highest_id)
+        end = await self.topic.offset(LATEST)
+        while replay.offset < end:
+            fetched = await self.topic.fetch(replay.offset)
+            for batch in fetched.batches:
+                self._take(replay, batch, fetched.aborted)
+            if not fetched.batches:
+                await asyncio.sleep(PAUSE_SECONDS)
+        self._log_skipped(replay)
+        if end < self._replay.offset:
+            logger.error("topic has lost records", topic=self.topic.name, end=end, was=self._replay.offset)
+        self._replay = replay
+        subjects, ids = replay.state.counts()
+        logger.info("topic loaded", topic=self.topic.name, subjects=subjects, schemas=ids)
+
+    def _take(self, replay: Replay, batch: RecordBatch, aborted: set[int]) -> Origin:
+        origin = origin_of(batch, is_aborted=batch.base_offset in aborted)
+        records = replay.take(batch, origin)
+        self._last_batch_bytes = batch.size
+        if origin is Origin.PLACED and batch.base_offset in self._awaited:
+            self._awaited[batch.base_offset] = records
+        return origin
+
+    def _note(self, origin: Origin, batch: RecordBatch) -> None:
+        self.batches[origin] += 1
+        if origin is Origin.MISPLACED:
+            logger.warning("misplaced batch ignored", topic=self.topic.name, offset=batch.base_offset)
+        elif origin is Origin.FOREIGN and time.monotonic() > self._warned_at + FOREIGN_WARNING_SECONDS:
+            self._warned_at = time.monotonic()
+            logger.warning(
+                "another kind of registry writes to the topic",
+                topic=self.topic.name,
+                offset=batch.base_offset,
+                risk="one id may name two schemas",
+                fix="stop the other registry, or set the mode READONLY until it has stopped",
+            )
+
+    def _log_skipped(self, replay: Replay) -> None:
+        if skipped := replay.take_skipped():
+            offset, reason = skipped[0]
+            logger.warning(
+                "records skipped", topic=self.topic.name, count=len(skipped), first=offset, reason=reason
+            )
+
+    # -- writing
+
+    async def write(self, decide: Callable[[State], Change[T]]) -> T:
+        """Append the change that `decide` makes of the state, and decide again whenever another writer was first.
+
+        Call `catch_up` before: a refusal, or a change without records, is final on the state of that read.
+        """
+        async with self._for_a_request(), self._writing:
+            losses = 0
+            while True:
+                if time.monotonic() > self._read_at + FRESH_SECONDS or self._must_load:
+                    await self._catch_up()
+                if repairs := self._replay.repairs():
+                    if await self._append(repairs):
+                        continue
+                else:
+                    change = decide(self.state)
+                    if not change.records or await self._append(change.records):
+                        return change.result
+                self.appends_lost += 1
+                losses += 1
+                if losses > 1:  # writers in step would misplace each other's batches again and again
+                    await asyncio.sleep(random.uniform(0, PAUSE_SECONDS))
+                    await self._catch_up()
+
+    async def _append(self, records: list[Record]) -> bool:
+        """Append records at the offset up to which the state was read. Return whether they are there."""
+        offset = self._replay.offset
+        self._awaited = {offset: None}
+        await self.topic.append(records, producer_id_at(offset))
+        await self._catch_up()
+        return self._awaited.pop(offset) == records
+
+    @asynccontextmanager
+    async def _for_a_request(self) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(WAIT_SECONDS_MAX):
+                yield
+        except TimeoutError:
+            why = f" ({self.topic.trouble})" if self.topic.trouble else ""
+            words = f"The topic {self.topic.name} was not ready within {WAIT_SECONDS_MAX:g} s{why}: try again"
+            raise Refusal(Code.TIMED_OUT, words) from None
+        except (KafkaError, ClientError) as error:
+            if isinstance(error, KafkaError) and error.code in TOO_LARGE:
+                words = (
+                    f"The record is too large for the topic {self.topic.name}: raise its max.message.bytes"
+                )
+                raise Refusal(Code.TOO_LARGE, words) from None
+            raise Refusal(Code.STORE_FAILED, f"Error in the backend data store: {error}") from None

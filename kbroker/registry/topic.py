@@ -1,0 +1,196 @@
+"""`SchemaTopic`: the requests to the brokers about the one partition of `_schemas`. Knows nothing of its records."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import NamedTuple, TypeVar
+
+from kbroker.client import admin
+from kbroker.client.batches import encode_records, wrap
+from kbroker.client.cluster import Cluster
+from kbroker.client.consumer import TOPIC_NAMES
+from kbroker.client.errors import ClientError, Silent, code_of, error_about, raise_error
+from kbroker.client.isolation import READ_COMMITTED, aborted_batches, aborted_in
+from kbroker.client.producer import ACKS_ALL
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.observe.logs import get_logger
+from kbroker.protocol import compression
+from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from kbroker.protocol.records import Record as BatchRecord
+from kbroker.protocol.records import RecordBatch, split_batches
+from kbroker.registry.records import Record
+
+T = TypeVar("T")
+
+# A broker that has not answered after this time loses its connection, and the leader is looked up again.
+ATTEMPT_SECONDS = 5.0
+PRODUCE_TIMEOUT_MS = 4000
+FETCH_BYTES = 256 << 10  # a response is replayed in one step of the loop
+REPLICAS = 3
+# A misplaced batch must be repaired before compaction sees it. Any instance that runs within this time does that.
+COMPACTION_LAG_MS = 7 * 24 * 3600 * 1000
+# A larger batch is compressed, so that it stays below max.message.bytes where it can.
+PLAIN_BYTES_MAX = 500_000
+
+_COMING = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
+# A broker that knows the producer id has a rival's batch at the offset.
+_TAKEN = frozenset({ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_SEQUENCE_NUMBER})
+
+logger = get_logger("registry")
+
+
+class Fetched(NamedTuple):
+    """The batches of one response, and the base offsets of the aborted ones."""
+
+    batches: list[RecordBatch]
+    aborted: set[int]
+
+
+class SchemaTopic:
+    """The topic of a registry. Each method tries again after errors that pass, until its caller cancels it."""
+
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        self.name = name
+        self.trouble: Exception | None = None  # why the last attempt failed
+        self._cluster = cluster
+
+    async def prepare(self) -> None:
+        """Create the topic unless it exists. ClientError refuses a layout that would lose schemas."""
+        try:
+            await self._retry(lambda: self._cluster.topic(self.name))
+        except KafkaError as error:
+            if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise
+            await self._cluster.retry(self._create, also=frozenset({ErrorCode.INVALID_REPLICATION_FACTOR}))
+        partitions = len((await self._retry(lambda: self._cluster.topic(self.name), _COMING)).partitions)
+        if partitions != 1:
+            raise ClientError(
+                f"the topic {self.name} has {partitions} partitions, and a registry needs exactly one: delete it if "
+                "it is empty, or choose another with --topic"
+            )
+        found = await self._retry(
+            lambda: admin.describe_configs(self._cluster, admin.TOPIC, self.name), _COMING
+        )
+        configs = {config.name: config.value for config in found}
+        if (policy := configs.get("cleanup.policy")) != "compact":
+            raise ClientError(
+                f"the topic {self.name} has cleanup.policy={policy}, which would delete schemas: run "
+                f"kbroker config set topic {self.name} cleanup.policy=compact"
+            )
+        if configs.get("min.compaction.lag.ms") == "0":
+            logger.warning(
+                "compaction may come before a repair",
+                fix=f"kbroker config set topic {self.name} min.compaction.lag.ms={COMPACTION_LAG_MS}",
+            )
+
+    async def _create(self) -> None:
+        replicas = max(min(REPLICAS, len(self._cluster.brokers)), await self._default_replicas())
+        configs = {
+            "cleanup.policy": "compact",
+            "min.compaction.lag.ms": str(COMPACTION_LAG_MS),
+            "min.insync.replicas": "2" if replicas >= REPLICAS else "1",
+            "unclean.leader.election.enable": "false",
+        }
+        try:
+            await admin.create_topic(
+                self._cluster, self.name, partitions=1, replicas=replicas, configs=configs
+            )
+        except KafkaError as error:
+            if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:  # another instance was first
+                raise
+        else:
+            logger.info("topic created", topic=self.name, replicas=replicas)
+
+    async def _default_replicas(self) -> int:
+        """Return `default.replication.factor`: some brokers of a new cluster may not have started yet."""
+        with suppress(KafkaError):  # the account needs no right on the cluster
+            for node in list(self._cluster.brokers)[:1]:
+                names = ["default.replication.factor"]
+                for config in await admin.describe_configs(self._cluster, admin.BROKER, str(node), names):
+                    return int(config.value or 1)
+        return 1
+
+    async def offset(self, which: int) -> int:
+        """Return the EARLIEST or the LATEST offset. A new leader tells none before it knows what is committed (KIP-207)."""
+        wanted = ListOffsetsPartition(partition_index=0, timestamp=which)
+        request = ListOffsetsRequest(
+            replica_id=-1, topics=[ListOffsetsTopic(name=self.name, partitions=[wanted])]
+        )
+
+        async def ask() -> int:
+            answer = await (await self._cluster.leader(self.name, 0)).ask(request, newest=7)
+            part = answer.topics[0].partitions[0]
+            if part.error_code:
+                raise error_about(f"the topic {self.name}", part.error_code)
+            return int(part.offset)
+
+        return await self._retry(ask)
+
+    async def fetch(self, offset: int, *, extra_bytes: int = 0) -> Fetched:
+        """Return batches from an offset on, without waiting for new ones."""
+        size = FETCH_BYTES + extra_bytes
+        wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=size)
+        request = FetchRequest(
+            max_wait_ms=0,
+            min_bytes=0,
+            max_bytes=size,
+            isolation_level=READ_COMMITTED,
+            topics=[FetchTopic(topic=self.name, partitions=[wanted])],
+        )
+
+        async def ask() -> Fetched:
+            answer = await (await self._cluster.leader(self.name, 0)).ask(request, newest=TOPIC_NAMES)
+            raise_error(answer)
+            for part in (part for topic in answer.responses for part in topic.partitions):
+                if part.error_code:
+                    raise error_about(f"the topic {self.name} cannot be read", part.error_code)
+                try:
+                    batches = split_batches(memoryview(part.records or b""), cut_tail=True)
+                except ProtocolError as error:
+                    raise ClientError(f"the topic {self.name} holds what cannot be read: {error}") from None
+                return Fetched(batches, aborted_batches(batches, aborted_in(part)))
+            return Fetched([], set())  # above a quota (KIP-219)
+
+        return await self._retry(ask)
+
+    async def append(self, records: Sequence[Record], producer_id: int) -> None:
+        """Send a producer id's first batch. The answer does not tell whose batch is in the log: only a read does."""
+        now_ms = time.time_ns() // 1_000_000
+        body = encode_records([BatchRecord(0, now_ms, key, value, ()) for key, value in records], now_ms)
+        codec = compression.GZIP if len(body) > PLAIN_BYTES_MAX else compression.NONE
+        batch = wrap(
+            body, len(records), times=(now_ms, now_ms), codec=codec, producer=(producer_id, 0), sequence=0
+        )
+        data = TopicProduceData(name=self.name, partition_data=[PartitionProduceData(index=0, records=batch)])
+        request = ProduceRequest(acks=ACKS_ALL, timeout_ms=PRODUCE_TIMEOUT_MS, topic_data=[data])
+
+        async def ask() -> None:
+            # A connection of its own: reads do not queue behind the wait for the replicas.
+            leader = await self._cluster.broker(await self._cluster.leader_id(self.name, 0), patient=True)
+            part = (await leader.ask(request, newest=TOPIC_NAMES)).responses[0].partition_responses[0]
+            if part.error_code and code_of(part.error_code) not in _TAKEN:
+                raise error_about(f"the topic {self.name} cannot be written", part.error_code)
+
+        await self._retry(ask)
+
+    async def _retry(self, ask: Callable[[], Awaitable[T]], also: frozenset[ErrorCode] = frozenset()) -> T:
+        async def attempt() -> T:
+            try:
+                try:
+                    async with asyncio.timeout(ATTEMPT_SECONDS):
+                        result = await ask()
+                except TimeoutError:
+                    await self._cluster.refresh()
+                    raise Silent(f"no broker answered within {ATTEMPT_SECONDS:g} s") from None
+            except (KafkaError, ClientError) as error:
+                self.trouble = error
+                raise
+            self.trouble = None
+            return result
+
+        return await self._cluster.retry(attempt, also=also)

@@ -1,0 +1,89 @@
+"""`SchemaRegistry`: a schema registry beside the test. It runs in the process of brokers, as a `Broker` does."""
+
+from __future__ import annotations
+
+import itertools
+import posix
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Protocol, Self
+
+from kbroker.testing.messages import REGISTRY
+from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
+
+if TYPE_CHECKING:
+    from kbroker.testing.registry_thread import RegistryThread
+
+_numbers = itertools.count(1)
+
+
+class _Kafka(Protocol):
+    @property
+    def bootstrap_servers(self) -> str: ...
+
+
+class SchemaRegistry:
+    """A registry on a `Broker`, a `Cluster` or host:port. Use it with `with` or `async with`, or call `start` and `stop`.
+
+    `port` is where it listens on 127.0.0.1; 0: any free one. Its schemas are in `topic`, and outlive it.
+    """
+
+    def __init__(self, kafka: _Kafka | str, *, port: int = 0, topic: str = "_schemas") -> None:
+        self._kafka, self._port, self.topic = kafka, port, topic
+        self._name = f"{posix.getpid()}-{next(_numbers)}"  # in the process of brokers
+        self._owner = 0  # the pid that started it: a copy in a forked child does not stop it
+        self._process: BrokerProcess | None = None
+        self._here: RegistryThread | None = None  # where no process can be started
+
+    def start(self) -> Self:
+        """Start the registry, on the same port as before. StartError has the sentence of `kbroker registry`."""
+        if self._owner and not (self._process and self._process.ended):
+            return self
+        if can_start():
+            self._process = own_process()
+        else:
+            from kbroker.testing.registry_thread import RegistryThread
+
+            self._here = RegistryThread()
+        servers = self._kafka if isinstance(self._kafka, str) else self._kafka.bootstrap_servers
+        self._port = self._ask("start", servers, self._port, self.topic)
+        self._owner = posix.getpid()
+        return self
+
+    def stop(self) -> None:
+        """Stop the registry. Idempotent."""
+        if self._owner == posix.getpid():
+            self._owner = 0
+            with suppress(Gone):
+                self._ask("stop")
+
+    @property
+    def url(self) -> str:
+        """http://127.0.0.1:PORT, for clients."""
+        self._check_running()
+        return f"http://127.0.0.1:{self._port}"
+
+    def reset(self) -> None:
+        """Delete all subjects, levels and modes. No id is used again, so an id in a client's cache stays right."""
+        self._check_running()
+        self._ask("reset")
+
+    def _check_running(self) -> None:
+        if not self._owner:
+            raise RuntimeError("the schema registry does not run: call start, or use it with `with`")
+
+    def _ask(self, what: str, *arguments: Any) -> Any:
+        if self._process is None:
+            return getattr(self._here, what)(*arguments)
+        return self._process.ask(REGISTRY, self._name, what, *arguments)
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    async def __aenter__(self) -> Self:
+        return self.start()
+
+    async def __aexit__(self, *_: object) -> None:
+        self.stop()

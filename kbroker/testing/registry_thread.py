@@ -1,0 +1,92 @@
+"""`RegistryThread`: a schema registry on a thread with a loop of its own. Any other thread may call its methods."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from concurrent.futures import Future
+from typing import NamedTuple
+
+from kbroker.bootstrap import parse_servers
+from kbroker.client.connection import Address
+from kbroker.client.errors import ClientError
+from kbroker.client.settings import ClientSettings
+from kbroker.errors import KafkaError, StartError
+from kbroker.registry.changes import delete_everything
+from kbroker.registry.errors import Refusal
+from kbroker.registry.server import serving
+from kbroker.registry.site import Site
+from kbroker.registry.store import Store
+from kbroker.testing.messages import CALL_SECONDS_MAX
+from kbroker.web.listening import LOOPBACK, listen
+
+
+class _Running(NamedTuple):
+    port: int
+    store: Store
+    loop: asyncio.AbstractEventLoop
+    stopping: asyncio.Event
+    thread: threading.Thread
+
+
+class RegistryThread:
+    """One registry of a test, started and stopped any number of times."""
+
+    def __init__(self) -> None:
+        self._running: _Running | None = None
+
+    def start(self, servers: str, port: int, topic: str) -> int:
+        """Start the registry, and return its port when it serves."""
+        settings = ClientSettings(tuple(Address(*each) for each in parse_servers(servers).addresses))
+        started: Future[_Running] = Future()
+        serve = _serve(settings, port, topic, started)
+        threading.Thread(target=asyncio.run, args=(serve,), name="registry", daemon=True).start()
+        try:
+            self._running = started.result(CALL_SECONDS_MAX)
+        except (ClientError, KafkaError) as error:
+            raise StartError(f"the schema registry cannot start: {error}") from None
+        except TimeoutError:
+            started.cancel()
+            raise StartError(f"the schema registry did not start within {CALL_SECONDS_MAX:.0f} s") from None
+        return self._running.port
+
+    def stop(self) -> None:
+        """Stop the registry, and return when its port is free."""
+        running, self._running = self._running, None
+        if running is not None:
+            running.loop.call_soon_threadsafe(running.stopping.set)
+            running.thread.join(CALL_SECONDS_MAX)
+
+    def reset(self) -> None:
+        """Delete all subjects, configs and modes."""
+        assert self._running is not None
+        store = self._running.store
+
+        async def delete() -> None:
+            await store.catch_up()
+            await store.write(delete_everything)
+
+        try:
+            asyncio.run_coroutine_threadsafe(delete(), self._running.loop).result(CALL_SECONDS_MAX)
+        except Refusal as refusal:
+            raise RuntimeError(refusal.message) from None
+
+
+async def _serve(settings: ClientSettings, port: int, topic: str, started: Future[_Running]) -> None:
+    try:
+        with listen(LOOPBACK, port, "the registry") as listener:
+            async with serving(Site(), settings, listener, topic=topic) as registry:
+                if started.set_running_or_notify_cancel():
+                    loop, stopping, thread = (
+                        asyncio.get_running_loop(),
+                        asyncio.Event(),
+                        threading.current_thread(),
+                    )
+                    started.set_result(
+                        _Running(listener.getsockname()[1], registry.store, loop, stopping, thread)
+                    )
+                    await stopping.wait()
+    except Exception as error:  # a door: raised where the start was asked for
+        if started.done():
+            raise
+        started.set_exception(error)
