@@ -25,9 +25,19 @@ from typing import TypeVar
 from bench import common, comparison, keyed, keyed_rows, machine, report
 from bench.brokers import COMPILED, ROOT, Peer, alive, make_certificate
 from bench.builds import build_of
-from bench.cases import BY_ROUNDS, FRESH, FRESH_BY_ROUNDS, KBROKER_ONLY, LOADED, OWN_BROKER_BY_ROUNDS
-from bench.common import Bench
+from bench.cases import (
+    BY_ROUNDS,
+    FRESH,
+    FRESH_BY_ROUNDS,
+    KBROKER_ONLY,
+    LOADED,
+    ON_REQUEST,
+    OWN_BROKER_BY_ROUNDS,
+)
+from bench.common import Bench, StallsChoice
 from bench.metrics import BEFORE
+from bench.stalls.case import SCENES
+from bench.stalls.stage import Scene
 from tools import kafka
 
 # Others' share of the machine from which on the figures are not to be trusted.
@@ -39,7 +49,7 @@ QUICK = {"seconds": 1.0, "rounds": 1, "warm_kafka": 8.0, "warm_kbroker": 1.0}
 COMPARED = {"seconds": 1.5, "rounds": 12, "warm_kafka": 0.0, "warm_kbroker": 3.0}
 COMPARED_CASES = ("produce", "sync", "small", "fetch")
 
-Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup)
+Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, Scene)
 
 
 def options(argv: list[str]) -> argparse.Namespace:
@@ -66,6 +76,23 @@ def options(argv: list[str]) -> argparse.Namespace:
             default=known,
             help=f"for keyed, of {', '.join(each.name for each in known)}",
         )
+    parser.add_argument(
+        "--scenes",
+        type=partial(_chosen, SCENES),
+        default=(),
+        help=f"for stalls, of {', '.join(each.name for each in SCENES)}",
+    )
+    parser.add_argument(
+        "--size",
+        type=int,
+        default=StallsChoice().size,
+        help="for stalls: partitions, groups, records (%(default)s)",
+    )
+    parser.add_argument(
+        "--profile",
+        action="store_true",
+        help="for stalls: print where each long turn was; best with --source",
+    )
     parser.add_argument("--kbroker-python", default=sys.executable, metavar="PATH")
     parser.add_argument(
         "--source",
@@ -84,7 +111,9 @@ def options(argv: list[str]) -> argparse.Namespace:
         if getattr(asked, name, None) is None:
             setattr(asked, name, value)
     if asked.only is None:
-        asked.only = list(COMPARED_CASES if asked.before else names)
+        asked.only = list(
+            COMPARED_CASES if asked.before else (name for name in names if name not in ON_REQUEST)
+        )
     else:
         asked.only = asked.only.split(",")
     comparable = BY_ROUNDS | FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS | {"keyed"}
@@ -92,6 +121,8 @@ def options(argv: list[str]) -> argparse.Namespace:
         parser.error(f"--before takes turns by rounds, which {', '.join(sorted(single))} cannot")
     if unknown := set(asked.only) - set(names):
         parser.error(f"unknown cases {', '.join(sorted(unknown))}; there are {', '.join(names)}")
+    if set(asked.only) <= KBROKER_ONLY:
+        asked.peer = "kbroker"
     return asked
 
 
@@ -144,7 +175,7 @@ def main(argv: list[str]) -> int:
             else f"at least {keyed.ROW_BYTES_MIN >> 20} MiB"
         )
         facts["rounds of keyed"] = f"{asked.keyed.rounds} of {length}"
-    if not asked.no_touch:
+    if not asked.no_touch and asked.only != ["stalls"]:
         say("touching all free memory")
         facts["memory touched first"] = f"{machine.touch_memory() / 1e9:.1f} GB"
     folder = Path(tempfile.mkdtemp(prefix="run-", dir=asked.data))
@@ -158,6 +189,7 @@ def main(argv: list[str]) -> int:
             certificate=make_certificate(folder),
             say=say,
             keyed=asked.keyed,
+            stalls=StallsChoice(tuple(each.name for each in asked.scenes), asked.size, asked.profile),
         )
         failed = run(bench, names, asked)
     finally:
@@ -247,6 +279,7 @@ def write(bench: Bench, facts: dict[str, str], folder: Path) -> None:
         judged = {key: of for key, of in bench.values.items() if key.startswith("keyed")}
         tables = [(comparison.HEADINGS, list(comparison.rows(bench.values)))]
         tables += [(report.HEADINGS, list(report.rows(judged, {})))] if judged else []
+    tables = [table for table in (*tables, *bench.tables) if table[1]]
     as_markdown.write_text(report.markdown(tables, facts, bench.notes))
     for table in tables:
         print()

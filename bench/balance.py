@@ -14,7 +14,7 @@ from bench import client, frames, generator
 from bench.clusters import Cluster, running_cluster, until
 from bench.common import IN_FLIGHT, PARTITIONS, REQUEST_SIZE, Bench, put_delays
 from bench.compaction import BROKER
-from bench.neighbours import longest_turn
+from bench.turns import Probe
 
 BULK_PARTITIONS, BULK_BYTES = 12, 480_000_000
 RECORDS_PER_SECOND, RECORD_BYTES = 500, 1_000
@@ -51,18 +51,17 @@ def _latency(bench: Bench, cluster: Cluster) -> None:
 
 def _plan(bench: Bench, name: str) -> None:
     """Measure a dry run, and the first rounds of the balance with their moves."""
-    turns = bench.folder / "turns"
-    with running_cluster(bench, name, fsync=True, turns=turns) as cluster:
+    with running_cluster(bench, name, fsync=True, probe="turns") as cluster:
         for number in range(TOPICS):
             until(partial(cluster.creates, f"many-{number}", TOPIC_PARTITIONS, replicas=3))
         _grow(cluster)
-        controller = cluster.brokers[cluster.metadata("none").controller]
-        longest_turn(controller, turns)  # of the start
+        controller = Probe(cluster.brokers[cluster.metadata("none").controller].pid)
+        controller.report()  # of the start
         for option in ("--dry-run", "--no-wait"):
             with _command(bench, cluster, option) as command:
                 _check(command)
         time.sleep(2 * bench.seconds)
-        bench.put(name, "plan_turn", longest_turn(controller, turns) * 1e3)
+        bench.put(name, "plan_turn", controller.report().longest * 1e3)
 
 
 def _fill(cluster: Cluster) -> None:

@@ -185,11 +185,11 @@ class Kbroker:
         code: Path = ROOT,
         fsync: bool = False,
         config: Mapping[str, str] | None = None,
-        turns: Path | None = None,
+        probe: str | None = None,
     ) -> None:
         self.name = name
-        # with `turns`, bench/turns.py reports the loop's longest turn to that file
-        self._program = ["-m", "kbroker"] if turns is None else [str(ROOT / "bench" / "turns.py"), str(turns)]
+        # with `probe`, the broker runs under bench/turns.py in that mode
+        self._program = ["-m", "kbroker"] if probe is None else [str(ROOT / "bench" / "turns.py"), probe]
         self._folder = folder / name
         self._certificate = certificate
         self._python = python
@@ -223,7 +223,7 @@ class Kbroker:
         self._port, self._tls_port = free_port(), free_port()
 
     def launch(self) -> None:
-        command = [self._python, *self._program, "start", "--data-dir", str(self._folder / "data")]
+        command = [self._python, *self._program, "start", "--data-dir", str(self.data)]
         for name, value in self._settings().items():
             command += ["--set", f"{name}={value}"]
         if self._certificate is None:
@@ -242,6 +242,10 @@ class Kbroker:
         """Add options for the next start."""
         self._config = {**self._config, **more}
 
+    @property
+    def data(self) -> Path:
+        return self._folder / "data"
+
     def kill(self) -> None:
         """End the process by SIGKILL; its data stays."""
         if self._process is not None:
@@ -250,6 +254,11 @@ class Kbroker:
             self._process = None
 
     def end(self) -> None:
+        self.stop()
+        shutil.rmtree(self._folder, ignore_errors=True)
+
+    def stop(self) -> None:
+        """End the process by SIGTERM; its data stays."""
         if self._process is not None:
             self._process.terminate()
             try:
@@ -261,7 +270,6 @@ class Kbroker:
                 log = (self._folder / "kbroker.log").read_text(errors="replace")
                 sys.stderr.write(f"kbroker ended with {self._process.returncode}:\n{log[-2000:]}\n")
             self._process = None
-        shutil.rmtree(self._folder, ignore_errors=True)
 
     def _settings(self) -> Mapping[str, str]:
         settings = {

@@ -26,6 +26,7 @@ from bench import (
 )
 from bench.brokers import Peer
 from bench.common import Bench
+from bench.stalls.case import stalls
 
 # What Kafka has no counterpart to.
 KBROKER_ONLY = frozenset(
@@ -41,8 +42,12 @@ KBROKER_ONLY = frozenset(
         "balance",
         "authorization",
         "cluster-kills",
+        "stalls",
     }
 )
+
+# They run only if --only names them.
+ON_REQUEST = frozenset({"stalls"})
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
 # do all of theirs at once.
@@ -77,6 +82,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "failover": replicated.failover,
     "catch-up": replicated.catch_up,
     "balance": balance.balance,
+    "stalls": stalls,
 }
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "produce": loaded.produce,

@@ -6,7 +6,6 @@ import contextlib
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
-from pathlib import Path
 
 from bench import client, frames
 from bench.brokers import KAFKA_HEAP, SHARED_CONFIG, Kbroker
@@ -22,12 +21,12 @@ WAIT_S_MAX = 120
 class Cluster:
     """Three brokers with empty folders, not started yet."""
 
-    def __init__(self, bench: Bench, name: str, *, fsync: bool, turns: Path | None = None) -> None:
+    def __init__(self, bench: Bench, name: str, *, fsync: bool, probe: str | None = None) -> None:
         self.name = name
         self._folder = bench.folder / "cluster"
         self._bench = bench
         self._fsync = fsync
-        self._turns = turns
+        self._probe = probe
         self.brokers = self._kafkas() if name == "kafka" else self._kbrokers()
         self.addresses = [broker.plain for broker in self.brokers]
 
@@ -45,7 +44,7 @@ class Cluster:
             code=self._bench.builds[self.name],
             fsync=self._fsync,
             config={**CONFIG, "node.id": str(node)},
-            turns=self._turns,
+            probe=self._probe,
         )
         broker.prepare()
         return broker
@@ -140,9 +139,9 @@ class _KafkaNode(Kafka):
 
 
 @contextlib.contextmanager
-def running_cluster(bench: Bench, name: str, *, fsync: bool, turns: Path | None = None) -> Iterator[Cluster]:
+def running_cluster(bench: Bench, name: str, *, fsync: bool, probe: str | None = None) -> Iterator[Cluster]:
     """Run a new cluster, and end it whatever happens."""
-    cluster = Cluster(bench, name, fsync=fsync, turns=turns)
+    cluster = Cluster(bench, name, fsync=fsync, probe=probe)
     try:
         cluster.launch()
         cluster.until_complete()

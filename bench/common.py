@@ -6,7 +6,7 @@ import contextlib
 import statistics
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -33,6 +33,15 @@ ROUND_MEMORY_SHARE = 0.06
 FETCHED_BYTES = 600_000_000
 
 
+@dataclass(frozen=True, slots=True)
+class StallsChoice:
+    """The options of the case `stalls`."""
+
+    scenes: tuple[str, ...] = ()  # none: all
+    size: int = 10_000
+    profile: bool = False
+
+
 @dataclass(slots=True)
 class Bench:
     """The figures so far, and how long each case may take."""
@@ -45,8 +54,10 @@ class Bench:
     certificate: Certificate | None
     say: Callable[[str], None]
     keyed: Choice = field(default_factory=Choice)
+    stalls: StallsChoice = field(default_factory=StallsChoice)
     values: dict[str, dict[str, list[float]]] = field(default_factory=dict)  # metric -> broker -> rounds
     client_busy: dict[str, dict[str, float]] = field(default_factory=dict)
+    tables: list[tuple[Sequence[str], list[Sequence[str]]]] = field(default_factory=list)  # of single cases
     notes: list[str] = field(default_factory=list)
 
     def put(self, peer: str, key: str, value: float) -> None:
@@ -78,7 +89,7 @@ class Bench:
         fsync: bool = False,
         tls: bool = False,
         config: Mapping[str, str] | None = None,
-        turns: Path | None = None,
+        probe: str | None = None,
     ) -> Peer:
         certificate = self.certificate if tls else None
         if name == "kafka":
@@ -91,7 +102,7 @@ class Bench:
             code=self.builds[name],
             fsync=fsync,
             config=config,
-            turns=turns,
+            probe=probe,
         )
 
 

@@ -11,7 +11,7 @@ from bench import client, group_load
 from bench.brokers import Meter, Peer
 from bench.common import Bench, running
 from bench.frames import compact, frame
-from bench.neighbours import longest_turn
+from bench.turns import Probe
 
 CONSUMER_GROUP_HEARTBEAT = 68
 CONNECTIONS = 20
@@ -53,18 +53,18 @@ class Member:
 
 def consumer_groups(bench: Bench, name: str) -> None:
     """Measure heartbeats on both brokers, and the turns of kbroker."""
-    turns = None if name == "kafka" else bench.folder / "turns"
+    probe = None if name == "kafka" else "turns"
     with running(bench.new_peer(name)) as peer, contextlib.ExitStack() as stack:
         _heartbeats(bench, peer, _connect(peer, stack))
     bench.told(name, "heartbeat_cpu")
-    if turns is None:
+    if probe is None:
         return
-    with running(bench.new_peer(name, turns=turns)) as peer, contextlib.ExitStack() as stack:
+    with running(bench.new_peer(name, probe=probe)) as peer, contextlib.ExitStack() as stack:
         topics = [f"assigned-{number}" for number in range(TOPICS)]
         client.create_topics(peer.plain, dict.fromkeys(topics, PARTITIONS))
         socks = _connect(peer, stack)
         _settle(socks, [Member("warm", "m", topics[:1])])
-        longest_turn(peer, turns)  # of the start, which imports modules
+        Probe(peer.pid).report()  # of the start, which imports modules
         for group, assignor, unequal in (
             ("equal", "uniform", 0),
             ("range", "range", 0),
@@ -72,7 +72,7 @@ def consumer_groups(bench: Bench, name: str) -> None:
         ):
             members = [Member(group, f"m{n}", topics[n % (unequal + 1) :], assignor) for n in range(MEMBERS)]
             _settle(socks, members)
-        bench.put(name, "assignment_turn", longest_turn(peer, turns) * 1e3)
+        bench.put(name, "assignment_turn", Probe(peer.pid).report().longest * 1e3)
     bench.told(name, "assignment_turn")
 
 

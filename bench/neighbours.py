@@ -5,17 +5,16 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import signal
 import subprocess
 import threading
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 from bench import machine
 from bench.brokers import Peer
 from bench.common import MB, PARTITIONS, Bench, franz_program, put_delays, running, topic
+from bench.turns import Probe
 
 QUIET_PER_SECOND = 200
 FULL_SPEED = 0
@@ -30,18 +29,18 @@ CLIENT_S_MAX = 600
 
 def neighbours(bench: Bench, name: str) -> None:
     """Measure all rows; kbroker without fsync and with it."""
-    turns = None if name == "kafka" else bench.folder / "turns"
+    probe = None if name == "kafka" else "turns"
     for fsync in (False,) if name == "kafka" else (False, True):
         prefix = "fsync_beside" if fsync else "beside"
-        with running(bench.new_peer(name, fsync=fsync, turns=turns)) as peer:
+        with running(bench.new_peer(name, fsync=fsync, probe=probe)) as peer:
             _warm(peer, bench.seconds * (8 if name == "kafka" else 0.5))
-            if turns is not None:
-                longest_turn(peer, turns)  # of the start, which imports modules
+            if probe is not None:
+                Probe(peer.pid).report()  # of the start, which imports modules
             for _ in range(bench.rounds):
                 for row, rate in LOUD.items():
                     _round(bench, peer, f"{prefix}_{row}", rate, fsync=fsync)
-            if turns is not None:
-                bench.put(name, f"{prefix}_turn", longest_turn(peer, turns) * 1e3)
+            if probe is not None:
+                bench.put(name, f"{prefix}_turn", Probe(peer.pid).report().longest * 1e3)
         bench.told(name, *(key for key in bench.values if key.startswith(prefix)))
 
 
@@ -104,11 +103,3 @@ def _result(process: subprocess.Popen[str]) -> dict[str, Any]:
     if process.returncode:
         raise RuntimeError("the franz-go client failed; its output is above")
     return json.loads(output)
-
-
-def longest_turn(peer: Peer, turns: Path) -> float:
-    """Return the CPU seconds of the longest turn since the last call; see `bench.turns`."""
-    turns.unlink(missing_ok=True)
-    os.kill(peer.pid, signal.SIGUSR1)
-    time.sleep(1)
-    return float(turns.read_text())

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import signal
 import struct
 import time
 from collections.abc import Callable, Iterator
@@ -12,10 +10,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from bench import client, group_frames, histories
-from bench.brokers import START_S_MAX, STOP_S_MAX, Kbroker, Meter, alive
+from bench.brokers import START_S_MAX, Kbroker, Meter
 from bench.client import Address
 from bench.common import MB, Bench, running
 from bench.histories import PARTITIONS, PROBE, PROBED, TOPIC, Setting
+from bench.turns import Probe
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import (
@@ -50,28 +49,28 @@ class Coordinator(NamedTuple):
 
 @contextlib.contextmanager
 def loaded(
-    bench: Bench, name: str, coordinator: str, *, turns: Path | None = None, size_bytes: int = SEGMENT_BYTES
+    bench: Bench, name: str, coordinator: str, *, probe: str | None = None, size_bytes: int = SEGMENT_BYTES
 ) -> Iterator[tuple[Kbroker, float]]:
     """Give a kbroker that has just loaded one of `COORDINATORS`, and its CPU seconds for each 100 MB of that log.
 
-    The time counts from the open port. With `turns`, the broker's first report there is the longest turn until then.
+    The time counts from the open port. With `probe`, so does the next report of the broker's `Probe`.
     """
     asked = COORDINATORS[coordinator]
-    peer = bench.new_peer(name, config=CONFIG, turns=turns)
+    peer = bench.new_peer(name, config=CONFIG, probe=probe)
     assert isinstance(peer, Kbroker)
     with running(peer):
         client.create_topic(peer.plain, TOPIC, PARTITIONS)
         _until(lambda: asked.write(peer.plain), START_S_MAX)
         setting = Setting(_topic_id(peer.plain), int(time.time() * 1000))
-        _stop(peer)
+        peer.stop()
         [segment] = (bench.folder / name).glob(f"**/{asked.topic}-0/*.log")
         _fill(segment, list(asked.history(setting)), size_bytes)
         size_bytes = segment.stat().st_size
         peer.launch()
         _until(lambda: peer.plain.connect().close() is None, LOAD_S_MAX)
         meter = Meter(peer)
-        if turns is not None:
-            os.kill(peer.pid, signal.SIGUSR1)
+        if probe is not None:
+            Probe(peer.pid).report()
         _until(lambda: asked.probe(peer.plain) == PROBED, LOAD_S_MAX)
         yield peer, meter.cpu_s() * 100 * MB / size_bytes
 
@@ -90,12 +89,6 @@ def _fill(segment: Path, history: list[bytes], size_bytes: int) -> None:
                 offset += count
     for index in segment.parent.glob("*index"):
         index.unlink()
-
-
-def _stop(peer: Kbroker) -> None:
-    os.kill(peer.pid, signal.SIGTERM)
-    _until(lambda: not alive(peer), STOP_S_MAX)
-    peer.kill()
 
 
 def _until(test: Callable[[], bool], seconds: float) -> None:

@@ -1,0 +1,107 @@
+"""The scene of three brokers. A row has the worst turn of those that run throughout it."""
+
+from __future__ import annotations
+
+from bench import client, frames
+from bench.clusters import NODES, Cluster
+from bench.clusters import until as until_served
+from bench.stalls.stage import TIMEOUT_MS, Connection, Stage, Topic, description, production, scenes, until
+from bench.turns import Probe
+from kbroker.errors import ErrorCode
+from kbroker.protocol.messages import cluster as messages
+from kbroker.protocol.messages import own, topics
+
+NAME = "replicated"
+# A busy machine must not fence a broker. One that is killed is noticed by its closed connections.
+CONFIG = {
+    "broker.session.timeout.ms": "60000",
+    "auto.leader.rebalance.enable": "false",
+    "kbroker.scrub.bytes.per.second": "0",
+}
+METADATA_TOPIC = "__cluster_metadata"
+
+
+def three_brokers(stage: Stage) -> None:
+    cluster = Cluster(stage.bench, stage.name, fsync=True, probe=stage.mode)
+    try:
+        for broker in cluster.brokers:
+            broker.configure(CONFIG)
+        cluster.launch()
+        cluster.until_complete()
+        _play(stage, cluster)
+    finally:
+        cluster.end()
+
+
+def _play(stage: Stage, cluster: Cluster) -> None:
+    controller = cluster.metadata("none").controller
+    leader, follower = (node for node in NODES if node != controller)
+    admin = stage.connect(cluster.addresses[controller])
+    staying = [Probe(cluster.brokers[node].pid) for node in (controller, follower)]
+
+    def everybody() -> list[Probe]:
+        return [*staying, Probe(cluster.brokers[leader].pid)]
+
+    def measure(what: str, request: object, **how: object) -> object:
+        return stage.measure(
+            f"{what}, three brokers".lstrip(", "), request, **{"on": admin, "probes": everybody()} | how
+        )
+
+    indexes, replicas = list(range(stage.size)), [leader, follower, controller]
+    placed = [
+        topics.CreatableReplicaAssignment(partition_index=each, broker_ids=replicas) for each in indexes
+    ]
+    asked = topics.CreatableTopic(name=NAME, num_partitions=-1, replication_factor=-1, assignments=placed)
+    (created,) = measure(
+        "# partitions", topics.CreateTopicsRequest(topics=[asked], timeout_ms=TIMEOUT_MS)
+    ).topics
+    request = production(Topic(NAME, created.topic_id, indexes), stage.batch(1))
+    measure("the first record of # partitions", request, on=stage.connect(cluster.addresses[leader]))
+    with stage.measuring("the leader of # partitions is killed", probes=staying):
+        cluster.brokers[leader].kill()
+        _until_placed(admin, follower, in_sync=2)
+    stage.connect(cluster.addresses[follower]).insist(request)
+    with stage.measuring("that broker returns and catches up", probes=staying):
+        cluster.brokers[leader].launch()
+        until_served(lambda: bool(client.ask(cluster.addresses[leader], frames.api_versions())))
+        returned = everybody()[-1]
+        returned.report()  # of its start, when it serves nobody
+        staying.append(returned)
+        _until_placed(admin, follower, in_sync=3)
+    staying.pop()
+    elected = [messages.TopicPartitions(topic=NAME, partitions=indexes)]
+    measure("# partitions", messages.ElectLeadersRequest(topic_partitions=elected, timeout_ms=TIMEOUT_MS))
+    quorum = [
+        messages.TopicData(topic_name=METADATA_TOPIC, partitions=[messages.PartitionData(partition_index=0)])
+    ]
+    measure("", messages.DescribeQuorumRequest(topics=quorum))
+    measure("a plan for # partitions", own.DescribeMovesRequest(balance=True, include_moves=True))
+    measure("cancel", own.AlterMovesRequest(balance=True, cancel=True))
+    measure(
+        "an unknown one",
+        messages.UnregisterBrokerRequest(broker_id=9),
+        expected=[ErrorCode.BROKER_ID_NOT_REGISTERED],
+    )
+    moved = [
+        messages.ReassignablePartition(partition_index=each, replicas=[leader, follower]) for each in indexes
+    ]
+    reassigned = [messages.ReassignableTopic(name=NAME, partitions=moved)]
+    measure(
+        "# partitions lose a replica",
+        messages.AlterPartitionReassignmentsRequest(topics=reassigned, timeout_ms=TIMEOUT_MS),
+    )
+    measure("all", messages.ListPartitionReassignmentsRequest(topics=None, timeout_ms=TIMEOUT_MS))
+    with stage.measuring("the leader of # partitions stops", probes=staying):
+        cluster.brokers[leader].stop()
+        _until_placed(admin, follower, in_sync=1)
+
+
+def _until_placed(admin: Connection, leader: int, *, in_sync: int) -> None:
+    def is_placed() -> bool:
+        (topic,) = admin.ask(description(NAME), expected=[ErrorCode.LEADER_NOT_AVAILABLE]).topics
+        return {(leader, in_sync)} == {(each.leader_id, len(each.isr_nodes)) for each in topic.partitions}
+
+    until(f"broker {leader} leads with {in_sync} in-sync replicas", is_placed)
+
+
+SCENES = scenes(three_brokers)
