@@ -11,7 +11,7 @@ from kbroker.schemas.model import AVRO, JSON, PROTOBUF, SCHEMA_TYPES, Incompatib
 
 # The packages of the extra `registry` that each format needs, by the module that they install.
 LIBRARIES = {
-    AVRO: {"avro": "avro"},
+    AVRO: {},
     JSON: {"jsonschema": "jsonschema", "referencing": "referencing"},
     PROTOBUF: {
         "google.protobuf": "protobuf",

@@ -62,7 +62,7 @@ class Schema(ABC):
     def native(self) -> Any:
         """Return the library's object, with all references resolved. The first call builds it.
 
-        Avro: an `avro.schema.Schema`. JSON Schema: a validator of `jsonschema` that downloads nothing.
+        Avro: a `Type` of avro/types.py. JSON Schema: a validator of `jsonschema` that downloads nothing.
         Protobuf: a `FileDescriptor` in a pool of its own. Raises MissingLibrary and InvalidSchema.
         """
 

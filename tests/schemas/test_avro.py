@@ -70,7 +70,7 @@ def test_referenced_types_stay_names_in_the_text_and_are_whole_in_the_librarys_o
     parsed = avro(record("shop.Order", line="shop.Line"), references)
 
     assert '[{"name":"line","type":"Line"}]' in parsed.text
-    assert "bank.Money" == parsed.native().fields[0].type.fields[0].type.fullname
+    assert "bank.Money" == parsed.native().fields["line"].type.fields["price"].type.label
 
 
 def test_a_change_inside_a_reference_is_found():
@@ -117,7 +117,7 @@ def test_an_invalid_schema_is_refused_with_its_cause(value, message):
 def test_a_stored_schema_may_have_a_wrong_default_and_a_wrong_name():
     parsed = avro(with_field(name="order-id", type="string", default=None), is_new=False)
 
-    assert "order-id" == parsed.native().fields[0].name
+    assert ["order-id"] == list(parsed.native().fields)
 
 
 @pytest.mark.parametrize(

@@ -66,7 +66,6 @@ def test_an_avro_schema_is_parsed_and_compared_without_any_library():
 @pytest.mark.parametrize(
     "module, package, call",
     [
-        ("avro", "avro", "parse('AVRO', '\"int\"').native()"),
         ("google", "protobuf", "require_libraries()"),
     ],
 )

@@ -11,7 +11,7 @@ from kbroker.schemas.avro import resolution
 from kbroker.schemas.avro.defaults import check_defaults
 from kbroker.schemas.avro.printing import Printer
 from kbroker.schemas.avro.reading import Reader
-from kbroker.schemas.errors import InvalidSchema, MissingLibrary
+from kbroker.schemas.errors import InvalidSchema
 from kbroker.schemas.model import AVRO, Incompatibility, Schema
 
 
@@ -38,7 +38,7 @@ class AvroSchema(Schema):
         return self._printed(normalize=True)
 
     def native(self) -> Any:
-        return self._native
+        return self._root
 
     def compare(self, writer: Self) -> list[Incompatibility]:
         return resolution.compare(self._root, writer._root)
@@ -50,18 +50,3 @@ class AvroSchema(Schema):
             raise json_text.too_deep() from None
         json_text.check_nesting(value)
         return json_text.write(value)
-
-    @cached_property
-    def _native(self) -> Any:
-        try:
-            import avro.errors
-            import avro.schema
-        except ImportError:
-            raise MissingLibrary("avro") from None
-        try:
-            whole = Printer().value(self._root)
-            return avro.schema.make_avsc_object(whole, validate_enum_symbols=False, validate_names=False)
-        except RecursionError:
-            raise json_text.too_deep() from None
-        except (avro.errors.AvroException, TypeError, ValueError) as error:
-            raise InvalidSchema(f"the library avro cannot use the schema: {error}") from None

@@ -1,0 +1,218 @@
+"""Avro's binary encoding to JSON, by one function for each type of a schema.
+
+Other readers believe an array's length, and its items may take no bytes. This one counts what it builds.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Any
+
+from kbroker.schemas.avro.types import Type
+from kbroker.schemas.data.avro_types import Logical, logical_of, named_branches
+from kbroker.schemas.data.codec import (
+    DOUBLE,
+    FLOAT,
+    TOO_DEEP,
+    TOO_MANY_VALUES,
+    BadData,
+    double_text,
+    float_text,
+    joined,
+    quoted,
+    values_allowed,
+)
+
+CUT_OFF = "it ends before its last field"
+
+
+class _Input:
+    """The bytes of one key or value, the place in them, and the JSON so far."""
+
+    __slots__ = ("at", "data", "pieces", "values_left", "write")
+
+    def __init__(self, data: bytes) -> None:
+        self.data, self.at, self.values_left = data, 0, values_allowed(data)
+        self.pieces: list[str] = []
+        self.write = self.pieces.append
+
+    def long(self) -> int:
+        data, at = self.data, self.at
+        number = byte = data[at]
+        if byte > 0x7F:
+            number, shift = byte & 0x7F, 7
+            while byte > 0x7F:
+                if shift > 63:
+                    raise BadData("a number has more than 64 bits")
+                at += 1
+                byte = data[at]
+                number |= (byte & 0x7F) << shift
+                shift += 7
+        self.at = at + 1
+        return (number >> 1) ^ -(number & 1)
+
+    def take(self, size: int) -> bytes:
+        start = self.at
+        self.at = end = start + size
+        if size < 0 or end > len(self.data):
+            raise BadData(CUT_OFF if size > 0 else "a length is negative")
+        return self.data[start:end]
+
+    def sized(self) -> bytes:
+        return self.take(self.long())
+
+    def count(self, values: int) -> None:
+        self.values_left -= values
+        if self.values_left < 0:
+            raise BadData(TOO_MANY_VALUES)
+
+
+Read = Callable[[_Input], None]
+
+
+class AvroReader:
+    """Reads the data of one Avro type."""
+
+    def __init__(self, schema: Type) -> None:
+        self._named: dict[str, Read] = {}
+        self._read = self._reader_of(schema)
+
+    def json_of(self, data: bytes) -> bytes:
+        """Return the JSON of a key or value."""
+        source = _Input(data)
+        try:
+            self._read(source)
+        except (IndexError, struct.error):
+            raise BadData(CUT_OFF) from None
+        except UnicodeDecodeError:
+            raise BadData("a string is not UTF-8") from None
+        except RecursionError:
+            raise BadData(TOO_DEEP) from None
+        if source.at < len(data):
+            raise BadData(f"{len(data) - source.at:,} of its bytes follow its last field")
+        return joined(source.pieces)
+
+    def _reader_of(self, schema: Type) -> Read:
+        kind = schema.kind
+        if logical := logical_of(schema):
+            return _logical(logical, _stored_by(schema))
+        if kind in _PRIMITIVES:
+            return _PRIMITIVES[kind]
+        if kind in ("bytes", "fixed"):
+            stored = _stored_by(schema)
+            return lambda source: source.write(quoted(stored(source).decode("latin-1")))
+        if kind == "array":
+            return _blocks("[", self._reader_of(schema.inner[0]), "]")
+        if kind == "map":
+            return _blocks("{", _entry(self._reader_of(schema.inner[0])), "}")
+        if kind == "union":
+            pairs = zip(schema.inner, named_branches(schema), strict=True)
+            return _choice([self._branch(branch, is_named=is_named) for branch, is_named in pairs], "a union")
+        if schema.label in self._named:
+            return self._named[schema.label]
+        if kind == "enum":
+            symbols = [_constant(quoted(symbol)) for symbol in schema.symbols]
+            return self._named.setdefault(schema.label, _choice(symbols, f"the enum {schema.name}"))
+        return self._record(schema)
+
+    def _branch(self, schema: Type, *, is_named: bool) -> Read:
+        inner, opening = self._reader_of(schema), f"{{{quoted(schema.label)}:"
+
+        def read(source: _Input) -> None:
+            source.write(opening)
+            inner(source)
+            source.write("}")
+
+        return read if is_named else inner
+
+    def _record(self, schema: Type) -> Read:
+        fields: list[tuple[str, Read]] = []
+
+        def read(source: _Input) -> None:
+            source.count(len(fields))
+            write = source.write
+            for opening, read_field in fields:
+                write(opening)
+                read_field(source)
+            write("}" if fields else "{}")
+
+        self._named[schema.label] = read  # before its fields, which may have its type
+        for index, field in enumerate(schema.fields.values()):
+            fields.append((f"{',' if index else '{'}{quoted(field.name)}:", self._reader_of(field.type)))
+        return read
+
+
+def _stored_by(schema: Type) -> Callable[[_Input], Any]:
+    if schema.kind == "fixed":
+        size = schema.size
+        return lambda source: source.take(size)
+    return _Input.sized if schema.kind == "bytes" else _Input.long
+
+
+def _logical(logical: Logical, stored: Callable[[_Input], Any]) -> Read:
+    def read(source: _Input) -> None:
+        value = stored(source)
+        try:
+            source.write(logical.shown(value))
+        except OverflowError:
+            source.write(str(value))
+
+    return read
+
+
+def _blocks(opening: str, read_item: Read, closing: str) -> Read:
+    def read(source: _Input) -> None:
+        separator = ""
+        source.write(opening)
+        while count := source.long():
+            if count < 0:
+                source.long()  # the block's size in bytes
+            source.count(abs(count))
+            for _ in range(abs(count)):
+                source.write(separator)
+                separator = ","
+                read_item(source)
+        source.write(closing)
+
+    return read
+
+
+def _entry(read_value: Read) -> Read:
+    def read(source: _Input) -> None:
+        source.write(quoted(source.sized().decode()) + ":")
+        read_value(source)
+
+    return read
+
+
+def _choice(choices: list[Read], name: str) -> Read:
+    def read(source: _Input) -> None:
+        index = source.long()
+        if not 0 <= index < len(choices):
+            raise BadData(f"{name} has no choice {index}")
+        choices[index](source)
+
+    return read
+
+
+def _constant(text: str) -> Read:
+    return lambda source: source.write(text)
+
+
+def _boolean(source: _Input) -> None:
+    (byte,) = source.take(1)
+    if byte > 1:
+        raise BadData(f"a boolean is {byte}")
+    source.write("true" if byte else "false")
+
+
+_PRIMITIVES: dict[str, Read] = {
+    "null": _constant("null"),
+    "boolean": _boolean,
+    "int": lambda source: source.write(str(source.long())),
+    "long": lambda source: source.write(str(source.long())),
+    "float": lambda source: source.write(float_text(FLOAT.unpack(source.take(4))[0])),
+    "double": lambda source: source.write(double_text(DOUBLE.unpack(source.take(8))[0])),
+    "string": lambda source: source.write(quoted(source.take(source.long()).decode())),
+}

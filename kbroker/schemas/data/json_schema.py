@@ -1,0 +1,46 @@
+"""JSON Schema: the bytes are JSON already. They are validated on the way in, and stay as they were written."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Any
+
+from kbroker.schemas.data.codec import TOO_DEEP, BadData, Encoded, Readable, parsed, short
+
+ERRORS_MAX = 20  # among which the most telling one is chosen
+MESSAGE_CHARACTERS_MAX = 300
+
+
+class JsonCodec:
+    """The codec of a validator of `jsonschema`. A schema's patterns can take any time: the caller limits that."""
+
+    def __init__(self, validator: Any) -> None:
+        self._validator = validator
+
+    def decode(self, data: bytes) -> Readable:
+        """Return the bytes. A record that breaks its schema is shown too."""
+        return Readable(data)
+
+    def encode(self, text: str, message: str = "") -> Encoded:
+        """Return valid JSON as UTF-8."""
+        from jsonschema.exceptions import best_match
+
+        value = parsed(text, parse_constant=_refuse)
+        try:
+            error = best_match(islice(self._validator.iter_errors(value), ERRORS_MAX))
+            data = text.strip().encode()
+        except RecursionError:
+            raise BadData(TOO_DEEP) from None
+        except Exception as failure:  # noqa: BLE001 - a door: the library raises anything for an odd schema
+            raise BadData(f"it cannot be validated: {short(str(failure), MESSAGE_CHARACTERS_MAX)}") from None
+        if error is not None:
+            path = "".join(
+                f"[{each}]" if isinstance(each, int) else f".{each}" for each in error.absolute_path
+            )
+            reason = error.message.replace(repr(error.instance), short(repr(error.instance)), 1)
+            raise BadData(short(f"{path.lstrip('.')}: {reason}" if path else reason, MESSAGE_CHARACTERS_MAX))
+        return Encoded(data)
+
+
+def _refuse(constant: str) -> None:
+    raise BadData(f"JSON has no {constant}: write null, or a string")

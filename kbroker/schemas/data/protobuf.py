@@ -1,0 +1,156 @@
+"""Protobuf as Confluent's serializers write it: the indexes of a message in its file, and then the message."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from google.protobuf import json_format, message_factory
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.message import DecodeError, EncodeError
+
+from kbroker.schemas.data.codec import (
+    TOO_DEEP,
+    BadData,
+    Encoded,
+    Readable,
+    parsed,
+    short,
+    values_allowed,
+    zigzag,
+)
+from kbroker.schemas.data.protobuf_json import json_of
+
+# The parser takes room for all fields of each message, and an empty message has two bytes. Bytes that could ask for
+# more fields than this are not parsed.
+FIELDS_MAX = 8_000_000
+INDEXES_MAX = 100  # messages that are declared inside each other
+MESSAGE_CHARACTERS_MAX = 300
+
+
+class ProtobufCodec:
+    """The codec of a `FileDescriptor`."""
+
+    def __init__(self, file: Any) -> None:
+        self._file = file
+        # Serializers that go by the descriptor count the entries of maps, and those that go by the text do not.
+        by_descriptor = dict(_messages(file, (), counts_maps=True))
+        self._by_indexes = dict(_messages(file, (), counts_maps=False)) | by_descriptor
+        self._indexes = {each.full_name: path for path, each in by_descriptor.items()}
+        self._widths = _widths_by_tag(list(self._by_indexes.values()))
+        self._widest = max(self._widths.values(), default=0)
+
+    def decode(self, data: bytes) -> Readable:
+        """Return the JSON of message indexes and their message."""
+        values = values_allowed(data)
+        indexes, start = _indexes_in(data)
+        descriptor = self._by_indexes.get(indexes)
+        if descriptor is None:
+            raise BadData(f"the schema has no message with the indexes {short(str(list(indexes)))}")
+        self._check_room(data)
+        try:
+            message = message_factory.GetMessageClass(descriptor).FromString(data[start:])
+            text = json_of(message, values, self._check_room)
+        except (DecodeError, UnicodeDecodeError):
+            raise BadData(f"it is no {descriptor.full_name}, or is nested more than 100 deep") from None
+        except RecursionError:
+            raise BadData(TOO_DEEP) from None
+        size = len(message.SerializePartialToString())
+        message.DiscardUnknownFields()
+        unknown = size - len(message.SerializePartialToString())
+        left_out = f"{unknown:,} of its bytes are in fields that its schema does not have" if unknown else ""
+        return Readable(text, descriptor.full_name, left_out)
+
+    def encode(self, text: str, message: str = "") -> Encoded:
+        """Return the bytes of JSON, in which fields have their own names or those in camel case."""
+        indexes = self._indexes_of(message)
+        descriptor, value = self._by_indexes[indexes], parsed(text)
+        if not isinstance(value, dict):
+            raise BadData(f"it is no object of the fields of {descriptor.full_name}")
+        built = message_factory.GetMessageClass(descriptor)()
+        try:
+            json_format.ParseDict(value, built, descriptor_pool=self._file.pool)
+            data = built.SerializeToString(deterministic=True)
+        except RecursionError:
+            raise BadData(TOO_DEEP) from None
+        except (
+            json_format.Error,
+            EncodeError,
+            ValueError,
+            TypeError,
+            LookupError,
+            AttributeError,
+            OverflowError,
+        ) as error:
+            raise BadData(short(" ".join(str(error).split()).rstrip("."), MESSAGE_CHARACTERS_MAX)) from None
+        return Encoded(data, b"\0" if indexes == (0,) else b"".join(map(zigzag, (len(indexes), *indexes))))
+
+    def _indexes_of(self, message: str) -> tuple[int, ...]:
+        for name in (message, f"{self._file.package}.{message}"):
+            if name in self._indexes:
+                return self._indexes[name]
+        if not self._indexes:
+            raise BadData("the schema has no message")
+        if message:
+            names = short(", ".join(self._indexes), MESSAGE_CHARACTERS_MAX)
+            raise BadData(f"the schema has no message {short(message)}: choose among {names}")
+        return (0,)
+
+    def _check_room(self, data: bytes) -> None:
+        if len(data) // 2 * self._widest <= FIELDS_MAX:
+            return
+        if sum(data.count(tag) * width for tag, width in self._widths.items()) > FIELDS_MAX:
+            raise BadData("it may have more fields than are decoded")
+
+
+def _messages(
+    parent: Any, path: tuple[int, ...], *, counts_maps: bool
+) -> Iterator[tuple[tuple[int, ...], Any]]:
+    """Yield the messages of a file with their indexes. The entries of maps are left out."""
+    if path:
+        children = [each for each in parent.nested_types if counts_maps or not each.GetOptions().map_entry]
+    else:  # message_types_by_name has no order
+        names = [each.name for each in FileDescriptorProto.FromString(parent.serialized_pb).message_type]
+        children = [parent.message_types_by_name[name] for name in names]
+    for index, child in enumerate(children):
+        if not child.GetOptions().map_entry:
+            yield (*path, index), child
+            yield from _messages(child, (*path, index), counts_maps=counts_maps)
+
+
+def _widths_by_tag(messages: list[Any]) -> dict[int, int]:
+    """Return for each first byte of a tag the most fields of a message that can follow it."""
+    widths: dict[int, int] = {}
+    seen = {each.full_name for each in messages}
+    while messages:
+        for field in messages.pop().fields:
+            if (inner := field.message_type) is None:
+                continue
+            tag = (field.number << 3 | (3 if field.type == field.TYPE_GROUP else 2)) & 0x7F
+            for byte in (tag, tag | 0x80):
+                widths[byte] = max(widths.get(byte, 0), len(inner.fields))
+            if inner.full_name not in seen:
+                seen.add(inner.full_name)
+                messages.append(inner)
+    return widths
+
+
+def _indexes_in(data: bytes) -> tuple[tuple[int, ...], int]:
+    """Return the message indexes, and the position after them."""
+    count, at = _varint_at(data, 0)
+    if not 0 <= count <= INDEXES_MAX:
+        raise BadData("it does not begin with the indexes of a message")
+    indexes = []
+    for _ in range(count):
+        index, at = _varint_at(data, at)
+        indexes.append(index)
+    return tuple(indexes) or (0,), at
+
+
+def _varint_at(data: bytes, at: int) -> tuple[int, int]:
+    number = 0
+    for count, byte in enumerate(data[at : at + 5]):
+        number |= (byte & 0x7F) << 7 * count
+        if byte < 0x80:
+            return (number >> 1) ^ -(number & 1), at + count + 1
+    raise BadData("it does not begin with the indexes of a message")

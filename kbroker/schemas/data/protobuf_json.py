@@ -1,0 +1,184 @@
+"""A Protobuf message as JSON, by Protobuf's own mapping with three changes that searches need.
+
+Fields keep the names of the .proto file, numbers of 64 bits are numbers, and a field without presence is there with its
+default. The library's printer has no limit, and fails on a whole message for one Any that it does not know.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from google.protobuf import message_factory
+from google.protobuf.descriptor import FieldDescriptor
+
+from kbroker.schemas.data.codec import TOO_MANY_VALUES, BadData, double_text, float_text, joined, quoted
+
+# Each Any is parsed from a copy of its bytes. One inside more of them stays base64.
+ANY_DEPTH_MAX = 8
+
+_KNOWN = "google.protobuf."
+_AS_STRING = {f"{_KNOWN}{name}" for name in ("Timestamp", "Duration", "FieldMask")}
+_WRAPPED = ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes", "List")
+_AS_ONLY_FIELD = {f"{_KNOWN}{name}Value" for name in _WRAPPED} | {f"{_KNOWN}Struct"}
+_ANY, _VALUE = f"{_KNOWN}Any", f"{_KNOWN}Value"
+_WELL_KNOWN = {*_AS_STRING, *_AS_ONLY_FIELD, _ANY, _VALUE}
+
+
+class _Field(NamedTuple):
+    """The facts of a field that each message asks for."""
+
+    name: str
+    label: str  # the name as JSON, with its colon
+    has_presence: bool
+    shape: str  # one, list or map
+    text_of: Callable[[Any], str] | None  # of a value; None for a message
+
+
+def json_of(message: Any, values_max: int, check_room: Callable[[bytes], None]) -> bytes:
+    """Return a message's JSON. `check_room` refuses bytes of an Any that must not be parsed."""
+    printer = _Printer(values_max, check_room)
+    printer.message(message)
+    return joined(printer.pieces)
+
+
+class _Printer:
+    """The JSON of one key or value so far."""
+
+    def __init__(self, values_max: int, check_room: Callable[[bytes], None]) -> None:
+        self.pieces: list[str] = []
+        self._write, self._values_left, self._check_room = self.pieces.append, values_max, check_room
+        self._any_depth = 0
+
+    def message(self, message: Any, opening: str = "{") -> None:
+        descriptor = message.DESCRIPTOR
+        if descriptor.full_name in _WELL_KNOWN and self._well_known(message):
+            return
+        fields, separator = _fields_of(descriptor), "" if opening == "{" else ","
+        self._count(len(fields))
+        self._write(opening)
+        for field in fields:
+            if not field.has_presence or message.HasField(field.name):
+                self._write(separator)
+                self._write(field.label)
+                self._field(field, getattr(message, field.name))
+                separator = ","
+        if descriptor.extension_ranges:
+            for extension, value in message.ListFields():
+                if extension.is_extension:
+                    self._write(f'{separator}"[{extension.full_name}]":')
+                    self._field(_field_of(extension), value)
+                    separator = ","
+        self._write("}")
+
+    def _field(self, field: _Field, value: Any) -> None:
+        if field.shape == "one":
+            return self._value(field, value)
+        self._count(len(value))
+        is_map = field.shape == "map"
+        self._write("{" if is_map else "[")
+        for index, each in enumerate(sorted(value) if is_map else value):
+            self._write("," if index else "")
+            if is_map:
+                self._write(f"{quoted(each if isinstance(each, str) else quoted(each))}:")
+            self._value(field, value[each] if is_map else each)
+        return self._write("}" if is_map else "]")
+
+    def _value(self, field: _Field, value: Any) -> None:
+        if field.text_of is None:
+            self.message(value)
+        else:
+            self._write(field.text_of(value))
+
+    def _well_known(self, message: Any) -> bool:
+        """Write a message that has a JSON form of its own. False: its content has none, so its fields are shown."""
+        name, fields = message.DESCRIPTOR.full_name, _fields_of(message.DESCRIPTOR)
+        self._count(1)
+        if name == _ANY:
+            return self._any(message)
+        if name in _AS_STRING:
+            try:
+                self._write(quoted(message.ToJsonString()))
+            except (ValueError, OverflowError):
+                return False
+        elif name == _VALUE:
+            chosen = message.WhichOneof("kind") or "null_value"
+            self._field(next(each for each in fields if each.name == chosen), getattr(message, chosen))
+        else:
+            self._field(fields[0], getattr(message, fields[0].name))
+        return True
+
+    def _any(self, message: Any) -> bool:
+        opening = f'{{"@type":{quoted(message.type_url)}'
+        try:
+            descriptor = message.DESCRIPTOR.file.pool.FindMessageTypeByName(message.TypeName())
+        except KeyError:
+            descriptor = None
+        if descriptor is None or self._any_depth == ANY_DEPTH_MAX:
+            self._write(f'{opening},"value":{_base64(message.value)}}}' if message.ByteSize() else "{}")
+            return True
+        self._check_room(message.value)
+        content = message_factory.GetMessageClass(descriptor).FromString(message.value)
+        self._any_depth += 1
+        if descriptor.full_name in _WELL_KNOWN:
+            self._write(f'{opening},"value":')
+            self.message(content)
+            self._write("}")
+        else:
+            self.message(content, opening)
+        self._any_depth -= 1
+        return True
+
+    def _count(self, values: int) -> None:
+        self._values_left -= values
+        if self._values_left < 0:
+            raise BadData(TOO_MANY_VALUES)
+
+
+@lru_cache(maxsize=512)  # each entry keeps its schema's pool alive
+def _fields_of(descriptor: Any) -> list[_Field]:
+    return [_field_of(field) for field in descriptor.fields]
+
+
+def _field_of(field: Any) -> _Field:
+    inner = field.message_type
+    is_map = inner is not None and inner.GetOptions().map_entry
+    # Protobuf 7 has only the first attribute, and releases before 6.32 only the second.
+    is_list = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
+    return _Field(
+        field.name,
+        f"{quoted(field.name)}:",
+        field.has_presence,
+        "map" if is_map else "list" if is_list else "one",
+        _printer_of(inner.fields_by_name["value"] if is_map else field),
+    )
+
+
+def _printer_of(field: Any) -> Callable[[Any], str] | None:
+    if field.message_type is not None:
+        return None
+    if field.enum_type is None:
+        return _SCALARS.get(field.type, str)
+    if field.enum_type.full_name == f"{_KNOWN}NullValue":
+        return lambda number: "null"
+    names = {each.number: quoted(each.name) for each in reversed(field.enum_type.values)}
+    return lambda number: names.get(number) or str(number)
+
+
+def _string(text: str | bytes) -> str:
+    return quoted(text if isinstance(text, str) else text.decode())  # proto2 does not check its strings
+
+
+def _base64(data: bytes) -> str:
+    return f'"{b64encode(data).decode()}"'
+
+
+_SCALARS: dict[int, Callable[[Any], str]] = {
+    FieldDescriptor.TYPE_STRING: _string,
+    FieldDescriptor.TYPE_BYTES: _base64,
+    FieldDescriptor.TYPE_BOOL: lambda value: "true" if value else "false",
+    FieldDescriptor.TYPE_FLOAT: float_text,
+    FieldDescriptor.TYPE_DOUBLE: double_text,
+}

@@ -1,0 +1,286 @@
+"""Avro to JSON and back. fastavro, which confluent-kafka's serializer uses, writes the expected bytes."""
+
+import io
+import json
+import random
+import tracemalloc
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
+from uuid import UUID
+
+import fastavro
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kbroker.schemas import parse
+from kbroker.schemas.data import BadData, codec_of
+from kbroker.schemas.data.codec import zigzag
+from tests.security.test_fuzz import ROUNDS, SEED, mutated
+
+
+def record(name, **fields):
+    return {"type": "record", "name": name, "fields": [{"name": n, "type": t} for n, t in fields.items()]}
+
+
+def logical(kind, name, **properties):
+    return {"type": kind, "logicalType": name, **properties}
+
+
+def codec(schema, **references):
+    texts = {name: json.dumps(each) for name, each in references.items()}
+    return codec_of(parse("AVRO", json.dumps(schema), texts, is_new=False))
+
+
+def written(schema, value):
+    fastavro.schemaless_writer(out := io.BytesIO(), schema, value)
+    return out.getvalue()
+
+
+MONEY = logical("bytes", "decimal", precision=30, scale=2)
+STATE = {"type": "enum", "name": "State", "symbols": ["NEW", "PAID"]}
+EVERYTHING = record(
+    "Everything",
+    flag="boolean",
+    count="int",
+    big="long",
+    ratio="float",
+    exact="double",
+    text="string",
+    raw="bytes",
+    state=STATE,
+    tags={"type": "map", "values": {"type": "array", "items": ["null", "string"]}},
+    mixed=["null", "long", "double", "string", "bytes", {"type": "map", "values": "int"}],
+    next=["null", "Everything"],
+)
+LONGS, SOME_TEXT = st.integers(-(2**63), 2**63 - 1), st.text(max_size=5)
+VALUES = st.recursive(
+    st.none(),
+    lambda inner: st.fixed_dictionaries(
+        {
+            "flag": st.booleans(),
+            "count": st.integers(-(2**31), 2**31 - 1),
+            "big": LONGS,
+            "ratio": st.floats(width=32, allow_nan=False),
+            "exact": st.floats(allow_nan=False),
+            "text": SOME_TEXT,
+            "raw": st.binary(max_size=5),
+            "state": st.sampled_from(STATE["symbols"]),
+            "tags": st.dictionaries(SOME_TEXT, st.lists(st.none() | SOME_TEXT, max_size=2), max_size=2),
+            "mixed": st.none()
+            | LONGS
+            | st.just(1.0)
+            | SOME_TEXT
+            | st.binary(max_size=2)
+            | st.just({"long": 1}),
+            "next": inner,
+        }
+    ),
+    max_leaves=2,
+).filter(bool)
+EVERYTHINGS = codec(EVERYTHING)
+
+
+@given(VALUES)
+def test_the_json_of_a_value_gives_its_bytes_again(value):
+    data = written(EVERYTHING, value)
+
+    text = EVERYTHINGS.decode(data).json.decode()
+
+    assert data == EVERYTHINGS.encode(text).data
+    assert [value[name] for name in ("big", "text", "tags")] == [
+        json.loads(text)[name] for name in ("big", "text", "tags")
+    ]
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "text"),
+    [
+        ("float", 0.1, "0.1"),
+        ("double", float("-inf"), '"-Infinity"'),
+        (MONEY, Decimal("-1234567890123456789012.30"), "-1234567890123456789012.30"),
+        (
+            logical("fixed", "decimal", size=4, precision=6, scale=3) | {"name": "F"},
+            Decimal("-0.001"),
+            "-0.001",
+        ),
+        (logical("int", "date"), date(1969, 12, 31), '"1969-12-31"'),
+        (logical("int", "time-millis"), time(10, 30, 0, 5000), '"10:30:00.005"'),
+        (logical("long", "time-micros"), time(23, 59, 59, 999_999), '"23:59:59.999999"'),
+        (
+            logical("long", "timestamp-millis"),
+            datetime(2026, 11, 24, 10, tzinfo=UTC),
+            '"2026-11-24T10:00:00.000Z"',
+        ),
+        (logical("long", "timestamp-nanos"), -1, '"1969-12-31T23:59:59.999999999Z"'),
+        (logical("long", "local-timestamp-micros"), 1, '"1970-01-01T00:00:00.000001"'),
+        (logical("long", "timestamp-millis"), 2**63 - 1, "9223372036854775807"),
+        (logical("string", "uuid"), UUID(int=1), '"00000000-0000-0000-0000-000000000001"'),
+        (logical("long", "unheard-of"), 7, "7"),
+        (
+            logical("fixed", "duration", size=12) | {"name": "D"},
+            b"\1\0\0\0\2\0\0\0\3\0\0\0",
+            '{"months":1,"days":2,"milliseconds":3}',
+        ),
+        (["null", "string"], "x", '"x"'),
+        (["null", {"type": "map", "values": "int"}], {"map": 1}, '{"map":1}'),
+        ([record("A", n="int"), record("B", n="int")], ("B", {"n": 1}), '{"B":{"n":1}}'),
+        (record("Empty"), {}, "{}"),
+    ],
+)
+def test_a_type_has_the_json_that_people_read(schema, value, text):
+    data = written(schema, value)
+
+    assert text == codec(schema).decode(data).json.decode()
+    assert data == codec(schema).encode(text).data
+
+
+@pytest.mark.parametrize(
+    ("schema", "text", "value"),
+    [
+        (["null", "string"], '{"string": "x"}', "x"),
+        (["null", record("A", n="int")], '{"A": {"n": 1}}', {"n": 1}),
+        (["int", "long"], "5000000000", 5_000_000_000),
+        ("string", "k1", "k1"),
+        ("string", "1003", "1003"),
+        ("long", "1e3", 1000),
+        (MONEY, '"12.5"', Decimal("12.50")),
+        (logical("long", "timestamp-millis"), '"1970-01-01 01:00:01+01:00"', 1000),
+        (logical("long", "timestamp-millis"), "1000", 1000),
+        (record("A", note=["null", "string"]), "{}", {"note": None}),
+    ],
+)
+def test_other_ways_to_write_a_value_are_taken(schema, text, value):
+    assert written(schema, value) == codec(schema).encode(text).data
+
+
+def test_a_missing_field_gets_its_default_which_has_the_stored_form():
+    schema = record("A", total=MONEY)
+    schema["fields"][0]["default"] = "1"
+
+    assert b'{"total":0.49}' == codec(schema).decode(codec(schema).encode("{}").data).json
+
+
+def test_the_schema_bytes_has_no_length_as_in_confluents_serializers():
+    assert (b"ab", b'"ab"') == (codec("bytes").encode('"ab"').data, codec("bytes").decode(b"ab").json)
+
+
+def test_a_reference_gives_its_type():
+    assert b'{"state":"PAID"}' == codec(record("A", state="State"), State=STATE).decode(b"\2").json
+
+
+ORDER = record(
+    "Order", total=MONEY, items={"type": "array", "items": ["null", record("Item", count="int", state=STATE)]}
+)
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ('{"totl": 1, "items": []}', "Order has no field 'totl': did you mean total?"),
+        ('{"items": []}', "the field 'total' of Order is missing, and has no default"),
+        (
+            '{"total": 1.005, "items": []}',
+            "total: 1.005 is not a number of up to 28 digits before the point and 2 after it",
+        ),
+        ('{"total": 1e999999999, "items": []}', "total: 1E+999999999 is not a number"),
+        (
+            '{"total": 1, "items": [null, {"count": 2147483648}]}',
+            "items[1].count: 2147483648 is not a whole number of 32 bits",
+        ),
+        (
+            '{"total": 1, "items": [{"count": 1e-999999999}]}',
+            "items[0].count: 1E-999999999 is not a whole number",
+        ),
+        ('{"total": 1, "items": [{"count": true}]}', "items[0].count: true is not a whole number"),
+        (
+            '{"total": 1, "items": [{"count": 1, "state": "new"}]}',
+            'items[0].state: "new" is not one of NEW, PAID',
+        ),
+        ('{"total": 1, "items": [7]}', "items[0]: 7 is none of null, Item"),
+        ('{"total": 1, "total": 2}', "an object has the field 'total' twice"),
+        ("{total: 1}", "it is not JSON: expecting property name enclosed in double quotes (column 2)"),
+        pytest.param("[" * 100_000, "it is nested too deeply", id="deep"),
+    ],
+)
+def test_json_that_does_not_fit_is_refused_with_its_field(text, reason):
+    with pytest.raises(BadData) as refusal:
+        codec(ORDER).encode(text)
+
+    assert str(refusal.value).startswith(reason)
+
+
+@pytest.mark.parametrize("text", ['"2026-11-24T10:00:00"', '"2026-11-24T10:00:00.0001Z"', '"24.11.2026"'])
+def test_a_time_is_not_guessed_or_rounded(text):
+    with pytest.raises(BadData, match="is not a time such as"):
+        codec(logical("long", "timestamp-millis")).encode(text)
+
+
+def doubling(levels):
+    """Return a record of no bytes that has 2 ** levels records."""
+    schema = record("R0")
+    for level in range(1, levels):
+        schema = record(f"R{level}", a=schema, b=f"R{level - 1}")
+    return schema
+
+
+@pytest.mark.parametrize(
+    ("schema", "data", "reason"),
+    [
+        ({"type": "array", "items": "null"}, zigzag(2**60), "more values than are decoded"),
+        ({"type": "array", "items": "null"}, zigzag(9000) * 100, "more values than are decoded"),
+        (doubling(30), b"", "more values than are decoded"),
+        ("string", zigzag(2**40) + b"x", "ends before its last field"),
+        ("string", zigzag(-1), "a length is negative"),
+        ("long", b"\xff" * 100, "more than 64 bits"),
+        (MONEY, zigzag(5000) + b"\x7f" * 5000, "a decimal has more than 1,000 bytes"),
+        (record("Chain", next=["null", "Chain"]), b"\2" * 5000, "nested too deeply"),
+        (
+            {"type": "array", "items": record("A", **{"n" * 2000: "null"})},
+            zigzag(4900) + b"\0",
+            "more than 8 MiB",
+        ),
+        ("string", bytes(2 << 20), "decoded up to 1 MiB"),
+        ("int", b"\2\2", "1 of its bytes follow its last field"),
+        (STATE, b"\1", "the enum State has no choice -1"),
+    ],
+    ids=lambda each: each if isinstance(each, str) else "",
+)
+def test_forged_bytes_are_refused_in_little_memory(schema, data, reason):
+    reader = codec(schema)
+    tracemalloc.start()
+    try:
+        with pytest.raises(BadData, match=reason):
+            reader.decode(data)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+    assert peak < 2 << 20
+
+
+def test_unions_inside_unions_end_after_a_number_of_attempts():
+    schema = record("A", next=["null", "A", record("B", next=["null", "A", "B"])])
+
+    with pytest.raises(BadData, match="name the branches of its unions"):
+        codec(schema).encode('{"next":' * 40 + "7" + "}" * 40)
+
+
+def test_mutated_bytes_and_json_are_refused_or_keep_their_meaning():
+    chance, schema = (
+        random.Random(SEED),
+        record("All", order=ORDER, at=logical("long", "timestamp-micros"), text="string"),
+    )
+    reader = codec(schema)
+    text = b'{"order":{"total":1.5,"items":[null,{"count":1,"state":"NEW"}]},"at":"2026-11-24T10:00:00.5Z","text":"x"}'
+    data = reader.encode(text.decode()).data
+    for _ in range(ROUNDS):
+        try:
+            json.loads(reader.decode(mutated(chance, data)).json)
+        except BadData:
+            pass
+        try:
+            encoded = reader.encode(mutated(chance, text).decode(errors="replace")).data
+        except BadData:
+            continue
+        assert encoded == reader.encode(reader.decode(encoded).json.decode()).data
