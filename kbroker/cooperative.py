@@ -18,7 +18,7 @@ P = ParamSpec("P")
 Ts = TypeVarTuple("Ts")
 
 # Work in steps: each `yield` is a pause, `return` is the result. Some work yields how much it has done since the last
-# pause; that of a request may yield an awaitable, which has to end before the next step.
+# pause, and leaves the decision to `Pace.all_of` or `TimedSteps`. That of a request may yield something to wait for.
 Work = Generator[Any, None, T]
 
 Done = Callable[[BaseException | None], None]
@@ -30,6 +30,8 @@ Steps = Generator[Wait, Any, T]
 
 # Items (groups, names, partitions, offsets) in one step: one to five milliseconds. Read in this module alone.
 SLICE = 1000
+# Time after which a step of `TimedSteps` ends, however few its items were.
+STEP_SECONDS = 0.005
 
 
 def run_now(work: Work[T]) -> T:
@@ -64,6 +66,62 @@ def slices(items: list[T]) -> Iterator[list[T]]:
     return (items[at : at + SLICE] for at in range(0, len(items), SLICE))
 
 
+def counted(items: Iterable[K]) -> Work[Counter[K]]:
+    """Count how often each item comes. Yields how many it has counted."""
+    left, times = iter(items), Counter[K]()
+    while some := list(islice(left, SLICE)):
+        times.update(some)
+        yield len(some)
+    return times
+
+
+class TimedSteps:
+    """Takes work in steps that end by their cost. The work yields how many items it has done, as often as it can.
+
+    A step ends after STEP_SECONDS, or after SLICE items: the clocks of tests and simulations hardly move.
+    """
+
+    __slots__ = ("_began", "_items_before", "_now", "_seconds", "_seconds_before", "items", "work")
+
+    def __init__(self, work: Work[Any], now: Callable[[], float]) -> None:
+        self.work = work
+        self._now = now
+        self.items = self._items_before = 0  # of all steps, and of those before this one
+        self._seconds = self._seconds_before = 0.0
+        self._began: float | None = None  # of the call of `take` that is under way
+
+    @property
+    def seconds(self) -> float:
+        """The time that the work has taken so far."""
+        return self._seconds + (0.0 if self._began is None else self._now() - self._began)
+
+    def go_on_with(self, work: Work[Any]) -> None:
+        """Take other work from now on, within the same step."""
+        self.work = work
+
+    def take(self) -> Any:
+        """Go on until the step is over, and return None; StopIteration at the end of the work.
+
+        Anything else that the work yields is returned, and the step goes on with the next call.
+        """
+        work, now, items = self.work, self._now, self.items
+        began = self._began = now()
+        items_max = self._items_before + SLICE
+        until = began + STEP_SECONDS - (self._seconds - self._seconds_before)
+        try:
+            while type(yielded := next(work)) is int:
+                self.items = items = items + yielded
+                if items >= items_max or now() >= until:
+                    yielded = None
+                    break
+        finally:
+            self._seconds += now() - began
+            self._began = None
+        if yielded is None:
+            self._items_before, self._seconds_before = items, self._seconds
+        return yielded
+
+
 class Pace:
     """Counts the items that were worked on, and says when a step is over."""
 
@@ -90,15 +148,6 @@ class Pace:
                 return result
             if self.over(worked):
                 yield
-
-    def counted(self, items: Iterable[K]) -> Work[Counter[K]]:
-        """Count how often each item comes."""
-        left, times = iter(items), Counter[K]()
-        while some := list(islice(left, SLICE)):
-            times.update(some)
-            if self.over(len(some)):
-                yield
-        return times
 
 
 class Clock(Protocol):

@@ -5,7 +5,18 @@ from __future__ import annotations
 import pytest
 
 from kbroker import cooperative
-from kbroker.cooperative import Job, Pace, RoundRobin, fan_out, in_thread, run_now, slices, wait
+from kbroker.cooperative import (
+    SLICE,
+    Job,
+    Pace,
+    RoundRobin,
+    counted,
+    fan_out,
+    in_thread,
+    run_now,
+    slices,
+    wait,
+)
 from tests.support.memory_disk import Crashed
 from tests.support.storage import ManualClock, ManualThreads
 
@@ -262,3 +273,8 @@ def test_a_bug_in_one_job_of_a_fan_out_ends_the_job_that_waits():
         threads.step()
 
     assert [error] == ended
+
+
+def test_very_many_things_are_counted_in_slices():
+    assert [SLICE, SLICE, 10] == list(counted(["a", "b"] * (SLICE + 5)))
+    assert {"a": SLICE + 5, "b": SLICE + 5} == run_now(counted(["a", "b"] * (SLICE + 5)))

@@ -25,6 +25,7 @@ from kbroker.cluster.commands import (
 )
 from kbroker.config import ResourceType, Settings
 from kbroker.config.alter import SET, ConfigOp
+from kbroker.cooperative import run_now
 from kbroker.coordination.shards import Shards
 from kbroker.errors import DiskFailed, ErrorCode, KafkaError, StartError
 from kbroker.model import TopicPartition
@@ -214,13 +215,13 @@ async def test_a_start_opens_adopts_recovers_and_registers_before_it_serves(live
     foreign(disk, ("orders", 0, TOPIC_ID))
     life = lives()
     steps = life.net.steps
-    propose = Node.propose
+    propose = Node._proposal
 
-    async def noted(self: Node, command: Any) -> Any:
+    def noted(self: Node, command: Any) -> Any:
         steps.append(type(command).__name__)
-        return await propose(self, command)
+        return propose(self, command)
 
-    monkeypatch.setattr(Node, "propose", noted)
+    monkeypatch.setattr(Node, "_proposal", noted)
     for owner, name in ((Listeners, "bind"), (startup, "open_storage"), (startup, "open_partitions")):
         monkeypatch.setattr(owner, name, noting(steps, name, getattr(owner, name)))
     await life.start()
@@ -240,7 +241,7 @@ async def test_requests_can_be_handled_before_the_logs_are_recovered(lives, monk
 
     async def open_partitions(*given: Any) -> None:
         request = MetadataRequest(topics=None)
-        response = handle_metadata(life.node.services, Call(9, SimpleNamespace(**CALLER)), request)
+        response = run_now(handle_metadata(life.node.services, Call(9, SimpleNamespace(**CALLER)), request))
         found.extend(topic.name for topic in response.topics)
         found.append(len(life.node.directory.logs))
         await recover(*given)
@@ -383,10 +384,10 @@ async def test_an_adoption_cut_short_by_a_crash_is_done_at_the_next_start(disk, 
     foreign(disk, ("orders", 0, TOPIC_ID))
     first = lives()
 
-    async def cut(command: Any) -> Any:
+    def cut(command: Any) -> Any:
         raise OSError(errno.ENOSPC, "no space left on device")
 
-    first.node.propose = cut
+    first.node._proposal = cut
     with pytest.raises(StartError, match=r"no space left on device.*free some space"):
         await first.start()
 

@@ -143,12 +143,6 @@ class ResponseQueue:
             if type(part) is not Region:
                 self.unsent_bytes += len(part)
 
-    def replace(self, slot: Slot, other: Slot) -> None:
-        """Put `other` in the place of `slot`."""
-        if self.open:
-            self.waiting[self.waiting.index(slot)] = other
-            self.schedule_send()
-
     def schedule_send(self) -> None:
         """Call `send_out` at the end of this turn."""
         if self.open and not self.socket_full:
@@ -400,6 +394,10 @@ class Slot:
         self.queue, self.version, self.correlation_id = queue, version, correlation_id
         if self.response is not None:
             self.fill(self.response)
+
+    def drop_on_lost(self) -> None:
+        """Let go of `on_lost`, which may refer to this slot: no cycle stays for the garbage collector."""
+        self.on_lost = None
 
     def relay_to(self, relay: Callable[[Message | BaseException], None]) -> None:
         """Give the response, or the failure, to `relay` and not to a connection. Called in place of `bind`."""

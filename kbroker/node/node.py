@@ -7,7 +7,7 @@ A node whose disk has failed calls `on_failure`; they stop it, and raise its `fa
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -38,6 +38,7 @@ from kbroker.server.background import BackgroundWorker
 from kbroker.server.connections import ConnectionLimits, Connections
 from kbroker.server.dispatch import Dispatcher, Interceptor
 from kbroker.server.fetch_sessions import FetchSessions
+from kbroker.server.large_requests import Awaited, Driver
 from kbroker.server.listeners import Listeners
 from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
@@ -109,7 +110,7 @@ class Node:
         self._on_failure = on_failure
         # why it can take no more writes: it is to be stopped, and a new one started on the same data
         self.failure: DiskFailed | None = None
-        self._tasks: set[asyncio.Task[object]] = set()
+        self._driver = Driver(self._clock, self._turn)
         self._listeners = Listeners(settings, net=net, clock=clock)
         self.directory = LogDirectory(
             settings.log_dir,
@@ -353,7 +354,8 @@ class Node:
             unsupported_clients=UnsupportedClients(clock),
             turn=self._turn,
             background=BackgroundWorker(self._threads),
-            propose=self.propose,
+            driver=self._driver,
+            propose=self._proposal,
             authenticator=self._authenticator(storage),
             authorizer=self._authorizer(storage),
             mover=self.membership.mover,
@@ -367,7 +369,6 @@ class Node:
             dispatcher=Dispatcher(
                 services,
                 APIS | OWN_APIS,
-                start_task=self._start_task,
                 meters=self.monitoring.requests,
                 tracer=self.monitoring.tracer,
                 interceptor=self._interceptor,
@@ -420,33 +421,26 @@ class Node:
 
     async def propose(self, command: Command) -> Any:
         """Give the cluster's log a command; return its result once it is durable and applied. KafkaError where refused."""
-        features.check(command, self.cluster.state.brokers.values())
-        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        return await self._proposal(command)
 
-        def done(result: Any, error: BaseException | None) -> None:
-            if future.done():
-                return
-            if error is not None:
-                future.set_exception(error)
-            else:
-                future.set_result(result)
-
-        self.cluster.propose(command, done)
-        return await future
+    def _proposal(self, command: Command) -> Awaited[Any]:
+        ended: Awaited[Any] = Awaited()
+        try:
+            features.check(command, self.cluster.state.brokers.values())
+        except KafkaError as error:
+            ended.fail(error)
+        else:
+            self.cluster.propose(command, ended.resume)
+        return ended
 
     def _new_producer_id(self) -> int:
         """Return an id for a transactional producer. Without one at hand, ask for a block and let the client retry."""
         ids = self.services.producer_ids
         producer_id = ids.take()
         if producer_id is None:
-            self._start_task(ids.refilled(self.propose), "producer ids")
+            ids.refill(self._proposal)
             raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         return producer_id
-
-    def _start_task(self, work: Coroutine[Any, Any, object], name: str) -> None:
-        task = asyncio.get_running_loop().create_task(work, name=name)
-        self._tasks.add(task)  # the loop holds tasks weakly
-        task.add_done_callback(self._tasks.discard)
 
     # -- stop
 
@@ -456,8 +450,8 @@ class Node:
         After a failure of the disk nothing more is written or marked.
         """
         self._before_flush.close()
-        if len(self.connections) and any(True for _ in self._tasks):
-            await asyncio.wait(set(self._tasks), timeout=GOODBYE_SECONDS)
+        if len(self.connections):
+            await waiting.until(self._clock, lambda: not self._driver.running, GOODBYE_SECONDS)
         await self._answer_what_is_written()
         self._after_flush.close()
         self._turn.run()
@@ -476,7 +470,7 @@ class Node:
         """
         self.connections.pause_all()
         # A large Produce may be half appended.
-        await waiting.until(self._clock, lambda: not self._tasks, GOODBYE_SECONDS)
+        await waiting.until(self._clock, lambda: not self._driver.running, GOODBYE_SECONDS)
         self.services.transactions.save()
         # Before the last flush: a follower's logs grow until it has left.
         await self.membership.leave(self.services)
@@ -507,5 +501,4 @@ class Node:
 
     def _drop_clients(self) -> None:
         self.connections.close_all()
-        for task in list(self._tasks):
-            task.cancel()
+        self._driver.cancel_all()

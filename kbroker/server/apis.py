@@ -7,7 +7,7 @@ tests of each version and the docs derive from this table.
 from __future__ import annotations
 
 import importlib
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from kbroker.security.acls import Operation as Op
@@ -15,14 +15,13 @@ from kbroker.security.acls import Resource
 from kbroker.server.needs import NOTHING, Needs, on_cluster, on_each, on_group
 
 if TYPE_CHECKING:
-    from kbroker.net.responses import Slot
-    from kbroker.protocol.wire import Message
-    from kbroker.server.call import Call, NoResponse
+    from kbroker.cooperative import Work
+    from kbroker.server.call import Call
+    from kbroker.server.large_requests import Answer
     from kbroker.server.produce_fast_path import ProduceFastPath
     from kbroker.server.services import Services
 
-    Response = Message | Slot | NoResponse
-    Handler = Callable[[Services, Call, Any], Response | Coroutine[Any, Any, Response]]
+    Handler = Callable[[Services, Call, Any], Answer | Work[Answer]]
     FastPathOf = Callable[[Services, int, Any, memoryview, int, int], ProduceFastPath | None]
 
 T = TypeVar("T")

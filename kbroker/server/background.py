@@ -5,11 +5,12 @@ One, because the disk needs the threads: this work must not delay a flush.
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 
 from kbroker.seams import Threads
+from kbroker.server.large_requests import Awaited
 
 
 class BackgroundWorker:
@@ -22,30 +23,23 @@ class BackgroundWorker:
 
     def __init__(self, threads: Threads) -> None:
         self._threads = threads
-        self._waiting: deque[tuple[Callable[[], None], asyncio.Future[None]]] = deque()
+        self._waiting: deque[tuple[Callable[[], None], Awaited[None]]] = deque()
         self._busy = False
 
-    async def do(self, work: Callable[[], None]) -> None:
-        """Run `work` in a thread, and return when it has ended. Raises what it raises."""
-        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    def do(self, work: Callable[[], None]) -> Awaited[None]:
+        """Run `work` in a thread. The wait ends with it, and raises what it raises."""
+        done: Awaited[None] = Awaited()
         self._waiting.append((work, done))
         self._start_next()
-        await done
+        return done
 
     def _start_next(self) -> None:
-        while self._waiting and not self._busy:
+        if self._waiting and not self._busy:
             work, done = self._waiting.popleft()
-            if done.done():  # the caller was cancelled
-                continue
             self._busy = True
+            self._threads.run(work, partial(self._ended, done))
 
-            def ended(_: None, error: BaseException | None, waiter: asyncio.Future[None] = done) -> None:
-                self._busy = False
-                if not waiter.done():
-                    if error is None:
-                        waiter.set_result(None)
-                    else:
-                        waiter.set_exception(error)
-                self._start_next()
-
-            self._threads.run(work, ended)
+    def _ended(self, done: Awaited[None], _: None, error: BaseException | None) -> None:
+        self._busy = False
+        done.resume(None, error)
+        self._start_next()

@@ -10,6 +10,9 @@ from kbroker.security.acls import OPERATIONS_OF, Operation, Resource
 if TYPE_CHECKING:
     from kbroker.replication.partition import Appended, Partition
 
+# Bytes of memory that a request of many elements and its response take for each byte of the request's frame.
+DECODED_TIMES = 32
+
 
 class HeldFrame(Protocol):
     """A request's frame that is kept in memory until `release`, so that views of it stay valid."""
@@ -109,7 +112,7 @@ class Access(Protocol):
 class Call:
     """One request's context: version, client and connection."""
 
-    __slots__ = ("_caller", "access", "connection", "trace", "version")
+    __slots__ = ("_caller", "_pause", "access", "connection", "trace", "version")
 
     def __init__(
         self, version: int, caller: Caller, connection: Pausable | None = None, access: Access | None = None
@@ -120,6 +123,18 @@ class Call:
         # long handlers stop reading from it; None for calls inside the process
         self.connection = connection
         self.trace: RequestTrace | None = None  # None: the request is not traced
+        self._pause: Pause | None = None
+
+    def pause(self, times: int = DECODED_TIMES) -> Pause:
+        """Stop reading from the connection until the handler has ended. The first call counts; see `Pause`."""
+        if self._pause is None:
+            self._pause = Pause(self.connection, times=times)
+        return self._pause
+
+    def resume(self) -> None:
+        """Read from the connection again, if it was paused."""
+        if self._pause is not None:
+            self._pause.end()
 
     def trace_with(self, trace: RequestTrace) -> None:
         """Let the handler add spans to `trace`."""

@@ -6,7 +6,8 @@ never ends the broker.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from struct import Struct as Layout
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -23,7 +24,6 @@ from kbroker.protocol.wire import Message
 from kbroker.server.apis import API_VERSIONS, Api, advertised
 from kbroker.server.call import NO_RESPONSE, Access, Call, RequestTrace
 from kbroker.server.handlers.api_versions import unsupported_version
-from kbroker.server.large_requests import Large
 from kbroker.server.services import Services
 
 if TYPE_CHECKING:
@@ -134,7 +134,6 @@ class Dispatcher:
         services: Services,
         apis: Mapping[int, Api],
         *,
-        start_task: Callable[[Coroutine[Any, Any, None], str], object],
         meters: RequestMeters | None = None,  # None: requests are not measured
         tracer: Tracer | None = None,  # only with `meters`
         interceptor: Interceptor | None = None,
@@ -144,7 +143,7 @@ class Dispatcher:
         self._tracer = tracer
         self._services = services
         self._apis = apis
-        self._start_task = start_task
+        self._driver = services.driver
         self._quotas = services.quotas
         self._authorizer = services.authorizer
         self._served: dict[int, _ServedApi] = {}  # by key << 16 | version, made when first asked for
@@ -189,7 +188,7 @@ class Dispatcher:
     def _handle(
         self, connection: Connection, call: Call, row: _ServedApi, correlation_id: int, body: memoryview
     ) -> Any:
-        """Call the handler and queue its answer. Return the request if the answer is a slot, else None."""
+        """Call the handler and queue its answer. Return the request if the handler returns a slot, else None."""
         responses = connection.responses
         quotas = self._quotas
         began = quotas.now() if quotas.timed and not self._is_logging_in(connection, row) else 0.0
@@ -199,7 +198,13 @@ class Dispatcher:
             request = row.decode(body)
             if meter is not None and self._tracer is not None:
                 meter = _begin_trace(self._tracer, meter, call, request, arrived)
-            answer = row.handler(self._services, call, request)
+            answer: Any = row.handler(self._services, call, request)
+            is_slot = type(answer) is Slot
+            if not isinstance(answer, Message) and not is_slot and answer is not NO_RESPONSE:
+                failed = partial(self._failed, connection, call, row, meter, arrived)
+                answer = self._driver.start(
+                    call, answer, failed, partial(quotas.handled, call) if began else None
+                )
             if isinstance(answer, Message):
                 if began:
                     quotas.handled(call, quotas.now() - began)
@@ -213,32 +218,17 @@ class Dispatcher:
         except ProtocolError:
             _count_failure(meter, arrived, ErrorCode.INVALID_REQUEST)
             raise
-        except KafkaError as error:
-            _count_failure(meter, arrived, error.code)
-            self._close_after_refusal(connection, call, row, error)
-            return None
         except Exception as error:  # noqa: BLE001 - a door: one request's failure ends its connection, nothing else
-            _count_failure(meter, arrived, ErrorCode.UNKNOWN_SERVER_ERROR)
-            self._close_after_failure(connection, call, row, error)
+            self._failed(connection, call, row, meter, arrived, error)
             return None
-        if began and (type(answer) is Slot or answer is NO_RESPONSE):
+        if began:
             quotas.handled(call, quotas.now() - began)
         if type(answer) is Slot:
             if meter is not None:
                 answer.measure(meter, arrived)
             self._put_slot(connection, row.version, correlation_id, answer)
-            return request
-        if answer is not NO_RESPONSE:
-            slot = Slot()
-            slot.measure(meter, arrived)
-            self._put_slot(connection, row.version, correlation_id, slot)
-            work: Any = answer
-            if began:
-                work = quotas.measured(call, work)
-            self._start_task(
-                self._await(connection, slot, call, row, work), f"{NAMES[row.key][1]} {connection.peer}"
-            )
-        elif meter is not None:
+            return request if is_slot else None
+        if meter is not None:
             meter.ended(arrived)
         return None
 
@@ -250,10 +240,6 @@ class Dispatcher:
         return authenticator is not None and connection in authenticator.pending
 
     def _put_slot(self, connection: Connection, version: int, correlation_id: int, slot: Slot) -> None:
-        self._bind(connection, version, correlation_id, slot)
-        connection.responses.put(slot)
-
-    def _bind(self, connection: Connection, version: int, correlation_id: int, slot: Slot) -> None:
         if slot.on_lost is not None:
             peer: Peer = connection.context
             lost = peer.lost
@@ -263,32 +249,7 @@ class Dispatcher:
                 del lost[oldest]  # answered: nothing to lose, and a poll every second must not add up
             lost[slot] = None
         slot.bind(connection.responses, version, correlation_id)
-
-    async def _await(
-        self, connection: Connection, slot: Slot, call: Call, row: _ServedApi, answer: Any
-    ) -> None:
-        """Wait for an async handler, and put its response into the slot. It may return a slot of its own."""
-        try:
-            response = await answer
-            if type(response) is Slot:
-                if connection.open:
-                    response.measure(slot.meter, slot.began)
-                    self._bind(connection, row.version, slot.correlation_id, response)
-                    connection.responses.replace(slot, response)
-                elif response.on_lost is not None:
-                    response.on_lost()
-            elif type(response) is Large:
-                await response.fill(slot)
-            elif response is NO_RESPONSE:
-                slot.fill_encoded(b"")
-            else:
-                slot.fill(response)
-        except KafkaError as error:
-            _count_failure(slot.meter, slot.began, error.code)
-            self._close_after_refusal(connection, call, row, error)
-        except Exception as error:  # noqa: BLE001 - a door: one request's failure ends its connection, nothing else
-            _count_failure(slot.meter, slot.began, ErrorCode.UNKNOWN_SERVER_ERROR)
-            self._close_after_failure(connection, call, row, error)
+        connection.responses.put(slot)
 
     def _load_api(
         self, connection: Connection, buffer: memoryview, start: int, end: int
@@ -323,29 +284,31 @@ class Dispatcher:
             "use a client that asks ApiVersions first, or docs/not-supported.md says what is missing"
         )
 
-    def _close_after_refusal(
-        self, connection: Connection, call: Call, row: _ServedApi, error: KafkaError
+    def _failed(
+        self,
+        connection: Connection,
+        call: Call,
+        row: _ServedApi,
+        meter: RequestMeter | None,
+        arrived: float,
+        error: BaseException,
     ) -> None:
-        logger.info(
-            "connection closed: the request's error has no other answer",
-            api=NAMES[row.key][1],
-            peer=connection.peer,
-            client_id=call.client_id,
-            error=str(error),
-        )
-        connection.close(None)
-
-    def _close_after_failure(
-        self, connection: Connection, call: Call, row: _ServedApi, error: BaseException
-    ) -> None:
-        logger.exception(
-            "request failed",
-            error,
-            api=NAMES[row.key][1],
-            version=row.version,
-            peer=connection.peer,
-            client_id=call.client_id,
-        )
+        """Close the connection of a request whose handler has raised."""
+        api, peer, client_id = NAMES[row.key][1], connection.peer, call.client_id
+        if isinstance(error, KafkaError):
+            _count_failure(meter, arrived, error.code)
+            logger.info(
+                "connection closed: the request's error has no other answer",
+                api=api,
+                peer=peer,
+                client_id=client_id,
+                error=str(error),
+            )
+        else:
+            _count_failure(meter, arrived, ErrorCode.UNKNOWN_SERVER_ERROR)
+            logger.exception(
+                "request failed", error, api=api, version=row.version, peer=peer, client_id=client_id
+            )
         connection.close(None)
 
     def on_close(self, connection: Connection) -> None:

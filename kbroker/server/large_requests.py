@@ -1,162 +1,306 @@
-"""Answer large requests in steps, so that the event loop serves other clients between them. Knows no API.
+"""`Driver`: runs the handlers that are generators, so that the event loop serves others between their steps. Knows no API.
 
-A handler builds its response in a generator, its `Work`, which yields None where it may pause, or an awaitable to wait
-for. A response that is complete without a pause is sent at once.
+Such a handler yields how many items it has done, None for a pause, or an `Awaited`. It returns what any handler returns.
+Its first step runs at once. If it does not end there, its connection is not read from until it has ended: no later
+request overtakes it, and its decoded request counts as memory in use.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Coroutine, Generator, Sequence
+from collections.abc import Callable, Generator, Iterable
 from contextlib import closing
-from typing import Any, Generic, Protocol, TypeAlias, TypeVar
+from typing import Any, Generic, TypeVar
 
-from kbroker.cooperative import Work, breathe, is_large
+from kbroker.cooperative import RoundRobin, TimedSteps, Work, is_large
 from kbroker.net.responses import Slot
+from kbroker.observe import logs
 from kbroker.protocol.frames import encode_response_in_slices
 from kbroker.protocol.wire import Message
-from kbroker.server.call import Call, Pause
+from kbroker.seams import Clock
+from kbroker.server.call import NO_RESPONSE, Call, NoResponse
+from kbroker.turn import Turn
 
-R = TypeVar("R", bound=Message)
+logger = logs.get_logger("server")
+
 T = TypeVar("T")
+P = TypeVar("P")
+A = TypeVar("A")
+R = TypeVar("R")
 
-# Bytes of memory that a request of many elements and its response take for each byte of the request's frame.
-DECODED_TIMES = 32
-
-
-class Topic(Protocol):
-    """A topic that a request names, with partitions."""
-
-    partitions: Any
-
-
-def are_many(topics: Sequence[Topic]) -> bool:
-    """Tell whether these topics and their partitions take more than one step."""
-    return is_large(len(topics) + sum([len(topic.partitions) for topic in topics]))
+Answer = Message | Slot | NoResponse
 
 
 class Awaited(Generic[T]):
-    """A callback that a handler's work can await. `value` is the argument that it was called with."""
+    """A callback that a handler waits for: `value = yield from awaited`. A coroutine may await it."""
 
-    __slots__ = ("_called", "value")
+    __slots__ = ("_then", "ended", "error", "value")
 
     def __init__(self) -> None:
-        self._called: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.ended = False
         self.value: T
+        self.error: BaseException | None = None
+        self._then: Callable[[], object] | None = None
 
     def __call__(self, value: T) -> None:
-        """Store the value, and let the work go on."""
-        if not self._called.done():  # cancelled: nobody waits any more
-            self.value = value
-            self._called.set_result(None)
+        """End the wait with a value."""
+        self.resume(value, None)
 
-    def __await__(self) -> Generator[Any, None, None]:
-        return self._called.__await__()
+    def fail(self, error: BaseException) -> None:
+        """End the wait with an error, which is raised where it is waited for."""
+        self.resume(None, error)
+
+    def resume(self, value: Any, error: BaseException | None) -> None:
+        """End the wait with a value, or with an error, unless it has ended."""
+        if not self.ended:
+            self.ended, self.value, self.error = True, value, error
+            then, self._then = self._then, None
+            if then is not None:
+                then()
+
+    def then(self, call: Callable[[], object]) -> None:
+        """Call `call` when the wait has ended. There is one such call."""
+        if self.ended:
+            call()
+        else:
+            self._then = call
+
+    def result(self) -> T:
+        """Return the value of a wait that has ended, or raise its error."""
+        if self.error is not None:
+            raise self.error
+        return self.value
+
+    def __iter__(self) -> Work[T]:
+        if not self.ended:
+            yield self
+        return self.result()
+
+    def __await__(self) -> Generator[Any, None, T]:
+        ended = asyncio.Event()
+        self.then(ended.set)
+        yield from ended.wait().__await__()
+        return self.result()
 
 
-def result_of(task: Awaitable[T]) -> Work[T]:
-    """Let the work wait for `task`, and return its result."""
-    results: list[T] = []
-
-    async def wait() -> None:
-        results.append(await task)
-
-    yield wait()
-    return results[0]
-
-
-async def at_once(work: Work[R]) -> R:
-    """Do the work of a small request without pauses, but for the awaitables that it yields.
-
-    Its connection is read from meanwhile.
-    """
-    with closing(work):
-        while True:
-            try:
-                step = next(work)
-            except StopIteration as end:
-                response: R = end.value
-                return response
-            if step is not None:
-                await step
+def each_partition(
+    topics: Iterable[T],
+    partitions_of: Callable[[T], Iterable[P]],
+    answer: Callable[[T, P], A],
+    topic_answer: Callable[[T, list[A]], R],
+) -> Work[list[R]]:
+    """Return the answer for each topic of a request, made of the answers for its partitions."""
+    results = []
+    for topic in topics:
+        answers = []
+        for asked in partitions_of(topic):
+            answers.append(answer(topic, asked))
+            yield 1
+        results.append(topic_answer(topic, answers))
+        yield 1
+    return results
 
 
-class Large(Generic[R]):
-    """A response so large that it is encoded with pauses, too. Its connection is not read from until then."""
+def is_work(returned: object) -> bool:
+    """Tell whether a handler has returned a generator. Those of compiled modules have types of their own."""
+    return hasattr(returned, "__next__")
 
-    __slots__ = ("_pause", "response")
 
-    def __init__(self, response: R, pause: Pause) -> None:
-        self.response = response
-        self._pause = pause
+def response_of(returned: Any) -> Work[Any]:
+    """Wait for the response in whatever a handler has returned."""
+    if is_work(returned):
+        returned = yield from returned
+    if isinstance(returned, Slot):
+        relayed: Awaited[Message | BaseException] = Awaited()
+        returned.relay_to(relayed)
+        returned = yield from relayed
+    if isinstance(returned, BaseException):
+        raise returned
+    return returned
 
-    async def fill(self, slot: Slot) -> None:
-        """Encode the response into its slot, and read from the connection again."""
+
+class Driver:
+    """The requests whose handlers wait or pause. Of all that pause, one takes a step in each iteration of the loop."""
+
+    __slots__ = ("_now", "running", "turn", "turns")
+
+    def __init__(self, clock: Clock, turn: Turn) -> None:
+        self._now = clock.monotonic
+        self.turn = turn
+        self.turns = RoundRobin(clock, lambda error: logger.exception("request failed", error))
+        self.running: dict[_Running, None] = {}
+
+    def start(
+        self,
+        call: Call,
+        work: Work[Answer],
+        failed: Callable[[BaseException], None] | None = None,
+        spent: Callable[[float], None] | None = None,
+    ) -> Answer:
+        """Take a handler's first step. Return its answer if it ends there, else the slot that will get the response.
+
+        An error of the first step is raised, a later one goes to `failed`, or else to the slot.
+        `spent` gets the seconds of the later steps.
+        """
+        steps = TimedSteps(work, self._now)
         try:
-            queue = slot.queue
-            assert queue is not None, "bound by the dispatcher"
-            if queue.stamp is not None:
-                queue.stamp(self.response)
-            if slot.meter is not None:
-                slot.meter.count_errors(self.response)
-            with closing(
-                encode_response_in_slices(self.response, slot.version, slot.correlation_id)
-            ) as steps:
-                while queue.open:
-                    try:
-                        next(steps)
-                    except StopIteration as end:
-                        return slot.fill_encoded(end.value)
-                    await breathe()
-        finally:
+            awaited = steps.take()
+        except StopIteration as end:
+            call.resume()
+            answer: Answer = end.value
+            return answer
+        except BaseException:
+            call.resume()
+            raise
+        call.pause()
+        running = _Running(self, call, steps, failed, spent)
+        self.running[running] = None
+        running.go_on_after(awaited)
+        return running.slot
+
+    async def respond(self, call: Call, returned: Any) -> Any:
+        """Return the response in whatever a handler has returned, for a caller without a connection."""
+        answer = self.start(call, response_of(returned))
+        if not isinstance(answer, Slot):
+            return answer
+        relayed: Awaited[Message | BaseException] = Awaited()
+        answer.relay_to(relayed)
+        if isinstance(response := await relayed, BaseException):
+            raise response
+        return response
+
+    def cancel_all(self) -> None:
+        """End all handlers where they wait, without a response."""
+        for running in list(self.running):
+            running.end()
+
+
+class _Running:
+    """One handler from the end of its first step until it has answered."""
+
+    __slots__ = (
+        "_call",
+        "_driver",
+        "_failed",
+        "_followed",
+        "_handler",
+        "_is_lost",
+        "_spent",
+        "_steps",
+        "slot",
+    )
+
+    def __init__(
+        self,
+        driver: Driver,
+        call: Call,
+        steps: TimedSteps,
+        failed: Callable[[BaseException], None] | None,
+        spent: Callable[[float], None] | None,
+    ) -> None:
+        self._driver = driver
+        self._call = call
+        self._steps = steps
+        self._failed = failed
+        self._spent = spent
+        self._handler = steps.work
+        # the slot that the handler has returned, and the receiver of its response
+        self._followed: tuple[Slot, Callable[[Any], None]] | None = None
+        self._is_lost = False
+        self.slot = Slot(self._lost)
+        steps.go_on_with(self._answering(steps.seconds))
+
+    def go_on_after(self, awaited: Awaited[Any] | None) -> None:
+        """Take the next step after a pause, or at the end of the turn in which `awaited` is called.
+
+        Never within the callback: its caller may be in the middle of a change.
+        """
+        if awaited is None:
+            self._driver.turns.next_turn(lambda *_: self.settle())
+        else:
+            awaited.then(lambda: self._driver.turn.settle(self))
+
+    def settle(self) -> None:
+        """Take a step."""
+        if self not in self._driver.running:
+            return
+        try:
+            self.go_on_after(self._steps.take())
+        except StopIteration:
             self.end()
+        except Exception as error:  # noqa: BLE001 - a door: one request's failure ends its connection, nothing else
+            self.failed(error)
+
+    def failed(self, error: BaseException) -> None:
+        """Report the error that has ended the handler."""
+        (self._failed or self.slot.fail)(error)
+        self.end()
 
     def end(self) -> None:
-        """Read from the connection again."""
-        self._pause.end()
+        """Close the handler, and read from its connection again."""
+        self._driver.running.pop(self, None)
+        try:
+            # Closed, not dropped: a compiled generator that is dropped does not come to its `finally`.
+            self._steps.work.close()
+            self._handler.close()
+        finally:
+            self._call.resume()
 
+    def _answering(self, first_seconds: float) -> Work[None]:
+        """Finish the handler. The response to many items is waited for and encoded before the next request is read."""
+        answer = yield from self._handler
+        if self._spent is not None:
+            self._spent(self._steps.seconds - first_seconds)
+        many = is_large(self._steps.items)
+        if isinstance(answer, Slot):
+            if not many:
+                return self._follow(answer, self._give)
+            relayed: Awaited[Any] = Awaited()
+            self._follow(answer, relayed)
+            answer = yield from relayed
+        if many and isinstance(answer, Message):
+            return (yield from self._give_in_slices(answer))
+        return self._give(answer)
 
-# The return type of a handler whose response may take long.
-Answer: TypeAlias = Coroutine[Any, Any, R | Large[R]] | R
+    def _follow(self, slot: Slot, to: Callable[[Any], None]) -> None:
+        self._followed = slot, to
+        slot.relay_to(to)
+        if self._is_lost:
+            self._lost()
 
+    def _lost(self) -> None:
+        """Tell the handler's slot that the connection has ended. A handler goes on: it may be in the middle of a change."""
+        self._is_lost = True
+        if self._followed is not None:
+            slot, to = self._followed
+            if slot.on_lost is not None and slot.response is None:
+                slot.on_lost()
+                to(NO_RESPONSE)
 
-def in_slices(call: Call, work: Work[R], pause: Pause | None = None) -> Answer[R]:
-    """Return the response if `work` has it without a pause, else a coroutine that does the rest.
+    def _give(self, answer: Message | NoResponse | BaseException) -> None:
+        self._followed = None
+        self.slot.drop_on_lost()
+        if isinstance(answer, Message):
+            self.slot.fill(answer)
+        elif isinstance(answer, BaseException):
+            self.slot.fail(answer)
+        else:
+            self.slot.fill_encoded(b"")
 
-    Until that has ended the connection is not read from, so that no later request overtakes this one, and the decoded
-    request counts as memory in use. `pause`: one that `work` uses itself, to release the frame early.
-    """
-    try:
-        first = next(work)
-    except StopIteration as end:
-        response: R = end.value
-        if pause is not None:
-            pause.end()
-        return response
-    except BaseException:
-        if pause is not None:
-            pause.end()
-        raise
-    return _finish(first, work, pause or Pause(call.connection, times=DECODED_TIMES))
-
-
-async def _finish(step: Awaitable[None] | None, work: Work[R], pause: Pause) -> R | Large[R]:
-    is_small = step is not None  # the work waits once, and is done
-    try:
-        # Closed, not dropped: a compiled generator that is dropped does not come to its `finally`.
-        with closing(work):
-            while True:
-                await (breathe() if step is None else step)
+    def _give_in_slices(self, response: Message) -> Work[None]:
+        slot, queue = self.slot, self.slot.queue
+        self._followed = None
+        slot.drop_on_lost()
+        if queue is None:  # a caller without a connection
+            return slot.fill(response)
+        if queue.stamp is not None:
+            queue.stamp(response)
+        if slot.meter is not None:
+            slot.meter.count_errors(response)
+        with closing(encode_response_in_slices(response, slot.version, slot.correlation_id)) as steps:
+            while queue.open:
                 try:
-                    step = next(work)
+                    next(steps)
                 except StopIteration as end:
-                    if not is_small:
-                        return Large(end.value, pause)
-                    response: R = end.value
-                    break
-                is_small = False
-    except BaseException:
-        pause.end()
-        raise
-    pause.end()
-    return response
+                    return slot.fill_encoded(end.value)
+                yield None

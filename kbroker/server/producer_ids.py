@@ -5,31 +5,30 @@ A block is kept in memory only. The ids that are left at a stop are never used, 
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Callable
 from typing import Any
 
 from kbroker.cluster.commands import AllocateProducerIds
-from kbroker.errors import KafkaError
+from kbroker.cooperative import Work
 from kbroker.model import BrokerId
+from kbroker.server.large_requests import Awaited
 
 # Ids in a block, as Kafka's: one command to the cluster for a thousand producers.
 BLOCK_SIZE = 1_000
 
 
-Propose = Callable[[Any], Awaitable[Any]]  # a command to the cluster's log; its result
+Propose = Callable[[Any], Awaited[Any]]  # a command to the cluster's log; its result
 
 
 class ProducerIds:
     """Gives out producer ids that no other broker gives out."""
 
-    __slots__ = ("_broker", "_end", "_filled", "_next")
+    __slots__ = ("_broker", "_end", "_next", "_waiting")
 
     def __init__(self, broker: BrokerId) -> None:
         self._broker = broker
         self._next = self._end = 0  # _next <= _end: the ids left are [_next, _end)
-        self._filled: asyncio.Event | None = None  # set when the block asked for is here, or refused
+        self._waiting: list[Awaited[None]] = []  # for the block that is asked for
 
     def take(self) -> int | None:
         """Return the next id; None when the block is used up."""
@@ -39,27 +38,27 @@ class ProducerIds:
         self._next += 1
         return taken
 
-    async def take_from_new_block(self, propose: Propose) -> int:
-        """Return the next id, from a new block. Concurrent callers share one request for a block."""
+    def take_from_new_block(self, propose: Propose) -> Work[int]:
+        """Return the next id, from a new block. KafkaError if the cluster assigns none."""
         while (taken := self.take()) is None:
-            await self._refill(propose)
+            yield from self.refill(propose)
         return taken
 
-    async def refilled(self, propose: Propose) -> bool:
-        """Get a new block if this one is used up. Return whether an id is at hand."""
-        with suppress(KafkaError):  # whoever needs the id asks again
-            if self._next == self._end:
-                await self._refill(propose)
-        return self._next < self._end
+    def refill(self, propose: Propose) -> Awaited[None]:
+        """Ask for a new block if this one is used up. Concurrent callers share one request, and its error."""
+        filled: Awaited[None] = Awaited()
+        if self._next < self._end:
+            filled(None)
+            return filled
+        self._waiting.append(filled)
+        if len(self._waiting) == 1:
+            block = propose(AllocateProducerIds(self._broker, BLOCK_SIZE))
+            block.then(lambda: self._filled(block))
+        return filled
 
-    async def _refill(self, propose: Propose) -> None:
-        await (self._fill(propose) if self._filled is None else self._filled.wait())
-
-    async def _fill(self, propose: Propose) -> None:
-        self._filled = filled = asyncio.Event()
-        try:
-            first = await propose(AllocateProducerIds(self._broker, BLOCK_SIZE))
-            self._next, self._end = first, first + BLOCK_SIZE
-        finally:
-            self._filled = None
-            filled.set()
+    def _filled(self, block: Awaited[int]) -> None:
+        if block.error is None:
+            self._next, self._end = block.value, block.value + BLOCK_SIZE
+        waiting, self._waiting = self._waiting, []
+        for filled in waiting:
+            filled.resume(None, block.error)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from kbroker.server.authorization.authorizer import Authorizer
     from kbroker.server.background import BackgroundWorker
     from kbroker.server.fetch_sessions import FetchSessions
+    from kbroker.server.large_requests import Awaited, Driver
     from kbroker.server.metadata_cache import MetadataCache
     from kbroker.server.producer_ids import ProducerIds
     from kbroker.server.quotas.limits import Quotas
@@ -53,8 +54,9 @@ class Services:
     unsupported_clients: UnsupportedClients
     turn: Turn
     background: BackgroundWorker
-    # gives a command to the cluster's log; returns its result once the command is durable and applied
-    propose: Callable[[Any], Awaitable[Any]]
+    driver: Driver
+    # gives a command to the cluster's log; the wait ends with its result once the command is durable and applied
+    propose: Callable[[Any], Awaited[Any]]
     authenticator: Authenticator | None = None  # None: all listeners are PLAINTEXT
     authorizer: Authorizer | None = None  # None: no ACLs and no audit log
     mover: Mover | None = None  # None: the broker runs alone

@@ -33,7 +33,7 @@ from kbroker.protocol.record import Record
 from kbroker.protocol.records import decode_records, split_batches
 from kbroker.replication.partition import Partition
 from kbroker.server.call import Call
-from kbroker.server.handlers.topics import create_topics, delete_topics
+from kbroker.server.handlers.topics import handle_create_topics, handle_delete_topics
 from kbroker.storage.files.disk import RealDisk
 from kbroker.testing.messages import CALL_SECONDS_MAX
 from kbroker.testing.text import NOT_RUNNING, raise_if_refused
@@ -190,7 +190,7 @@ class BrokerThread:
         configs = [CreatableTopicConfig(name=option, value=value) for option, value in config.items()]
         topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=1, configs=configs)
         request = CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS)
-        answer = self.call(lambda node: create_topics(node.services, _call(7), request))
+        answer = self._ask(handle_create_topics, request, 7)
         raise_if_refused(answer.topics[0])
 
     def delete_topics(self, names: list[str] | None) -> None:
@@ -201,9 +201,15 @@ class BrokerThread:
             return
         topics = [DeleteTopicState(name=name) for name in names]
         request = DeleteTopicsRequest(topics=topics, timeout_ms=TIMEOUT_MS)
-        answer = self.call(lambda node: delete_topics(node.services, _call(6), request))
+        answer = self._ask(handle_delete_topics, request, 6)
         for result in answer.responses:
             raise_if_refused(result)
+
+    def _ask(self, handler: Callable[..., Any], request: object, version: int) -> Any:
+        call = _call(version)
+        return self.call(
+            lambda node: node.services.driver.respond(call, handler(node.services, call, request))
+        )
 
     def topics(self) -> list[str]:
         """Return the names of all topics but the internal ones."""

@@ -5,16 +5,14 @@ Its requests need no login, certificate or ACL. Faults do not hit them, and the 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import Any
 
-from kbroker.net.responses import Slot
 from kbroker.node.node import Node
 from kbroker.protocol.frames import SIZE_BYTES, decode_response, encode_response
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
 from kbroker.server.call import Call, Caller
-from kbroker.server.large_requests import Awaited, Large
 from kbroker.testing.external import Address, ExternalBroker
 
 # Runs a function in the broker's thread, and returns its result, awaited if it is a coroutine.
@@ -37,27 +35,10 @@ class InsideClient(ExternalBroker):
         handler, _ = APIS[request.API_KEY].load()
 
         async def handle(node: Node) -> Any:
-            response = await _response_of(handler(node.services, Call(version, self._caller), request))
+            call = Call(version, self._caller)
+            response = await node.services.driver.respond(call, handler(node.services, call, request))
             frame = encode_response(response, version, 0)  # parts of a response may be encoded already
             assert isinstance(frame, bytes), "only Fetch has parts"
             return decode_response(type(response), version, memoryview(frame)[SIZE_BYTES:])[1]
 
         return self._call(handle)
-
-
-async def _response_of(answer: Any) -> Message:
-    """Wait for the response in whatever a handler has returned."""
-    if isinstance(answer, Coroutine):
-        answer = await answer
-    if isinstance(answer, Large):
-        answer.end()
-        answer = answer.response
-    if isinstance(answer, Slot):
-        relayed: Awaited[Message | BaseException] = Awaited()
-        answer.relay_to(relayed)
-        await relayed
-        answer = relayed.value
-    if isinstance(answer, BaseException):
-        raise answer
-    response: Message = answer
-    return response

@@ -261,20 +261,6 @@ def test_an_empty_response_sends_nothing():
     assert b"second" == wire.sent
 
 
-def test_a_slot_may_be_replaced_by_another():
-    first, second = Slot(), Slot()
-    wire = Wire(lambda wire, body: first)
-    first.bind(wire.connection.responses, 0, 0)
-    second.bind(wire.connection.responses, 0, 0)
-
-    wire.arrive(frame(ONE))
-    wire.connection.responses.replace(first, second)
-    second.fill_encoded(b"answer")
-    wire.run()
-
-    assert b"answer" == wire.sent
-
-
 def test_a_slot_filled_after_the_connection_closed_sends_nothing():
     slot = Slot()
     wire = Wire(lambda wire, body: slot)

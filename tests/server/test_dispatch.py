@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import asyncio
 from types import SimpleNamespace
 from typing import Any
 
@@ -21,6 +20,7 @@ from kbroker.server.needs import NOTHING
 from kbroker.server.quotas.limits import Quotas, Windows
 from kbroker.server.share_sessions import ShareSessions
 from tests.support.fake_net import Wire, frame
+from tests.support.services import Loop
 from tests.support.storage import ManualClock
 
 METADATA, VERSIONS_OF_APIS, DESCRIBE_CLUSTER = 3, 18, 60
@@ -31,7 +31,7 @@ class House:
 
     def __init__(self, handler: Any = None) -> None:
         self.calls: list[Any] = []
-        self.tasks: list[Any] = []
+        self.loop = Loop()
         self._handler = handler
 
         def handle(services: Any, call: Any, request: Any) -> Any:
@@ -49,11 +49,10 @@ class House:
             authorizer=None,
             share_sessions=ShareSessions(0, None),
             quotas=self.quotas,
+            driver=self.loop.driver,
             cluster=SimpleNamespace(state=ClusterState()),
         )
-        self.dispatcher = Dispatcher(
-            services, apis, start_task=lambda work, name: self.tasks.append(asyncio.ensure_future(work))
-        )
+        self.dispatcher = Dispatcher(services, apis)
         self.wire = Wire(on_frame=self.dispatcher.on_frame, on_close=self.dispatcher.on_close)
         self.peer = self.wire.connection.context = Peer("PLAINTEXT", "User:ANONYMOUS")
 
@@ -262,11 +261,11 @@ def test_no_response_is_no_bytes_and_the_next_is_answered():
 
 
 @pytest.mark.parametrize("kind", ["message", "slot", "filled slot", "nothing"])
-async def test_an_async_handler_may_return_anything_a_plain_one_may(kind):
+def test_a_handler_that_pauses_may_return_anything_a_plain_one_may(kind):
     slot = Slot()
 
-    async def later() -> Any:
-        await asyncio.sleep(0)
+    def later() -> Any:
+        yield
         if kind == "filled slot":
             slot.fill(MetadataResponse(cluster_id="async"))
         return {"message": MetadataResponse(cluster_id="async"), "nothing": NO_RESPONSE}.get(kind, slot)
@@ -276,7 +275,7 @@ async def test_an_async_handler_may_return_anything_a_plain_one_may(kind):
     house.send(MetadataRequest(topics=None), 9, 1)
     house.send(MetadataRequest(topics=None), 9, 2)
 
-    await asyncio.gather(*house.tasks)
+    house.loop.finish()
     if kind == "slot":
         slot.fill(MetadataResponse(cluster_id="async"))
     house.wire.run()
@@ -296,7 +295,8 @@ def raising(error: Exception) -> Any:
 
 
 def raising_later(error: Exception) -> Any:
-    async def later() -> Any:
+    def later() -> Any:
+        yield
         raise error
 
     return lambda call, request: later()
@@ -304,11 +304,11 @@ def raising_later(error: Exception) -> Any:
 
 @pytest.mark.parametrize("handler", [raising, raising_later])
 @pytest.mark.parametrize("error", [ValueError("ours"), KafkaError(ErrorCode.INVALID_REQUEST)])
-async def test_what_a_handler_lets_escape_closes_the_connection_with_one_line(handler, error, capsys):
+def test_what_a_handler_lets_escape_closes_the_connection_with_one_line(handler, error, capsys):
     house = House(handler(error))
 
     house.send(MetadataRequest(topics=None), 9)
-    await asyncio.gather(*house.tasks)
+    house.loop.finish()
 
     assert [None] == house.wire.ends
     assert b"" == house.wire.sent
@@ -385,34 +385,33 @@ def test_a_connection_keeps_close_callbacks_of_unanswered_requests_only():
     assert len(house.peer.lost or ()) <= 1
 
 
-async def test_the_slot_of_an_async_handler_is_told_that_its_connection_closed():
+def test_the_slot_of_a_handler_that_paused_is_told_that_its_connection_closed():
     lost: list[str] = []
 
-    async def later() -> Any:
+    def later() -> Any:
+        yield
         return Slot(lambda: lost.append("told"))
 
     house = House(lambda call, request: later())
     house.send(MetadataRequest(topics=None), 9)
-    await asyncio.gather(*house.tasks)
+    house.loop.finish()
 
     house.wire.arrive(b"")
 
     assert ["told"] == lost
 
 
-async def test_a_slot_returned_after_its_connection_closed_is_told_so():
+def test_a_slot_returned_after_its_connection_closed_is_told_so():
     lost: list[str] = []
-    gate = asyncio.Event()
 
-    async def later() -> Any:
-        await gate.wait()
+    def later() -> Any:
+        yield
         return Slot(lambda: lost.append("told"))
 
     house = House(lambda call, request: later())
     house.send(MetadataRequest(topics=None), 9)
-    house.wire.arrive(b"")
-    gate.set()
-    await asyncio.gather(*house.tasks)
+    house.wire.connection.close()
+    house.loop.finish()
 
     assert ["told"] == lost
 

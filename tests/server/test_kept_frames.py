@@ -67,7 +67,7 @@ def test_a_batch_that_is_checked_in_slices_is_not_copied_beyond_the_budget(stand
 
     wire.arrive(*pieces(big(b"a"), 9))
     taken = LIMIT - stand.buffers.budget.left
-    stand.step()
+    stand.house.loop.step()
     assert [taken] == [LIMIT - stand.buffers.budget.left]
     assert len(b"".join(pieces(big(b"a"), 9))) - (256 << 10) == taken
     stand.finish()
@@ -82,7 +82,7 @@ def test_others_that_would_exceed_the_budget_meanwhile_are_not_read_from(stand):
     second.arrive(*pieces(big(b"b"), 9))  # nothing stops it
     third.arrive(*pieces(big(b"c"), 9))
 
-    assert 2 == len(stand.work)
+    assert 2 == len(stand.house.loop.driver.running)
     stand.finish()
     for wire in (first, second, third):
         wire.run()

@@ -86,7 +86,7 @@ def refusing(house: House, *numbers: int) -> Served:
             raise KafkaError(TIMED_OUT)
         return await House.propose(house, command)
 
-    house.services = dataclasses.replace(house.services, propose=propose)
+    house.services = dataclasses.replace(house.services, propose=house.services_with(propose=propose).propose)
     return Served(house)
 
 

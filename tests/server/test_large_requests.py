@@ -44,6 +44,7 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.replication.partition import WRITTEN
 from kbroker.server.fetch_sessions import FetchSessions
+from kbroker.server.handlers.groups import handle_leave_group
 from kbroker.server.read_step import WAIT_MS_MAX
 from tests.support.fake_groups import FakeGroups
 from tests.support.fake_net import Wire
@@ -93,7 +94,7 @@ async def test_list_offsets_answers_many_partitions(served):
     expected = [(0, 0), (0, 2), (0, 0)] + [(UNKNOWN, -1)] * (MANY - THERE)
     assert expected == [(each.error_code, each.offset) for each in topic.partitions]
     assert list(range(MANY)) == [each.partition_index for each in topic.partitions]
-    assert 4 * SLICES <= served.pauses  # looked for, counted, told, encoded
+    assert 3 * SLICES < served.pauses  # looked for, counted and told; then encoded
 
 
 async def test_topics_without_partitions_are_told_in_slices_too(served):
@@ -104,7 +105,7 @@ async def test_topics_without_partitions_are_told_in_slices_too(served):
     assert [(f"x{number}", []) for number in range(MANY)] == [
         (topic.name, topic.partitions) for topic in response.topics
     ]
-    assert 3 * SLICES <= served.pauses  # looked for, told, encoded
+    assert 2 * SLICES < served.pauses  # looked for and told; then encoded
 
 
 async def test_list_offsets_of_many_partitions_waits_for_their_flush(tmp_path):
@@ -239,7 +240,9 @@ async def test_many_members_leave(house):
 
 
 async def test_an_error_of_the_first_slice_is_that_of_all(house):
-    response = await with_groups(house, Leaving(ErrorCode.NOT_COORDINATOR)).ask(leave(), 3)
+    with_groups(house, Leaving(ErrorCode.NOT_COORDINATOR))
+
+    response = await house.ask(handle_leave_group, leave(), version=3)
 
     assert (ErrorCode.NOT_COORDINATOR, []) == (response.error_code, response.members)
 

@@ -2,33 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from kbroker.cooperative import SLICE, Pace
+from kbroker.cooperative import SLICE
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import CommitResult, Described, Listed, MemberView, Offset
-from kbroker.net.responses import Slot
-from kbroker.protocol.codec import ELEMENTS_PER_SLICE
-from kbroker.protocol.frames import decode_response
-from kbroker.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 from kbroker.protocol.messages.configs import ListConfigResourcesRequest
 from kbroker.protocol.messages.groups import (
-    Coordinator,
     DeleteGroupsRequest,
     DescribeGroupsRequest,
     FindCoordinatorRequest,
-    FindCoordinatorResponse,
     ListGroupsRequest,
 )
 from kbroker.protocol.messages.metadata import (
     DescribeTopicPartitionsRequest,
-    MetadataRequest,
-    MetadataResponse,
-    MetadataResponseTopic,
 )
 from kbroker.protocol.messages.offsets import (
     OffsetCommitRequest,
@@ -39,7 +28,6 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequestTopics,
 )
 from kbroker.protocol.wire import ZERO_UUID
-from kbroker.server.call import Call, Pause
 from kbroker.server.handlers.configs import handle_list_config_resources
 from kbroker.server.handlers.coordinators import handle_find_coordinator
 from kbroker.server.handlers.group_views import (
@@ -50,151 +38,10 @@ from kbroker.server.handlers.group_views import (
 from kbroker.server.handlers.offset_fetch import handle_offset_fetch
 from kbroker.server.handlers.offsets import handle_offset_commit
 from kbroker.server.handlers.topic_partitions import handle_describe_topic_partitions
-from kbroker.server.large_requests import Awaited, Large, in_slices
-from tests.server.test_dispatch import House as DispatchHouse
 from tests.support.fake_groups import FakeGroups
-from tests.support.fake_net import Wire
-from tests.support.services import CALLER, FakeConnection, House
+from tests.support.services import House
 
 MANY = [f"group-{number}" for number in range(3 * SLICE + 5)]
-
-
-def call(connection: Any = None) -> Call:
-    return Call(0, SimpleNamespace(**CALLER), connection)
-
-
-def taken(work) -> tuple[Any, int]:
-    """What a handler answers in the end, and how often the loop had its turn before."""
-    pauses = 0
-    while True:
-        try:
-            work.send(None)
-        except StopIteration as end:
-            return end.value.response, pauses
-        pauses += 1
-
-
-# -- what a generator is for
-
-
-def test_work_without_a_pause_is_answered_at_once():
-    def steps():
-        return MetadataResponse(controller_id=3)
-        yield
-
-    connection = FakeConnection()
-
-    assert MetadataResponse(controller_id=3) == in_slices(call(connection), steps())
-    assert 0 == connection.paused
-
-
-async def test_a_connection_is_not_read_from_until_the_answer_is_encoded():
-    def steps():
-        yield None
-        return MetadataResponse()
-
-    connection = FakeConnection()
-    work = in_slices(call(connection), steps())
-    assert 1 == connection.paused
-
-    large = await work
-    assert 1 == connection.paused
-
-    large.end()
-    assert 0 == connection.paused
-
-
-async def test_steps_that_fail_let_the_connection_be_read_again():
-    def steps():
-        yield None
-        raise RuntimeError("broken")
-
-    connection = FakeConnection()
-    with pytest.raises(RuntimeError):
-        await in_slices(call(connection), steps())
-
-    assert 0 == connection.paused
-
-
-async def test_cancelled_work_has_its_generator_closed():
-    """A compiled generator that is only dropped does not."""
-    ended: list[str] = []
-
-    def steps():
-        try:
-            yield asyncio.get_running_loop().create_future()
-        finally:
-            ended.append("closed")
-
-    waiting = steps()
-    task = asyncio.ensure_future(in_slices(call(), waiting))
-    await asyncio.sleep(0)
-    task.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await task
-
-    assert ["closed"] == ended
-    assert waiting.gi_frame is None
-
-
-async def test_steps_may_wait_for_what_they_asked_for():
-    def steps():
-        ended: Awaited[int] = Awaited()
-        asyncio.get_running_loop().call_soon(ended, 5)
-        yield ended
-        return MetadataResponse(controller_id=ended.value)
-
-    assert 5 == (await in_slices(call(), steps())).controller_id
-
-
-def test_very_many_things_are_counted_with_pauses():
-    counted: list[dict[str, int]] = []
-
-    def steps():
-        counted.append((yield from Pace().counted(["a", "b"] * (SLICE + 5))))
-
-    assert 2 == len(list(steps()))
-    assert [{"a": SLICE + 5, "b": SLICE + 5}] == counted
-
-
-async def test_requests_behind_one_in_slices_wait_and_those_of_others_do_not():
-    def handler(call, request):
-        if isinstance(request, DescribeClusterRequest):
-            return DescribeClusterResponse()
-
-        def steps():
-            yield None
-            yield None
-            return MetadataResponse(topics=[MetadataResponseTopic(name="t")] * 3 * ELEMENTS_PER_SLICE)
-
-        return in_slices(call, steps())
-
-    house = DispatchHouse(handler)
-    house.send(MetadataRequest(), 9, 1)
-    house.send(DescribeClusterRequest(), 1, 2)
-    assert [MetadataRequest] == [type(request) for _, request in house.calls]
-
-    await asyncio.gather(*house.tasks)
-    house.wire.run()
-
-    assert [MetadataRequest, DescribeClusterRequest] == [type(request) for _, request in house.calls]
-    first, second = house.wire.answers()
-    assert 3 * ELEMENTS_PER_SLICE == len(decode_response(MetadataResponse, 9, memoryview(first))[1].topics)
-    assert 2 == decode_response(DescribeClusterResponse, 1, memoryview(second))[0]
-
-
-async def test_an_answer_for_a_connection_that_ended_is_not_encoded_to_its_end():
-    connection = Wire().connection
-    connection.close()
-    slot = Slot()
-    slot.bind(connection.responses, 4, 1)
-
-    await Large(FindCoordinatorResponse(coordinators=[Coordinator()]), Pause(None)).fill(slot)
-
-    assert slot.encoded is None
-
-
-# -- the handlers that have one
 
 
 @pytest.fixture
@@ -212,7 +59,12 @@ def house(tmp_path, groups) -> House:
 
 
 def ask(house, handler, request, version) -> tuple[Any, int]:
-    return taken(handler(house.services, house.call(version), request))
+    """What a handler answers in the end, and how often the loop had its turn before."""
+    slot, pauses = house.begin(handler, house.call(version), request), 0
+    while house.loop.driver.running:
+        house.step()
+        pauses += 1
+    return slot.response, pauses
 
 
 def test_many_groups_are_described_in_slices(house):
@@ -311,9 +163,8 @@ async def test_many_offsets_are_committed_in_slices(house, groups):
     request = OffsetCommitRequest(
         group_id="g", topics=[OffsetCommitRequestTopic(name="t", partitions=partitions)]
     )
-    work = handle_offset_commit(house.services, house.call(8), request)
 
-    response, pauses = taken(work)
+    response, pauses = ask(house, handle_offset_commit, request, 8)
 
     assert 3 == pauses
     assert [(("t", 0), 0), (("t", SLICE), SLICE)] == [

@@ -69,7 +69,7 @@ class SaslListener:
         seams = {"clock": house.clock, "threads": self.threads}
         self.authenticator = Authenticator(house.settings, house.state, random=house.random, **seams)
         house.services = house.services_with(authenticator=self.authenticator)
-        self.dispatcher = Dispatcher(house.services, APIS, start_task=None)
+        self.dispatcher = Dispatcher(house.services, APIS)
         self.connections = Connections(
             ConnectionLimits(house.settings),
             net=self.net,

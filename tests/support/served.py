@@ -1,9 +1,7 @@
-"""Connections that a dispatcher serves with a house of services, with a budget. Tasks are stepped by hand."""
+"""Connections that a dispatcher serves with a house of services, with a budget. The loop goes round by hand."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Coroutine
 from typing import Any
 
 from kbroker.net.buffers import Budget, Buffers
@@ -26,10 +24,7 @@ class Stand:
     def __init__(self, house: House) -> None:
         self.house = house
         self.buffers = Buffers(Budget(LIMIT))
-        self.work: list[Coroutine[Any, Any, None]] = []
-        self._dispatcher = Dispatcher(
-            house.services, APIS, start_task=lambda work, name: self.work.append(work)
-        )
+        self._dispatcher = Dispatcher(house.services, APIS)
 
     def wire(self) -> Wire:
         wire = Wire(
@@ -41,18 +36,8 @@ class Stand:
         wire.connection.context = Peer(CALLER["listener"], CALLER["principal"], dispatcher=self._dispatcher)
         return wire
 
-    def step(self) -> bool:
-        """One step of the oldest work; whether it goes on."""
-        try:
-            self.work[0].send(None)
-        except StopIteration:
-            del self.work[0]
-            return False
-        return True
-
     def finish(self) -> None:
-        while self.work:
-            self.step()
+        self.house.loop.finish()
         self.house.broker.settle()
 
 
@@ -88,19 +73,11 @@ class Served:
 
     async def step(self) -> bool:
         """A turn of the loop; whether there is still something to do."""
-        if not self.stand.work:
+        if not self.house.loop.driver.running:
             return False
         self.pauses += 1
-        self._task(self.stand.work[0])
-        await asyncio.sleep(0)
-        self.house.broker.settle()
+        self.house.step()
         return True
-
-    def _task(self, work: Coroutine[Any, Any, None]) -> None:
-        if asyncio.iscoroutine(work):
-            task = asyncio.ensure_future(work)
-            self.stand.work[0] = task
-            task.add_done_callback(self.stand.work.remove)
 
     async def finish(self) -> None:
         for _ in range(TURNS_MAX):

@@ -9,9 +9,9 @@ answer = await house.ask(handle_metadata, MetadataRequest(topics=None), version=
 from __future__ import annotations
 
 import asyncio
-import inspect
 import random
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -31,7 +31,7 @@ from kbroker.replication.replicas import Replicas
 from kbroker.server.background import BackgroundWorker
 from kbroker.server.call import Call
 from kbroker.server.fetch_sessions import FetchSessions
-from kbroker.server.large_requests import Large
+from kbroker.server.large_requests import Awaited, Driver, response_of
 from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.quotas.limits import Quotas, Windows
@@ -39,6 +39,7 @@ from kbroker.server.services import Services
 from kbroker.server.share_sessions import ShareSessions
 from kbroker.server.unsupported_clients import UnsupportedClients
 from kbroker.storage.files.disk import RealDisk
+from kbroker.turn import Turn
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import Broker, ManualClock, batch
 
@@ -75,6 +76,42 @@ class FakeConnection:
         """Its frames lie in the buffer of all."""
 
 
+class Loop:
+    """A driver of handlers, whose loop goes round by hand. Only the test moves its clock."""
+
+    def __init__(self) -> None:
+        self.clock, self.turn = ManualClock(), Turn()
+        self.driver = Driver(self.clock, self.turn)
+
+    def step(self) -> None:
+        self.clock.advance(0)
+        self.turn.run()
+
+    def finish(self) -> None:
+        for _ in range(TURNS_MAX):
+            if not self.driver.running:
+                return
+            self.step()
+        raise AssertionError("a handler never ends")
+
+
+def _begun(propose: Callable[[Any], Coroutine[Any, Any, Any]], command: Any) -> Awaited[Any]:
+    """A proposal that a coroutine of the test decides. It ends at once unless that waits for a future."""
+    ended: Awaited[Any] = Awaited()
+    deciding = propose(command)
+
+    def go_on(_: object = None) -> None:
+        try:
+            deciding.send(None).add_done_callback(go_on)
+        except StopIteration as end:
+            ended(end.value)
+        except Exception as error:
+            ended.fail(error)
+
+    go_on()
+    return ended
+
+
 class House:
     """One broker's services, and the other brokers that a test registers."""
 
@@ -84,6 +121,8 @@ class House:
         self.random = random.Random(1)
         self.clock = ManualClock()
         self.quotas = Quotas(self.clock, windows=Windows(11, 1), mutation_windows=Windows(11, 1))
+        self.loop = Loop()
+        self.failure: BaseException | None = None  # of a handler after its first step
         self.proposed: list[object] = []
         self.changes: list[Change] = []
         self.log = LocalLog(
@@ -109,7 +148,7 @@ class House:
             "gate": FeatureGate(self.log, self.settings, clock=self.clock, random=self.random),
             "random": self.random,
             "directory": Broker(MemoryDisk()).directory,
-            "propose": self.propose,
+            "driver": self.loop.driver,
             "producer_ids": ProducerIds(NODE),
             "quotas": self.quotas,
             "sessions": FetchSessions(0, clock=self.clock, random=self.random),
@@ -117,7 +156,8 @@ class House:
             "metadata_cache": MetadataCache(),
             "unsupported_clients": UnsupportedClients(self.clock),
         }
-        return Services(**(fields | given))
+        propose = partial(_begun, given.get("propose", self.propose))
+        return Services(**(fields | given | {"propose": propose}))
 
     @property
     def state(self) -> Any:
@@ -216,23 +256,30 @@ class House:
 
     async def ask(self, handler: Callable[..., Any], request: Any, *, version: int, **caller: Any) -> Any:
         """What `handler` answers, whether at once or later."""
-        answer = handler(self.services, self.call(version, **caller), request)
-        if isinstance(answer, Slot):
-            self.broker.settle()
-            assert answer.response is not None, "the answer has not come"
-            return answer.response
-        if inspect.isawaitable(answer):
-            answer = await self.finished(answer)
-        return answer.response if isinstance(answer, Large) else answer
+        return await self.finished(self.begin(handler, self.call(version, **caller), request))
 
-    async def finished(self, answer: Awaitable[Any]) -> Any:
-        """Wait for an answer, which may itself wait for what the broker settles."""
-        if not hasattr(self, "broker"):
-            return await answer
-        answering = asyncio.ensure_future(answer)
-        for _ in range(TURNS_MAX):
-            await asyncio.sleep(0)
-            if answering.done():
-                break
+    def begin(self, handler: Callable[..., Any], call: Call, request: Any) -> Any:
+        """What `handler` answers in its first step: the response, or a slot."""
+        return self.loop.driver.start(call, response_of(handler(self.services, call, request)), self._failed)
+
+    def _failed(self, error: BaseException) -> None:
+        self.failure = error
+
+    def step(self) -> None:
+        """One turn of the loop."""
+        self.loop.step()
+        if hasattr(self, "broker"):
             self.broker.settle()
-        return answering.result()
+
+    async def finished(self, answer: Any) -> Any:
+        """Wait for the response that `begin` has promised."""
+        for _ in range(TURNS_MAX):
+            if not isinstance(answer, Slot):
+                return answer
+            if answer.response is not None:
+                return answer.response
+            self.step()
+            if self.failure is not None:
+                raise self.failure
+            await asyncio.sleep(0)
+        raise AssertionError("the answer has not come")

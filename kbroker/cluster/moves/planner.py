@@ -14,7 +14,7 @@ from typing import NamedTuple
 from kbroker.cluster.moves.evening import even_out
 from kbroker.cluster.moves.layout import Aims, Layout, Placed, Usage
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Pace, Work, counted
 from kbroker.model import NO_BROKER
 
 
@@ -58,7 +58,7 @@ def plan(state: ClusterState, aims: Aims, usage: Mapping[int, Usage]) -> Work[Pl
 def _vacate(layout: Layout, brokers: frozenset[int]) -> Work[list[Blocked]]:
     blocked, pace = [], Pace()
     for partitions in layout.topics:
-        of_topic = yield from pace.counted(id for placed in partitions for id in placed.planned)
+        of_topic = yield from pace.all_of(counted(id for placed in partitions for id in placed.planned))
         for placed in partitions:
             for old in sorted(brokers.intersection(placed.planned)):
                 target = _obstacle(placed) or _target(layout, placed, old, of_topic)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages import RESPONSES, cluster, offsets, quotas, security, transactions
 from kbroker.protocol.wire import Message
@@ -16,7 +16,7 @@ def denied(request: Any, version: int, error: KafkaError) -> Work[Message]:
     response: Any = RESPONSES[request.API_KEY]()
     itemize = _ITEMIZED.get(type(request))
     if itemize is not None:
-        yield from Pace().all_of(itemize(request, response, error.code))
+        yield from itemize(request, response, error.code)
     else:
         assert hasattr(response, "error_code"), (
             "a response without an error of its own needs a row in _ITEMIZED"

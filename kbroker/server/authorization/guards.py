@@ -5,18 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kbroker.cooperative import Pace, breathe
+from kbroker.cooperative import Work
 from kbroker.protocol.wire import Message
 from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.authorization.changes import CHANGES
 from kbroker.server.authorization.denials import denied
 from kbroker.server.call import Call
-from kbroker.server.large_requests import Large, in_slices
+from kbroker.server.large_requests import response_of
 from kbroker.server.needs import Needs, denial
 
 Handler = Callable[[Any, Call, Any], Any]
-# An audit line takes as long as this many items of other work.
-_LINE_ITEMS = 10
 
 
 def guarded(handler: Handler, needs: Needs) -> Handler:
@@ -32,7 +30,7 @@ def _for_cluster(handler: Handler) -> Handler:
     def handle(services: Any, call: Call, request: Any) -> Any:
         if call.allows(Resource.CLUSTER, CLUSTER_NAME):
             return handler(services, call, request)
-        return in_slices(call, denied(request, call.version, denial(Resource.CLUSTER)))
+        return denied(request, call.version, denial(Resource.CLUSTER))
 
     return handle
 
@@ -47,14 +45,12 @@ def _for_group(handler: Handler) -> Handler:
             or call.allows(Resource.GROUP, request.group_id)
         ):
             return handler(services, call, request)
-        return in_slices(call, denied(request, call.version, denial(Resource.GROUP)))
+        return denied(request, call.version, denial(Resource.GROUP))
 
     return handle
 
 
 def _audited(handler: Handler) -> Handler:
-    """Wrap a handler that returns a response or a coroutine, but no slot."""
-
     def handle(services: Any, call: Call, request: Any) -> Any:
         answer = handler(services, call, request)
         return answer if getattr(request, "validate_only", False) else _audit(call, request, answer)
@@ -62,13 +58,10 @@ def _audited(handler: Handler) -> Handler:
     return handle
 
 
-async def _audit(call: Call, request: Message, answer: Any) -> Any:
+def _audit(call: Call, request: Message, answer: Any) -> Work[Any]:
     """Write the audit lines of a request before its response is sent."""
-    if not isinstance(answer, Message):
-        answer = await answer
-    pace = Pace()
-    for change in CHANGES[request.API_KEY](request, answer.response if isinstance(answer, Large) else answer):
+    response = yield from response_of(answer)
+    for change in CHANGES[request.API_KEY](request, response):
         call.changed(*change)
-        if pace.over(_LINE_ITEMS):
-            await breathe()
-    return answer
+        yield 1
+    return response

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 
 from kbroker.cluster.commands import AlterAcls
-from kbroker.cooperative import Pace, Work, slices
+from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.security import (
     AclCreationResult,
@@ -40,7 +40,6 @@ from kbroker.security.acls import (
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason
-from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.services import Services
 
 WHY = "No Authorizer is configured: set authorizer.class.name on the brokers to use ACLs"
@@ -50,7 +49,7 @@ ACLS_PER_REQUEST_MAX = 10_000
 
 def handle_describe_acls(
     services: Services, call: Call, request: DescribeAclsRequest
-) -> Answer[DescribeAclsResponse]:
+) -> Work[DescribeAclsResponse]:
     """DescribeAcls: v1-3.
 
     The ACLs that match the filter, by resource pattern.
@@ -60,13 +59,9 @@ def handle_describe_acls(
     error = _refusal(services, 1) or _unknown_code(wanted)
     if error is not None:
         return DescribeAclsResponse(error_code=error.code, error_message=reason(error))
-    return in_slices(call, _describing(list(services.cluster.state.acls), wanted))
-
-
-def _describing(acls: list[Acl], wanted: AclFilter) -> Work[DescribeAclsResponse]:
-    pace = Pace()
+    acls = list(services.cluster.state.acls)
     found: dict[tuple[int, str, int], DescribeAclsResource] = {}
-    for acl in (yield from _matching(acls, wanted, pace)):
+    for acl in (yield from _matching(acls, wanted)):
         if acl[:3] not in found:
             found[acl[:3]] = DescribeAclsResource(
                 resource_type=acl.resource, resource_name=acl.name, pattern_type=acl.pattern
@@ -79,62 +74,51 @@ def _describing(acls: list[Acl], wanted: AclFilter) -> Work[DescribeAclsResponse
                 permission_type=acl.permission,
             )
         )
-        if pace.over():
-            yield None
+        yield 1
     return DescribeAclsResponse(resources=list(found.values()))
 
 
 def handle_create_acls(
     services: Services, call: Call, request: CreateAclsRequest
-) -> Answer[CreateAclsResponse]:
+) -> Work[CreateAclsResponse]:
     """CreateAcls: v1-3.
 
     The valid ACLs take effect together. One that exists is no error.
     v2 flexible · v3 user resources (KIP-373)
     """
-    return in_slices(call, _creating(services, request))
-
-
-def _creating(services: Services, request: CreateAclsRequest) -> Work[CreateAclsResponse]:
-    refusal, pace = _refusal(services, len(request.creations)), Pace()
+    refusal = _refusal(services, len(request.creations))
     errors: list[KafkaError | None] = []
     valid = []
     for acl in map(acl_of, request.creations):
         errors.append(refusal or _unknown_code(acl) or _invalid_text(acl))
         if errors[-1] is None:
             valid.append(acl)
-        if pace.over():
-            yield None
-    failure = (yield from result_of(outcome_of(services, AlterAcls(added=valid)))) if valid else None
+        yield 1
+    failure = (yield from outcome_of(services, AlterAcls(added=valid))) if valid else None
     response = CreateAclsResponse()
     for index, error in enumerate(errors):
         code, message = _code_and_message(error or failure, index)
         response.results.append(AclCreationResult(error_code=code, error_message=message))
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 
 def handle_delete_acls(
     services: Services, call: Call, request: DeleteAclsRequest
-) -> Answer[DeleteAclsResponse]:
+) -> Work[DeleteAclsResponse]:
     """DeleteAcls: v1-3.
 
     The ACLs of all filters are removed together. Each filter lists all that it matched, as in Kafka.
     v2 flexible · v3 user resources (KIP-373)
     """
-    return in_slices(call, _deleting(services, request))
-
-
-def _deleting(services: Services, request: DeleteAclsRequest) -> Work[DeleteAclsResponse]:
-    refusal, pace = _refusal(services, len(request.filters)) or (yield from catch_up(services)), Pace()
+    refusal = _refusal(services, len(request.filters)) or (yield from catch_up(services))
     outcomes: Sequence[list[Acl] | KafkaError]
     if refusal is not None:
         outcomes = [refusal] * len(request.filters)
     else:
-        outcomes = yield from _choose(list(services.cluster.state.acls), request, pace)
+        outcomes = yield from _choose(list(services.cluster.state.acls), request)
     removed = [acl for each in outcomes if isinstance(each, list) for acl in each]
-    failure = (yield from result_of(outcome_of(services, AlterAcls(removed=removed)))) if removed else None
+    failure = (yield from outcome_of(services, AlterAcls(removed=removed))) if removed else None
     response = DeleteAclsResponse()
     for index, each in enumerate(outcomes):
         code, message = _code_and_message(each if isinstance(each, KafkaError) else failure, index)
@@ -142,39 +126,35 @@ def _deleting(services: Services, request: DeleteAclsRequest) -> Work[DeleteAcls
         response.filter_results.append(
             DeleteAclsFilterResult(error_code=code, error_message=message, matching_acls=acls)
         )
-        if pace.over(1 + len(acls)):
-            yield None
+        yield 1 + len(acls)
     return response
 
 
-def _choose(acls: list[Acl], request: DeleteAclsRequest, pace: Pace) -> Work[list[list[Acl] | KafkaError]]:
+def _choose(acls: list[Acl], request: DeleteAclsRequest) -> Work[list[list[Acl] | KafkaError]]:
     """Return the ACLs that each filter matches, or the error that refuses it."""
     by_name: dict[str, list[Acl]] = defaultdict(list)
     for acl in acls:
         by_name[acl.name].append(acl)
-        if pace.over():
-            yield None
+        yield 1
     outcomes: list[list[Acl] | KafkaError] = []
     room = ACLS_PER_REQUEST_MAX
     for wanted in map(filter_of, request.filters):
         candidates = acls if wanted.name is None or wanted.pattern == MATCH else by_name[wanted.name]
-        found = yield from _matching(candidates, wanted, pace)
+        found = yield from _matching(candidates, wanted)
         if len(found) > room:
             outcomes.append(_invalid(f"A request may delete {ACLS_PER_REQUEST_MAX} ACLs: narrow the filter."))
         else:
             room -= len(found)
             outcomes.append(_unknown_code(wanted) or found)
-        if pace.over():
-            yield None
+        yield 1
     return outcomes
 
 
-def _matching(acls: list[Acl], wanted: AclFilter, pace: Pace) -> Work[list[Acl]]:
+def _matching(acls: list[Acl], wanted: AclFilter) -> Work[list[Acl]]:
     found: list[Acl] = []
     for some in slices(acls):
         found += filter(wanted.matches, some)
-        if pace.over(len(some)):
-            yield None
+        yield len(some)
     return found
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os.path
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.cluster import (
     AlterReplicaLogDirPartitionResult,
@@ -21,13 +21,12 @@ from kbroker.protocol.messages.cluster import (
 )
 from kbroker.server.call import Call
 from kbroker.server.handlers.shared import unknown_partition
-from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
 
 
 def handle_describe_log_dirs(
     services: Services, call: Call, request: DescribeLogDirsRequest
-) -> Answer[DescribeLogDirsResponse]:
+) -> Work[DescribeLogDirsResponse]:
     """DescribeLogDirs: v1-5.
 
     The one log directory; topics null: all partitions hosted here, empty: none. Partitions asked for that are not here
@@ -35,10 +34,6 @@ def handle_describe_log_dirs(
     Not done: moving partitions between directories, so no future ones.
     v2 flexible · v3 an error for the whole answer (KIP-784) · v4 space (KIP-827) · v5 cordoned directories (KIP-1066)
     """
-    return in_slices(call, _described(services, request))
-
-
-def _described(services: Services, request: DescribeLogDirsRequest) -> Work[DescribeLogDirsResponse]:
     directory = services.directory
     result = DescribeLogDirsResult(
         log_dir=directory.path, is_cordoned=not services.cluster.state.takes_replicas(services.node_id)
@@ -53,13 +48,12 @@ def _described(services: Services, request: DescribeLogDirsRequest) -> Work[Desc
     response = DescribeLogDirsResponse(results=[result])
     if result.error_code:
         return response
-    pace = Pace()
     asked = (
         [(topic.name, range(len(topic.partitions))) for topic in services.cluster.state.topics.values()]
         if request.topics is None
-        else (yield from _each_once(request.topics, pace))
+        else (yield from _each_once(request.topics))
     )
-    sizes = (yield from _sizes(services, pace)) if asked else {}
+    sizes = (yield from _sizes(services)) if asked else {}
     for name, indexes in asked:
         partitions: list[DescribeLogDirsPartition] = []
         for index in indexes:
@@ -67,55 +61,44 @@ def _described(services: Services, request: DescribeLogDirsRequest) -> Work[Desc
                 # a partition that was not used since the start has no files yet
                 size = sizes.get((name, index), 0)
                 partitions.append(DescribeLogDirsPartition(partition_index=index, partition_size=size))
-            if pace.over():
-                yield None
+            yield 1
         if partitions:
             result.topics.append(DescribeLogDirsTopic(name=name, partitions=partitions))
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 
-def _each_once(
-    asked: Iterable[DescribableLogDirTopic], pace: Pace
-) -> Generator[None, None, Sequence[tuple[str, Iterable[int]]]]:
+def _each_once(asked: Iterable[DescribableLogDirTopic]) -> Work[Sequence[tuple[str, Iterable[int]]]]:
     """Return the topics of a request with their partitions, each once."""
     wanted: dict[str, dict[int, None]] = {}
     for one in asked:
         indexes = wanted.setdefault(one.topic, {})
         for index in one.partitions:
             indexes[index] = None
-            if pace.over():
-                yield
-        if pace.over():
-            yield
+            yield 1
+        yield 1
     return list(wanted.items())
 
 
-def _sizes(services: Services, pace: Pace) -> Generator[None, None, dict[tuple[str, int], int]]:
+def _sizes(services: Services) -> Work[dict[tuple[str, int], int]]:
     """Return the log sizes of the open partitions."""
     sizes = {}
     for each in services.partitions:
         sizes[each.tp.topic, each.tp.partition] = each.log.size
-        if pace.over():
-            yield
+        yield 1
     return sizes
 
 
 def handle_alter_replica_log_dirs(
     services: Services, call: Call, request: AlterReplicaLogDirsRequest
-) -> Answer[AlterReplicaLogDirsResponse]:
+) -> Work[AlterReplicaLogDirsResponse]:
     """AlterReplicaLogDirs: v1-2.
 
     Confirms that a replica is in the one log directory: rollback files of kafka-reassign-partitions name it. Any other
     path is LOG_DIR_NOT_FOUND. A partition without a replica here is REPLICA_NOT_AVAILABLE, and the tool asks again.
     v2 flexible
     """
-    return in_slices(call, _confirming(services, request))
-
-
-def _confirming(services: Services, request: AlterReplicaLogDirsRequest) -> Work[AlterReplicaLogDirsResponse]:
-    response, pace = AlterReplicaLogDirsResponse(), Pace()
+    response = AlterReplicaLogDirsResponse()
     for wanted in request.dirs:
         is_ours = os.path.normpath(wanted.path) == os.path.normpath(services.directory.path)
         for topic in wanted.topics:
@@ -125,12 +108,9 @@ def _confirming(services: Services, request: AlterReplicaLogDirsRequest) -> Work
                 results.partitions.append(
                     AlterReplicaLogDirPartitionResult(partition_index=index, error_code=code)
                 )
-                if pace.over():
-                    yield None
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
+                yield 1
+            yield 1
+        yield 1
     return response
 
 

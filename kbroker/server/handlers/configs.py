@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from kbroker.cluster.commands import AlterConfigs, ConfigChange
@@ -14,7 +14,7 @@ from kbroker.cluster.names import check_topic_name
 from kbroker.config.alter import SET, ConfigOp, altered
 from kbroker.config.checks import check_alter
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import Pace, Work, is_large, slices
+from kbroker.cooperative import Work, counted, slices
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.protocol.messages.configs import (
     AlterConfigsRequest,
@@ -39,7 +39,6 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.loggers import LevelChange, checked_levels, logger_rows
 from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed
 from kbroker.server.handlers.shared import reason, topic_rows
-from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
@@ -64,7 +63,7 @@ ALL_BROKERS = ""  # the resource that holds what every broker takes where it has
 
 def handle_describe_configs(
     services: Services, call: Call, request: DescribeConfigsRequest
-) -> Answer[DescribeConfigsResponse]:
+) -> Work[DescribeConfigsResponse]:
     """DescribeConfigs: v1-4.
 
     Topics, this broker, groups and client metrics: every option with its value and where that comes from; of all brokers
@@ -72,21 +71,14 @@ def handle_describe_configs(
     none named, means all; else they are answered in that order, without those that do not exist. Secrets are sent as null.
     v1 sources and synonyms (KIP-226) · v3 types and documentation (KIP-569) · v4 flexible
     """
-    return in_slices(call, _describing(services, call, request))
-
-
-def _describing(
-    services: Services, call: Call, request: DescribeConfigsRequest
-) -> Work[DescribeConfigsResponse]:
-    rows, pace = _Rows(services, request), Pace()
-    named = yield from _count(request.resources, pace)
+    rows = _Rows(services, request)
+    named = yield from _count(request.resources)
     response = DescribeConfigsResponse()
     for each in request.resources:
         times = named.times[each.resource_type, each.resource_name]
         result = _described(call, rows, each, times, too_many=named.too_many)
         response.results.append(result)
-        if pace.over(1 + len(each.configuration_keys or ()) + len(result.configs)):
-            yield None
+        yield 1 + len(each.configuration_keys or ()) + len(result.configs)
     return response
 
 
@@ -97,9 +89,9 @@ class _ResourceCounts(NamedTuple):
     too_many: bool
 
 
-def _count(resources: Sequence[Any], pace: Pace) -> Generator[None, None, _ResourceCounts]:
-    times = yield from pace.counted((each.resource_type, each.resource_name) for each in resources)
-    kinds = yield from pace.counted(each.resource_type for each in resources)
+def _count(resources: Sequence[Any]) -> Work[_ResourceCounts]:
+    times = yield from counted((each.resource_type, each.resource_name) for each in resources)
+    kinds = yield from counted(each.resource_type for each in resources)
     return _ResourceCounts(times, sum(kinds[kind] for kind in _UNSEEN) > UNSEEN_MAX)
 
 
@@ -245,7 +237,7 @@ def _result(row: ConfigRow, *, synonyms: bool, documentation: bool) -> DescribeC
 
 def handle_list_config_resources(
     services: Services, call: Call, request: ListConfigResourcesRequest
-) -> Answer[ListConfigResourcesResponse]:
+) -> Work[ListConfigResourcesResponse]:
     """ListConfigResources: v0-1.
 
     Topics, brokers and their loggers as they are; groups and client metrics that something is set for. A type that nobody
@@ -255,16 +247,11 @@ def handle_list_config_resources(
     types = set(request.resource_types) if call.version else {ResourceType.CLIENT_METRICS}
     if not types <= set(ResourceType):
         return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
-    return in_slices(call, _listed(services, sorted(types or ResourceType, reverse=True)))
-
-
-def _listed(services: Services, kinds: Sequence[int]) -> Work[ListConfigResourcesResponse]:
-    resources, pace = [], Pace()
-    for kind in kinds:
+    resources = []
+    for kind in sorted(types or ResourceType, reverse=True):
         for name in _named(services, kind):
             resources.append(ConfigResource(resource_name=name, resource_type=kind))
-            if pace.over():
-                yield None
+            yield 1
     return ListConfigResourcesResponse(config_resources=resources)
 
 
@@ -283,7 +270,7 @@ def _named(services: Services, kind: int) -> list[str]:
 
 def handle_incremental_alter_configs(
     services: Services, call: Call, request: IncrementalAlterConfigsRequest
-) -> Answer[IncrementalAlterConfigsResponse]:
+) -> Work[IncrementalAlterConfigsResponse]:
     """IncrementalAlterConfigs: v0-1.
 
     Set, delete, append to or subtract from a list; all of one resource's changes or none. The next produce or fetch
@@ -291,31 +278,25 @@ def handle_incremental_alter_configs(
     tried, with the files that they name, before they are taken.
     v1 flexible
     """
-    steps = _altering(services, call, request, _incremental_change, IncrementalAlterConfigsResponse())
-    return in_slices(call, steps) if _are_many_changes(request.resources) else at_once(steps)
+    return _altering(services, call, request, _incremental_change, IncrementalAlterConfigsResponse())
 
 
 def handle_alter_configs(
     services: Services, call: Call, request: AlterConfigsRequest
-) -> Answer[AlterConfigsResponse]:
+) -> Work[AlterConfigsResponse]:
     """AlterConfigs: v0-2.
 
     What is given replaces all the resource had before: an option that is left out goes back to its default. Broker
     loggers are for IncrementalAlterConfigs alone, as in Kafka.
     v2 flexible
     """
-    steps = _altering(services, call, request, _replacing_change, AlterConfigsResponse())
-    return in_slices(call, steps) if _are_many_changes(request.resources) else at_once(steps)
+    return _altering(services, call, request, _replacing_change, AlterConfigsResponse())
 
 
 AlteredResource = IncrementalAlterConfigsResource | AlterConfigsResource
 
 
 Altered = TypeVar("Altered", IncrementalAlterConfigsResponse, AlterConfigsResponse)
-
-
-def _are_many_changes(resources: Sequence[Any]) -> bool:
-    return is_large(sum([1 + len(each.configs) for each in resources]))
 
 
 def _altering(
@@ -326,8 +307,7 @@ def _altering(
     response: Altered,
 ) -> Work[Altered]:
     """Check the changes of all resources, propose the valid ones, and fill `response`."""
-    pace = Pace()
-    named = yield from _count(request.resources, pace)
+    named = yield from _count(request.resources)
     # levels of loggers are not in the cluster's state, and are needed most while there is no majority
     shared = any(each.resource_type != ResourceType.BROKER_LOGGER for each in request.resources)
     behind = (
@@ -356,8 +336,7 @@ def _altering(
                 changes.append((change, answer))
         except KafkaError as error:
             _refuse(answer, error)
-        if pace.over(1 + len(each.configs)):
-            yield None
+        yield 1 + len(each.configs)
     if request.validate_only:
         return response
     for level in levels:
@@ -365,10 +344,11 @@ def _altering(
     # as many topics as there are may be changed: several commands, for each is applied in one go
     for some in slices(changes):
         command = AlterConfigs([change for change, _ in some])
-        results = yield from result_of(proposed(services, command, len(some)))
+        results = yield from proposed(services, command, len(some))
         for (_, answer), result in zip(some, results, strict=True):
             if isinstance(result, KafkaError):
                 _refuse(answer, result)
+        yield len(some)
     return response
 
 

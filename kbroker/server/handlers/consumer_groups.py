@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from kbroker.cluster import features
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer import assignors, patterns
 from kbroker.groups.consumer.events import (
@@ -38,13 +38,13 @@ from kbroker.server.handlers.assignments import described_assignment, heartbeat_
 from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often, shortened
-from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 OWN_MEMBER_ID_FROM = 1  # the client makes its member id (KIP-1082)
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1  # types of members
-# Items of a `Pace` that describing a member counts for, beside its topics.
+# Items of work that describing a member counts for, beside its topics.
 MEMBER_ITEMS = 5
 # Topics that one member may name. They are checked and counted without a pause; more get INVALID_REQUEST.
 SUBSCRIBED_NAMES_MAX = 20_000
@@ -54,7 +54,7 @@ _LOGGED = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REGULAR_EXPRESSION, 
 
 def handle_consumer_group_heartbeat(
     services: Services, call: Call, request: ConsumerGroupHeartbeatRequest
-) -> Answer[ConsumerGroupHeartbeatResponse] | Slot:
+) -> ConsumerGroupHeartbeatResponse | Slot | Work[ConsumerGroupHeartbeatResponse]:
     """ConsumerGroupHeartbeat: v0-1.
 
     Answered once the group's changes so far are on disk. UNSUPPORTED_VERSION while an older broker is registered, or
@@ -62,7 +62,7 @@ def handle_consumer_group_heartbeat(
     v1 the member makes its id (KIP-1082), subscriptions by pattern
     """
     if not services.gate.is_in_use(features.CONSUMER_GROUPS) or request.member_epoch == JOIN_EPOCH:
-        return in_slices(call, _join(services, call, request))
+        return _join(services, call, request)
     try:
         _check(services, call, request)
     except KafkaError as error:
@@ -86,7 +86,7 @@ def _join(
         return _refusal(error)
     ended: Awaited[ConsumerHeartbeatResult] = Awaited()
     services.groups.handle(request.group_id, _event(call, request, ended), CONSUMER)
-    yield ended
+    yield from ended
     if ended.value.error is ErrorCode.GROUP_ID_NOT_FOUND and request.member_epoch == JOIN_EPOCH:
         _log_refusal(services, call, request, KafkaError(ended.value.error, ended.value.message))
     return _heartbeat_response(ended.value, call.version)
@@ -209,26 +209,20 @@ def _heartbeat_response(result: ConsumerHeartbeatResult, version: int) -> Consum
 
 def handle_consumer_group_describe(
     services: Services, call: Call, request: ConsumerGroupDescribeRequest
-) -> Answer[ConsumerGroupDescribeResponse]:
+) -> Work[ConsumerGroupDescribeResponse]:
     """ConsumerGroupDescribe: v0-1.
 
     GROUP_ID_NOT_FOUND for a group of another kind: admin clients then ask DescribeGroups. A group that is named too
     often is refused, and so is one with a partition of a topic that the client may not describe.
     v1 the type of a member (KIP-1099)
     """
-    return in_slices(call, _describe(services, call, request))
-
-
-def _describe(
-    services: Services, call: Call, request: ConsumerGroupDescribeRequest
-) -> Work[ConsumerGroupDescribeResponse]:
     refused = named_too_often(request.group_ids)
-    response, pace = ConsumerGroupDescribeResponse(), Pace()
+    response = ConsumerGroupDescribeResponse()
     for group_id in request.group_ids:
         try:
             if group_id in refused:
                 raise KafkaError(ErrorCode.INVALID_REQUEST)
-            group = yield from _described(services, call, _find(services, call, group_id), pace)
+            group = yield from _described(services, call, _find(services, call, group_id))
             if request.include_authorized_operations:
                 group.authorized_operations = call.operations(Resource.GROUP, group_id)
         except KafkaError as error:
@@ -239,8 +233,7 @@ def _describe(
                 authorized_operations=OPERATIONS_NOT_ASKED,
             )
         response.groups.append(group)
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 
@@ -257,16 +250,13 @@ def _find(services: Services, call: Call, group_id: str) -> ConsumerGroup:
     return group
 
 
-def _described(
-    services: Services, call: Call, group: ConsumerGroup, pace: Pace
-) -> Work[DescribedConsumerGroup]:
+def _described(services: Services, call: Call, group: ConsumerGroup) -> Work[DescribedConsumerGroup]:
     view, catalog = group.description(), services.groups.env.topics
     members = []
     for member, target in view.members:
         assigned = _assignment(call, catalog, member.current.held())
         members.append(_member(member, assigned, _assignment(call, catalog, target)))
-        if pace.over(MEMBER_ITEMS + len(member.profile.topics) + len(member.current.assigned) + len(target)):
-            yield None
+        yield MEMBER_ITEMS + len(member.profile.topics) + len(member.current.assigned) + len(target)
     return DescribedConsumerGroup(
         group_id=group.group_id,
         group_state=view.state,

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
-from typing import Any
-
 from kbroker.cluster import features
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
-from kbroker.cooperative import Pace, Work, breathe
+from kbroker.cooperative import Work
 from kbroker.coordination.shards import coordinator_of, hashing_items
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER, BrokerId
@@ -16,11 +13,8 @@ from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.levels import required
 from kbroker.server.handlers.shared import endpoint_of, reason
-from kbroker.server.large_requests import Answer, Large, in_slices
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
-
-Found = FindCoordinatorResponse | Large[FindCoordinatorResponse]
 
 GROUP, TRANSACTION, SHARE = range(3)  # key types
 MANY_KEYS_FROM = 4
@@ -31,7 +25,7 @@ _LEVELS = {GROUP: features.CLASSIC_GROUPS, TRANSACTION: features.TRANSACTIONS}
 
 def handle_find_coordinator(
     services: Services, call: Call, request: FindCoordinatorRequest
-) -> Found | Coroutine[Any, Any, Found]:
+) -> Work[FindCoordinatorResponse]:
     """FindCoordinator: v0-6.
 
     A key's coordinator is the broker that leads its partition of `__consumer_offsets` or `__transaction_state`. The first
@@ -44,32 +38,25 @@ def handle_find_coordinator(
     """
     level = _LEVELS.get(request.key_type)
     if level is not None and not services.gate.is_in_use(level) and _is_served(services, request.key_type):
-        return _create_topic_and_answer(services, call, request)
-    return _answer(services, call, request)
-
-
-async def _create_topic_and_answer(services: Services, call: Call, request: FindCoordinatorRequest) -> Found:
-    pace = Pace()
-    for key in request.coordinator_keys or [request.key]:
-        if call.shows(_RESOURCES[request.key_type], key):
-            await required(services, _LEVELS[request.key_type])  # if it fails, the client asks again
-            break
-        if pace.over():
-            await breathe()
-    answer = _answer(services, call, request)
-    return answer if isinstance(answer, FindCoordinatorResponse) else await answer
+        for key in request.coordinator_keys or [request.key]:
+            if call.shows(_RESOURCES[request.key_type], key):
+                yield from required(services, level)  # if it fails, the client asks again
+                break
+            yield 1
+    if call.version < MANY_KEYS_FROM:
+        return _response_for_one(_coordinator(services, call, request.key_type, request.key))
+    found: list[Coordinator] = []
+    for key in request.coordinator_keys:
+        found.append(_coordinator(services, call, request.key_type, key))
+        yield hashing_items(key)
+    return FindCoordinatorResponse(coordinators=found)
 
 
 def _is_served(services: Services, key_type: int) -> bool:
     return services.cluster.state.feature_level >= _LEVELS[key_type]
 
 
-def _answer(
-    services: Services, call: Call, request: FindCoordinatorRequest
-) -> Answer[FindCoordinatorResponse]:
-    if call.version >= MANY_KEYS_FROM:
-        return in_slices(call, _answer_many(services, call, request))
-    one = _coordinator(services, call, request.key_type, request.key)
+def _response_for_one(one: Coordinator) -> FindCoordinatorResponse:
     return FindCoordinatorResponse(
         error_code=one.error_code,
         error_message=one.error_message or "NONE",  # Kafka names the error also where there is none
@@ -77,18 +64,6 @@ def _answer(
         host=one.host,
         port=one.port,
     )
-
-
-def _answer_many(
-    services: Services, call: Call, request: FindCoordinatorRequest
-) -> Work[FindCoordinatorResponse]:
-    found: list[Coordinator] = []
-    pace = Pace()
-    for key in request.coordinator_keys:
-        found.append(_coordinator(services, call, request.key_type, key))
-        if pace.over(hashing_items(key)):
-            yield None
-    return FindCoordinatorResponse(coordinators=found)
 
 
 def _coordinator(services: Services, call: Call, key_type: int, key: str) -> Coordinator:

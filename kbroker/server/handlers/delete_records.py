@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.names import INTERNAL_TOPICS
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.topics import (
     DeleteRecordsPartition,
@@ -18,14 +18,14 @@ from kbroker.replication.partition import Partition
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.readable_end import WhenReadable, is_behind
-from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.large_requests import Awaited, each_partition
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 
 def handle_delete_records(
     services: Services, call: Call, request: DeleteRecordsRequest
-) -> Answer[DeleteRecordsResponse]:
+) -> Work[DeleteRecordsResponse]:
     """DeleteRecords: v0-2.
 
     Records before an offset go (-1: all below the high watermark); the low watermark is the log's start afterwards.
@@ -34,24 +34,16 @@ def handle_delete_records(
     compacted, nor of an internal one.
     v2 flexible
     """
-    return in_slices(call, _deleting(services, call, request))
-
-
-def _deleting(services: Services, call: Call, request: DeleteRecordsRequest) -> Work[DeleteRecordsResponse]:
-    pace = Pace()
     ended: Awaited[DeleteRecordsResponse | BaseException] = Awaited()
     answer = _PendingDeletion(ended, request.timeout_ms)
-    for topic in request.topics:
-        results: list[DeleteRecordsPartitionResult] = []
-        answer.response.topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=results))
-        for asked in topic.partitions:
-            results.append(answer.of(services, call, topic.name, asked))
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
-    answer.one_less()
-    yield ended
+    answer.response.topics = yield from each_partition(
+        request.topics,
+        lambda topic: topic.partitions,
+        lambda topic, asked: answer.of(services, call, topic.name, asked),
+        lambda topic, results: DeleteRecordsTopicResult(name=topic.name, partitions=results),
+    )
+    answer.partition_done()
+    yield from ended
     if isinstance(ended.value, BaseException):
         raise ended.value
     return ended.value
@@ -76,7 +68,7 @@ class _PendingDeletion:
         def done(low_watermark: int, error: KafkaError | None) -> None:
             result.low_watermark = low_watermark
             result.error_code = error.code if error is not None else ErrorCode.NONE
-            self.one_less()
+            self.partition_done()
 
         def delete() -> None:
             try:
@@ -97,7 +89,7 @@ class _PendingDeletion:
                 delete()
         return result
 
-    def one_less(self) -> None:
+    def partition_done(self) -> None:
         """Count a finished partition, and answer after the last one."""
         self._left -= 1
         if not self._left:

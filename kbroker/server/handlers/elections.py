@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from kbroker.cluster.commands import ElectLeaders
 from kbroker.cluster.state import Topic
-from kbroker.cooperative import Pace, Work, slices
+from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
 from kbroker.observe import logs
@@ -19,7 +19,6 @@ from kbroker.protocol.messages.cluster import (
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, proposed
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason, unknown_partition
-from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.services import Services
 
 logger = logs.get_logger("cluster")
@@ -29,17 +28,13 @@ PREFERRED, UNCLEAN = range(2)  # types of election
 
 def handle_elect_leaders(
     services: Services, call: Call, request: ElectLeadersRequest
-) -> Answer[ElectLeadersResponse]:
+) -> Work[ElectLeadersResponse]:
     """ElectLeaders: v0-2.
 
     A partition that is led as it should be answers ELECTION_NOT_NEEDED; where all are asked for (null) only others are
     listed. An unclean election needs the topic's `unclean.leader.election.enable`: POLICY_VIOLATION without it.
     v1 types of election (KIP-460) · v2 flexible
     """
-    return in_slices(call, _electing(services, call, request))
-
-
-def _electing(services: Services, call: Call, request: ElectLeadersRequest) -> Work[ElectLeadersResponse]:
     asked, kind = request.topic_partitions, request.election_type
     response = ElectLeadersResponse()
     if kind in (PREFERRED, UNCLEAN):
@@ -51,7 +46,7 @@ def _electing(services: Services, call: Call, request: ElectLeadersRequest) -> W
         if asked is None:
             return response
     needed: list[tuple[Topic, PartitionResult]] = []
-    listed, pace = 0, Pace()
+    listed = 0
     for name, indexes in _partitions(services, request):
         response.replica_election_results.append(results := ReplicaElectionResult(topic=name))
         for index in indexes:
@@ -67,12 +62,11 @@ def _electing(services: Services, call: Call, request: ElectLeadersRequest) -> W
             if asked is not None or result.error_code != ErrorCode.ELECTION_NOT_NEEDED:
                 results.partition_result.append(result)
                 listed += 1
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
+            yield 1
+        yield 1
     for some in slices(needed):
-        yield from result_of(_elect(services, call, some, unclean=kind == UNCLEAN))
+        yield from _elect(services, call, some, unclean=kind == UNCLEAN)
+        yield len(some)
     return response
 
 
@@ -105,11 +99,13 @@ def _obstacle(services: Services, name: str, index: int, kind: int) -> KafkaErro
     )
 
 
-async def _elect(
+def _elect(
     services: Services, call: Call, needed: list[tuple[Topic, PartitionResult]], *, unclean: bool
-) -> None:
+) -> Work[None]:
     command = ElectLeaders([(topic.id, result.partition_id) for topic, result in needed], unclean)
-    for (topic, result), error in zip(needed, await proposed(services, command, len(needed)), strict=True):
+    for (topic, result), error in zip(
+        needed, (yield from proposed(services, command, len(needed))), strict=True
+    ):
         if error is not None:
             result.error_code, result.error_message = error.code, reason(error)
         elif unclean:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Pace, Work, is_large, slices
+from kbroker.cooperative import Work, is_large, slices
 from kbroker.errors import KafkaError
 from kbroker.net.responses import Slot
 from kbroker.observe import logs
@@ -26,7 +26,7 @@ from kbroker.server.fetch_sessions import (
     TopicKey,
 )
 from kbroker.server.handlers.leader_hints import LeaderHints
-from kbroker.server.large_requests import DECODED_TIMES, Answer, Awaited, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.read_step import ReadStep
 from kbroker.server.services import Services
 from kbroker.storage.segments.region import Region
@@ -43,7 +43,9 @@ READ_COMMITTED = 1
 Topics = dict[TopicKey, FetchableTopicResponse]
 
 
-def handle_fetch(services: Services, call: Call, request: FetchRequest) -> Answer[FetchResponse] | Slot:
+def handle_fetch(
+    services: Services, call: Call, request: FetchRequest
+) -> FetchResponse | Slot | Work[FetchResponse]:
     """Fetch: v4-18.
 
     Whole batches below the high watermark, at once if there are `min_bytes` or an error, else when they arrive or
@@ -64,8 +66,7 @@ def handle_fetch(services: Services, call: Call, request: FetchRequest) -> Answe
     for forgotten in request.forgotten_topics_data:
         items += 1 + len(forgotten.partitions)
     if is_large(items):
-        pause = Pause(call.connection, times=DECODED_TIMES)
-        return in_slices(call, fetch.in_slices(request, pause), pause)
+        return fetch.in_slices(request)
     try:
         for topic in request.topics:
             fetch.follow(topic, topic.partitions)
@@ -321,7 +322,7 @@ class _Fetch:
 
     # -- of very many partitions: with pauses, between which nobody else has the session
 
-    def in_slices(self, request: FetchRequest | None, pause: Pause) -> Work[FetchResponse]:
+    def in_slices(self, request: FetchRequest | None) -> Work[FetchResponse]:
         """Do the whole of it. A request that comes with the same session meanwhile finds none, and begins anew."""
         assert request is not None
         services, session = self._services, self._session
@@ -332,7 +333,7 @@ class _Fetch:
             yield from self._follow_many(request)
             found = yield from self._read_many(waiter)
             request = None  # it is large, and this may wait
-            pause.drop_frame()
+            self._call.pause().drop_frame()
             if not self.is_enough(found):
                 found = yield from self._wait_for_many(waiter)
             return (yield from self._answer_many(found))
@@ -345,36 +346,30 @@ class _Fetch:
             services.sessions.release(session_id, session)
 
     def _follow_many(self, request: FetchRequest) -> Work[None]:
-        pace = Pace()
         for topic in request.topics:
             for partitions in slices(topic.partitions):
                 self.follow(topic, partitions)
-                if pace.over(len(partitions)):
-                    yield None
-            if pace.over():
-                yield None
+                yield len(partitions)
+            yield 1
         for forgotten in request.forgotten_topics_data:
             for indexes in slices(forgotten.partitions):
                 self.forget(forgotten, indexes)
-                if pace.over(len(indexes)):
-                    yield None
-            if pace.over():
-                yield None
+                yield len(indexes)
+            yield 1
         self.end_if_empty()
 
     def _read_many(self, waiter: _SessionWaiter) -> Work[ReadResult]:
         found, step = ReadResult(), waiter.step
-        for number, ready in enumerate(slices(list(self._session.ready))):
-            if number:
-                yield None
+        for ready in slices(list(self._session.ready)):
             self._read_some(ready, found, wait=False)
             while found.not_cached:
                 cold = found.take_not_cached()
                 waiter.looked = Awaited()
                 step.load(cold.values())
-                yield waiter.looked
+                yield from waiter.looked
                 self._read_some(list(cold), found, wait=step.waits)
             step.read_whole()
+            yield len(ready)
         return found
 
     def _read_some(self, entries: list[SessionPartition], found: ReadResult, *, wait: bool) -> None:
@@ -399,7 +394,7 @@ class _Fetch:
                 if self.is_enough(found):
                     break
                 if not step.is_over:
-                    yield waiter.moved
+                    yield from waiter.moved
                 if step.is_over:
                     break
         finally:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from contextlib import ExitStack
 
-from kbroker.cooperative import Pace, Work, is_large, slices
+from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.events import Listed
 from kbroker.groups.kinds import SHARE
-from kbroker.net.responses import Slot
 from kbroker.protocol.messages.groups import (
     DeletableGroupResult,
     DeleteGroupsRequest,
@@ -24,9 +22,8 @@ from kbroker.protocol.messages.groups import (
 )
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often
-from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 NOT_FOUND_FROM = 6  # DescribeGroups says that a group is not there; before, that it is dead
@@ -34,7 +31,7 @@ NOT_FOUND_FROM = 6  # DescribeGroups says that a group is not there; before, tha
 
 def handle_list_groups(
     services: Services, call: Call, request: ListGroupsRequest
-) -> Answer[ListGroupsResponse]:
+) -> Work[ListGroupsResponse]:
     """ListGroups: v0-5.
 
     Filters take names of states and types in any case; one that nobody knows matches nothing, as in Kafka.
@@ -45,13 +42,7 @@ def handle_list_groups(
         return ListGroupsResponse(error_code=error)
     states = {state.strip().lower() for state in request.states_filter}
     kinds = {kind.lower() for kind in request.types_filter}
-    return in_slices(call, _list(call, groups, states, kinds))
-
-
-def _list(
-    call: Call, groups: Iterable[Listed], states: set[str], kinds: set[str]
-) -> Work[ListGroupsResponse]:
-    response, pace = ListGroupsResponse(), Pace()
+    response = ListGroupsResponse()
     for group in groups:
         if _matches(group, states, kinds) and call.shows(Resource.GROUP, group.group_id):
             response.groups.append(
@@ -62,8 +53,7 @@ def _list(
                     group_type=group.kind,
                 )
             )
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 
@@ -73,20 +63,15 @@ def _matches(group: Listed, states: set[str], kinds: set[str]) -> bool:
 
 def handle_describe_groups(
     services: Services, call: Call, request: DescribeGroupsRequest
-) -> Answer[DescribeGroupsResponse]:
+) -> Work[DescribeGroupsResponse]:
     """DescribeGroups: v0-6.
 
     A group that is not there is Dead: an error from v6 on, none before. One that is named too often is refused.
     v3 authorized operations (KIP-430) · v4 instance ids (KIP-345) · v5 flexible · v6 GROUP_ID_NOT_FOUND (KIP-1043)
     """
-    return in_slices(call, _describe(services, call, request))
-
-
-def _describe(services: Services, call: Call, request: DescribeGroupsRequest) -> Work[DescribeGroupsResponse]:
     asked = request.include_authorized_operations
     refused = named_too_often(request.groups)
     response = DescribeGroupsResponse()
-    pace = Pace()
     for group_id in request.groups:
         if group_id in refused:
             group = DescribedGroup(
@@ -99,8 +84,7 @@ def _describe(services: Services, call: Call, request: DescribeGroupsRequest) ->
         else:
             group = _described(services, call, group_id, asked)
         response.groups.append(group)
-        if pace.over(1 + len(group.members)):
-            yield None
+        yield 1 + len(group.members)
     return response
 
 
@@ -140,23 +124,21 @@ def _described(services: Services, call: Call, group_id: str, operations: bool) 
 
 def handle_delete_groups(
     services: Services, call: Call, request: DeleteGroupsRequest
-) -> Answer[DeleteGroupsResponse] | Slot:
+) -> Work[DeleteGroupsResponse]:
     """DeleteGroups: v0-2.
 
     Groups with members are refused, each by itself. Answers when the deletion is durable; a name that comes twice is
     answered once. The stored states of a share group are deleted before it.
     v2 flexible
     """
-    names = list(dict.fromkeys(request.groups_names))
-    if (
-        is_large(len(names))
-        or call.access is not None
-        or any(_is_share_group(services, name) for name in names)
-    ):
-        return in_slices(call, _delete(services, call, names))
-    to = PendingResponse(_deleted, call.version)
-    services.groups.delete(names, to)
-    return to.outcome()
+    response = DeleteGroupsResponse()
+    for some in slices(list(dict.fromkeys(request.groups_names))):
+        errors = dict.fromkeys(some, ErrorCode.GROUP_AUTHORIZATION_FAILED)
+        allowed = [name for name in some if call.allows(Resource.GROUP, name)]
+        errors |= yield from _delete_some(services, call, allowed)
+        response.results += [DeletableGroupResult(group_id=name, error_code=errors[name]) for name in some]
+        yield len(some)
+    return response
 
 
 def _is_share_group(services: Services, group_id: str) -> bool:
@@ -165,25 +147,6 @@ def _is_share_group(services: Services, group_id: str) -> bool:
     except KafkaError:  # the deletion says it
         return False
     return group is not None and group.kind == SHARE
-
-
-def _deleted(errors: dict[str, ErrorCode], version: int) -> DeleteGroupsResponse:
-    return DeleteGroupsResponse(
-        results=[
-            DeletableGroupResult(group_id=group_id, error_code=error) for group_id, error in errors.items()
-        ]
-    )
-
-
-def _delete(services: Services, call: Call, names: list[str]) -> Work[DeleteGroupsResponse]:
-    """Delete the groups that the client may delete, one slice after the other."""
-    results: list[DeletableGroupResult] = []
-    for some in slices(names):
-        errors = dict.fromkeys(some, ErrorCode.GROUP_AUTHORIZATION_FAILED)
-        allowed = [name for name in some if call.allows(Resource.GROUP, name)]
-        errors |= yield from _delete_some(services, call, allowed)
-        results += _deleted(errors, 0).results
-    return DeleteGroupsResponse(results=results)
 
 
 def _delete_some(services: Services, call: Call, names: list[str]) -> Work[dict[str, ErrorCode]]:
@@ -197,9 +160,8 @@ def _delete_some(services: Services, call: Call, names: list[str]) -> Work[dict[
             if error := (yield from delete_all_states(services, call, name)):
                 errors[name] = error
         if len(errors) == len(names):
-            yield None
             return errors
-        ended = Awaited[dict[str, ErrorCode]]()
+        ended: Awaited[dict[str, ErrorCode]] = Awaited()
         services.groups.delete([name for name in names if name not in errors], ended)
-        yield ended
+        yield from ended
     return errors | ended.value

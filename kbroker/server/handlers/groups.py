@@ -6,7 +6,7 @@ The group decides when a member is answered. `group_views` lists, describes and 
 
 from __future__ import annotations
 
-from kbroker.cooperative import Work, is_large, slices
+from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import (
     Heartbeat,
@@ -37,7 +37,7 @@ from kbroker.protocol.messages.groups import (
 )
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
-from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 # First versions in which JoinGroup...
@@ -163,67 +163,36 @@ def _heartbeat_response(beaten: HeartbeatResult, version: int) -> HeartbeatRespo
 
 def handle_leave_group(
     services: Services, call: Call, request: LeaveGroupRequest
-) -> Answer[LeaveGroupResponse] | Slot:
+) -> Work[LeaveGroupResponse]:
     """LeaveGroup: v0-5.
 
-    Members are answered one by one, in the order named; before v3 there is one, and its error is the answer's.
+    Members are answered one by one, in the order named; before v3 there is one, and its error is the answer's. Many
+    leave in slices: if a later slice fails, its members have the error, and those before have left.
     v3 many members, instance ids (KIP-345) · v4 flexible · v5 reason (KIP-800)
     """
     if not request.group_id:
         return LeaveGroupResponse(error_code=ErrorCode.INVALID_GROUP_ID)
-    if is_large(len(request.members)):
-        return in_slices(call, _leave_many(services, request))
-    to = PendingResponse(_leave_response, call.version)
-    if call.version >= MANY_LEAVE_FROM:
-        members = _leaving_members(request.members)
-    else:
-        members = (LeavingMember(request.member_id, None),)
-    services.groups.handle(request.group_id, Leave(to, members))
-    return to.outcome()
-
-
-def _leaving_members(members: list[MemberIdentity]) -> tuple[LeavingMember, ...]:
-    return tuple(
-        [LeavingMember(each.member_id, each.group_instance_id, each.reason or "") for each in members]
-    )
-
-
-def _leave_many(services: Services, request: LeaveGroupRequest) -> Work[LeaveGroupResponse]:
-    """Let many members leave, in slices. If a later slice fails, its members have the error, and those before have left."""
+    if call.version < MANY_LEAVE_FROM:
+        left = yield from _leave(services, request.group_id, [MemberIdentity(member_id=request.member_id)])
+        return LeaveGroupResponse(
+            error_code=left.members[0][2] if left.members and not left.error else left.error
+        )
     response = LeaveGroupResponse()
-    for members in slices(request.members):
-        ended: Awaited[LeaveResult] = Awaited()
-        services.groups.handle(request.group_id, Leave(ended, _leaving_members(members)))
-        yield ended
-        left = ended.value
-        if left.error is ErrorCode.NONE:
-            response.members += _member_responses(left)
-        elif not response.members:
+    for members in list(slices(request.members)) or [[]]:
+        left = yield from _leave(services, request.group_id, members)
+        if left.error and not response.members:
             return LeaveGroupResponse(error_code=left.error)
-        else:
-            response.members += [
-                MemberResponse(
-                    member_id=each.member_id,
-                    group_instance_id=each.group_instance_id,
-                    error_code=left.error,
-                )
-                for each in members
-            ]
-        yield None
+        outcomes = left.members or [(each.member_id, each.group_instance_id, left.error) for each in members]
+        response.members += [
+            MemberResponse(member_id=member_id, group_instance_id=instance_id, error_code=error)
+            for member_id, instance_id, error in outcomes
+        ]
+        yield len(members)
     return response
 
 
-def _member_responses(left: LeaveResult) -> list[MemberResponse]:
-    return [
-        MemberResponse(member_id=member_id, group_instance_id=instance_id, error_code=error)
-        for member_id, instance_id, error in left.members
-    ]
-
-
-def _leave_response(left: LeaveResult, version: int) -> LeaveGroupResponse:
-    if version >= MANY_LEAVE_FROM:
-        return LeaveGroupResponse(error_code=left.error, members=_member_responses(left))
-    error = left.error
-    if error is ErrorCode.NONE and left.members:
-        [(_, _, error)] = left.members
-    return LeaveGroupResponse(error_code=error)
+def _leave(services: Services, group_id: str, members: list[MemberIdentity]) -> Work[LeaveResult]:
+    leaving = [LeavingMember(each.member_id, each.group_instance_id, each.reason or "") for each in members]
+    ended: Awaited[LeaveResult] = Awaited()
+    services.groups.handle(group_id, Leave(ended, tuple(leaving)))
+    return (yield from ended)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.list_offsets import (
     EpochEndOffset,
@@ -13,37 +13,26 @@ from kbroker.protocol.messages.list_offsets import (
 )
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.large_requests import Answer, in_slices
+from kbroker.server.large_requests import each_partition
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 
 def handle_offset_for_leader_epoch(
     services: Services, call: Call, request: OffsetForLeaderEpochRequest
-) -> Answer[OffsetForLeaderEpochResponse]:
+) -> Work[OffsetForLeaderEpochResponse]:
     """OffsetForLeaderEpoch: v2-4.
 
     Only the leader answers, and only a client that names no leader epoch (-1) or the current one.
     v2 current leader epoch (KIP-320) · v3 replica id (KIP-392) · v4 flexible
     """
-    return in_slices(call, _answers(services, call, request))
-
-
-def _answers(
-    services: Services, call: Call, request: OffsetForLeaderEpochRequest
-) -> Work[OffsetForLeaderEpochResponse]:
-    pace = Pace()
-    response = OffsetForLeaderEpochResponse()
-    for topic in request.topics:
-        answers: list[EpochEndOffset] = []
-        response.topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=answers))
-        for asked in topic.partitions:
-            answers.append(_answer(services, call, topic.topic, asked))
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
-    return response
+    topics = yield from each_partition(
+        request.topics,
+        lambda topic: topic.partitions,
+        lambda topic, asked: _answer(services, call, topic.topic, asked),
+        lambda topic, answers: OffsetForLeaderTopicResult(topic=topic.topic, partitions=answers),
+    )
+    return OffsetForLeaderEpochResponse(topics=topics)
 
 
 def _answer(services: Services, call: Call, topic: str, asked: OffsetForLeaderPartition) -> EpochEndOffset:

@@ -17,8 +17,5 @@ def required(services: Services, level: int) -> Awaited[KafkaError | None]:
 
 def use_level(services: Services, level: int) -> Work[None]:
     """Return once a feature is in use. KafkaError as `FeatureGate.require` gives it."""
-    if not services.gate.is_in_use(level):
-        ended = required(services, level)
-        yield ended
-        if ended.value is not None:
-            raise ended.value
+    if not services.gate.is_in_use(level) and (error := (yield from required(services, level))):
+        raise error

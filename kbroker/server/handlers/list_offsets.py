@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.list_offsets import (
     ListOffsetsPartition,
@@ -17,7 +17,7 @@ from kbroker.replication.partition import Partition
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.readable_end import WhenReadable, is_behind
-from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
@@ -42,7 +42,7 @@ NOT_OF_THE_END = (EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLO
 
 def handle_list_offsets(
     services: Services, call: Call, request: ListOffsetsRequest
-) -> Answer[ListOffsetsResponse]:
+) -> Work[ListOffsetsResponse]:
     """ListOffsets: v1-11.
 
     latest is the high watermark; a time gives the first offset with that timestamp or a later one, or -1. For
@@ -52,39 +52,30 @@ def handle_list_offsets(
     v2 isolation · v4 leader epochs (KIP-320) · v6 flexible · v7 max timestamp (KIP-734) · v8 earliest local (KIP-405) ·
     v9 latest tiered (KIP-1005) · v10 timeout (KIP-1075) · v11 earliest pending upload (KIP-1023)
     """
-    return in_slices(call, _ends(services, call, request))
-
-
-def _ends(services: Services, call: Call, request: ListOffsetsRequest) -> Work[ListOffsetsResponse]:
-    pace = Pace()
     behind: dict[Partition, None] = {}
     for topic in request.topics:
         for asked in topic.partitions if call.shows(Resource.TOPIC, topic.name) else ():
             if (partition := _if_behind(services, topic.name, asked)) is not None:
                 behind[partition] = None
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
+            yield 1
+        yield 1
     if behind:
         there: Awaited[BaseException | None] = Awaited()
         WhenReadable(services.turn, behind, lambda: there(None), there)
-        yield there
+        yield from there
         if there.value is not None:
             raise there.value
     response = ListOffsetsResponse()
     decided = request.isolation_level == READ_COMMITTED
     for topic in request.topics:
-        times = yield from pace.counted(asked.partition_index for asked in topic.partitions)
+        times = yield from counted(asked.partition_index for asked in topic.partitions)
         answers: list[ListOffsetsPartitionResponse] = []
         response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=answers))
         for asked in topic.partitions:
             double = times[asked.partition_index] > 1
             answers.append(_answer(services, call, topic.name, asked, decided=decided, double=double))
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
+            yield 1
+        yield 1
     return response
 
 

@@ -11,7 +11,7 @@ from uuid import UUID
 from kbroker.cluster.features import CLASSIC_GROUPS
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS, check_topic_name
 from kbroker.cluster.state import Topic
-from kbroker.cooperative import Pace, Work, slices
+from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, NO_BROKER
 from kbroker.protocol.messages.cluster import (
@@ -35,12 +35,11 @@ from kbroker.server.handlers.shared import (
     reachable,
 )
 from kbroker.server.handlers.topics import auto_create
-from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 
-def handle_metadata(services: Services, call: Call, request: MetadataRequest) -> Answer[MetadataResponse]:
+def handle_metadata(services: Services, call: Call, request: MetadataRequest) -> Work[MetadataResponse]:
     """Metadata: v0-13.
 
     Topics are answered in the order asked for, each once. A topic that is missing is created first where the broker
@@ -54,28 +53,14 @@ def handle_metadata(services: Services, call: Call, request: MetadataRequest) ->
     """
     asked = request.topics
     if asked is None or (call.version == 0 and not asked):
-        answer = _ResponseBuilder(services, call, request)
-        topics: Iterable[Topic] = services.cluster.state.topics.values()
-        if call.access is not None:
-            topics = [topic for topic in topics if call.shows(Resource.TOPIC, topic.name)]
-        return answer.of(list(map(answer.topic, topics)))
-    return in_slices(call, _describing(services, call, request, asked))
-
-
-def _describing(
-    services: Services, call: Call, request: MetadataRequest, asked: list[MetadataRequestTopic]
-) -> Work[MetadataResponse]:
-    """Describe the topics of the request. Missing ones are created first, if broker and request allow it."""
-    pace = Pace()
+        return (yield from _describe_all(services, call, request))
     refusal = _refusal(call.version, asked)
-    if pace.over(len(asked)):
-        yield None
+    yield len(asked)
     topics: list[MetadataResponseTopic] = []
     if refusal is not None:
         for some in slices(asked):
             topics += _refused(call.version, some, refusal)
-            if pace.over(len(some)):
-                yield None
+            yield len(some)
         return MetadataResponse(topics=topics, error_code=refusal)
     refused: dict[str, KafkaError] = {}
     missing: list[str] = []
@@ -85,16 +70,25 @@ def _describing(
                 missing.append(name)
             else:
                 refused[name] = denial(Resource.TOPIC)
-        if pace.over():
-            yield None
+        yield 1
     if missing:
-        refused |= yield from result_of(_create(services, call, missing))
+        refused |= yield from _create(services, call, missing)
     answer = _ResponseBuilder(services, call, request)
     response = answer.of(topics)  # with the brokers of now, which the partitions will name
     for topic in answer.each(asked, refused):
         topics.append(topic)
-        if pace.over():
-            yield None
+        yield 1 + len(topic.partitions)
+    return response
+
+
+def _describe_all(services: Services, call: Call, request: MetadataRequest) -> Work[MetadataResponse]:
+    answer, topics = _ResponseBuilder(services, call, request), services.cluster.state.topics
+    response = answer.of([])
+    for name in list(topics):
+        if (topic := topics.get(name)) is not None and call.shows(Resource.TOPIC, name):
+            response.topics.append(answer.topic(topic))
+            yield len(topic.partitions)
+        yield 1
     return response
 
 
@@ -158,10 +152,10 @@ def _why_missing(name: str) -> ErrorCode:
     return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
-async def _create(services: Services, call: Call, missing: list[str]) -> dict[str, KafkaError]:
+def _create(services: Services, call: Call, missing: list[str]) -> Work[dict[str, KafkaError]]:
     if GROUPS_TOPIC in missing:
-        await required(services, CLASSIC_GROUPS)  # with configs of its own
-    return await auto_create(services, call, [name for name in missing if name != GROUPS_TOPIC])
+        yield from required(services, CLASSIC_GROUPS)  # with configs of its own
+    return (yield from auto_create(services, call, [name for name in missing if name != GROUPS_TOPIC]))
 
 
 def _by_id(asked: list[MetadataRequestTopic]) -> bool:

@@ -13,7 +13,7 @@ from kbroker.cluster.moves.planner import Plan, plan
 from kbroker.cluster.moves.policy import Policy
 from kbroker.cluster.unregistering import voter_refusal
 from kbroker.cluster.weak_topics import NAMES_MAX, some
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import (
     AlterMovesRequest,
@@ -27,7 +27,7 @@ from kbroker.protocol.messages.own import (
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.handlers.shared import reason
-from kbroker.server.large_requests import Answer, Awaited, in_slices, result_of
+from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 REASONS_MAX = 5  # in the message of a refusal
@@ -36,15 +36,11 @@ BROKERS_MAX = 1000  # that one request may name
 
 def handle_describe_moves(
     services: Services, call: Call, request: DescribeMovesRequest
-) -> Answer[DescribeMovesResponse]:
+) -> Work[DescribeMovesResponse]:
     """DescribeMoves: v0.
 
     Plans anew for each request, and changes nothing. Removals that AlterMoves would refuse are refused alike.
     """
-    return in_slices(call, _describing(services, request))
-
-
-def _describing(services: Services, request: DescribeMovesRequest) -> Work[DescribeMovesResponse]:
     try:
         policy = yield from _policy(services)
         intents = services.cluster.state.intents
@@ -78,7 +74,7 @@ def _load(outlook: Outlook, broker: int) -> BrokerLoad:
 
 
 def _moves(outlook: Outlook) -> Work[list[Move]]:
-    moves, pace = [], Pace()
+    moves = []
     for placed, replicas, bytes_left in outlook.left:
         moves.append(
             Move(
@@ -89,23 +85,18 @@ def _moves(outlook: Outlook) -> Work[list[Move]]:
                 bytes_left=bytes_left,
             )
         )
-        if pace.over():
-            yield None
+        yield 1
     return moves
 
 
 def handle_alter_moves(
     services: Services, call: Call, request: AlterMovesRequest
-) -> Answer[AlterMovesResponse]:
+) -> Work[AlterMovesResponse]:
     """AlterMoves: v0.
 
     Answers when the intent is in the cluster's state; a repetition does no harm. INVALID_REQUEST for the removal of a
     voter or of a broker whose replicas have nowhere to go, BROKER_ID_NOT_REGISTERED for an unknown one.
     """
-    return in_slices(call, _altering(services, request))
-
-
-def _altering(services: Services, request: AlterMovesRequest) -> Work[AlterMovesResponse]:
     try:
         policy = yield from _policy(services)
         if request.cancel:
@@ -113,7 +104,7 @@ def _altering(services: Services, request: AlterMovesRequest) -> Work[AlterMoves
         elif request.remove:
             yield from _plan(services, policy, balance=False, remove=request.remove)
         for command in _commands(services, request) if policy is not None else ():
-            if error := (yield from result_of(outcome_of(services, command))):
+            if error := (yield from outcome_of(services, command)):
                 raise error
     except KafkaError as error:
         return AlterMovesResponse(error_code=error.code, error_message=reason(error))
@@ -160,8 +151,7 @@ def _plan(services: Services, policy: Policy | None, *, balance: bool, remove: S
     if aims.balance or aims.leaving or policy.has_work(now):
         collected: Awaited[dict[int, Usage]] = Awaited()
         mover.collect_usage(collected)
-        yield collected
-        usage = collected.value
+        usage = yield from collected
     planned = yield from plan(state, aims, usage)
     _check_can_leave(planned, set(remove).difference(state.intents.leaving))
     return planned

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from uuid import UUID
 
-from kbroker.cooperative import Pace, Work, slices
+from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import NO_MEMBER, FetchedOffsets, Fetcher, Offset
 from kbroker.protocol.messages.offsets import (
@@ -23,7 +22,6 @@ from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.shared import TIMES_MAX, named_too_often
-from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
 
 NOTHING = Offset(-1, -1, "", -1, -1, ZERO_UUID)  # where nothing was committed
@@ -35,7 +33,7 @@ TOPIC_IDS_FROM = 10
 
 def handle_offset_fetch(
     services: Services, call: Call, request: OffsetFetchRequest
-) -> Answer[OffsetFetchResponse]:
+) -> Work[OffsetFetchResponse]:
     """OffsetFetch: v1-10.
 
     For each partition asked for, that it exists or not: the offset committed, else -1 and no error. Where all of a
@@ -46,14 +44,13 @@ def handle_offset_fetch(
     many groups (KIP-709) · v9 member epochs (KIP-848) · v10 topic ids
     """
     if call.version >= MANY_GROUPS_FROM:
-        return in_slices(call, _many_groups(services, call, request))
-    return in_slices(call, _one_group(services, call, request))
+        return _many_groups(services, call, request)
+    return _one_group(services, call, request)
 
 
 def _many_groups(services: Services, call: Call, request: OffsetFetchRequest) -> Work[OffsetFetchResponse]:
     refused = named_too_often([asked.group_id for asked in request.groups])
     response = OffsetFetchResponse()
-    pace = Pace()
     for asked in request.groups:
         if asked.group_id in refused:
             group = OffsetFetchResponseGroup(group_id=asked.group_id, error_code=ErrorCode.INVALID_REQUEST)
@@ -62,27 +59,25 @@ def _many_groups(services: Services, call: Call, request: OffsetFetchRequest) ->
                 group_id=asked.group_id, error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED
             )
         else:
-            group = yield from _group(services, call, asked, pace, stable=request.require_stable)
+            group = yield from _group(services, call, asked, stable=request.require_stable)
         response.groups.append(group)
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 
 def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> Work[OffsetFetchResponse]:
-    asked, pace = request.topics, Pace()
+    asked = request.topics
     by_topic = [(topic.name, topic.partition_indexes) for topic in asked or ()]
     if not call.allows(Resource.GROUP, request.group_id):
         fetched = FetchedOffsets(ErrorCode.GROUP_AUTHORIZATION_FAILED, {})
     elif asked is None:
-        fetched = yield from pace.all_of(services.groups.fetching(request.group_id, None))
-        by_topic = yield from _by_topic(call, fetched, pace)
+        fetched = yield from services.groups.fetching(request.group_id, None)
+        by_topic = yield from _by_topic(call, fetched)
     else:
         fetched = yield from _fetch(
             services,
             request.group_id,
             [(name, index) for name, indexes in by_topic for index in indexes],
-            pace,
         )
     error, of_each = fetched.error, ErrorCode.NONE
     if error is not ErrorCode.NONE:
@@ -94,8 +89,7 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
         code = of_each or _topic_error(call, name)
         found = {} if code else fetched.offsets
         unstable = fetched.unstable if request.require_stable and not code else ()
-        if pace.over():
-            yield None
+        yield 1
         topics.append(topic := OffsetFetchResponseTopic(name=name))
         for some in slices(indexes):
             topic.partitions += [
@@ -110,16 +104,15 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
                 for where in ((name, index),)
                 for offset in (NOTHING if where in unstable else found.get(where, NOTHING),)
             ]
-            if pace.over(len(some)):
-                yield None
+            yield len(some)
     return OffsetFetchResponse(topics=topics, error_code=error)
 
 
 def _fetch(
-    services: Services, group_id: str, asked: list[tuple[str, int]], pace: Pace, member: Fetcher = NO_MEMBER
-) -> Generator[None, None, FetchedOffsets]:
+    services: Services, group_id: str, asked: list[tuple[str, int]], member: Fetcher = NO_MEMBER
+) -> Work[FetchedOffsets]:
     """Return the offsets of partitions. INVALID_REQUEST if they are named too often: each may have some KB of metadata."""
-    fetched = yield from pace.all_of(services.groups.fetching(group_id, asked, member))
+    fetched = yield from services.groups.fetching(group_id, asked, member)
     found, most = fetched.offsets, TIMES_MAX * len(fetched.offsets)
     if len(asked) > most > 0 and sum(where in found for where in asked) > most:
         return FetchedOffsets(ErrorCode.INVALID_REQUEST, {})
@@ -133,27 +126,24 @@ def _topic_error(call: Call, name: str | None) -> ErrorCode:
     return ErrorCode.NONE if call.allows(Resource.TOPIC, name) else ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
-def _by_topic(
-    call: Call, fetched: FetchedOffsets, pace: Pace
-) -> Generator[None, None, list[tuple[str, list[int]]]]:
+def _by_topic(call: Call, fetched: FetchedOffsets) -> Work[list[tuple[str, list[int]]]]:
     """Return the partitions with offsets, sorted, of the topics that the client may describe."""
     topics: dict[str, list[int]] = {}
     for name, index in fetched.offsets:
         topics.setdefault(name, []).append(index)
-        if pace.over():
-            yield None
+        yield 1
     return [(name, sorted(topics[name])) for name in sorted(topics) if call.shows(Resource.TOPIC, name)]
 
 
 def _group(
-    services: Services, call: Call, asked: OffsetFetchRequestGroup, pace: Pace, *, stable: bool
-) -> Generator[None, None, OffsetFetchResponseGroup]:
+    services: Services, call: Call, asked: OffsetFetchRequestGroup, *, stable: bool
+) -> Work[OffsetFetchResponseGroup]:
     by_id, member = call.version >= TOPIC_IDS_FROM, Fetcher(asked.member_id, asked.member_epoch)
     # id and name as the answer says them, the name where it is known, partitions
     wanted: list[tuple[bytes, str, str | None, list[int]]] = []
     if asked.topics is None:
-        fetched = yield from pace.all_of(services.groups.fetching(asked.group_id, None, member))
-        by_topic = yield from _by_topic(call, fetched, pace)
+        fetched = yield from services.groups.fetching(asked.group_id, None, member)
+        by_topic = yield from _by_topic(call, fetched)
         for name, indexes in by_topic:
             topic = services.cluster.state.topics.get(name) if by_id else None
             # by id: of topics that exist, as the others have no id to name them by
@@ -170,7 +160,7 @@ def _group(
             if known_as is not None
             for index in indexes
         ]
-        fetched = yield from _fetch(services, asked.group_id, partitions, pace, member)
+        fetched = yield from _fetch(services, asked.group_id, partitions, member)
     if fetched.error is not ErrorCode.NONE:
         return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=fetched.error)
     if not stable:
@@ -179,7 +169,7 @@ def _group(
     for topic_id, name, known_as, indexes in wanted:
         answer = OffsetFetchResponseTopics(name=name, topic_id=topic_id)
         group.topics.append(answer)
-        yield from _partitions(call, answer, known_as, indexes, fetched, pace)
+        yield from _partitions(call, answer, known_as, indexes, fetched)
     return group
 
 
@@ -197,12 +187,10 @@ def _partitions(
     known_as: str | None,
     indexes: list[int],
     fetched: FetchedOffsets,
-    pace: Pace,
-) -> Generator[None, None, None]:
+) -> Work[None]:
     error = _topic_error(call, known_as)
     found, unstable = ({}, frozenset()) if error else (fetched.offsets, fetched.unstable)
-    if pace.over():
-        yield None
+    yield 1
     for some in slices(indexes):
         answer.partitions += [
             OffsetFetchResponsePartitions(
@@ -216,5 +204,4 @@ def _partitions(
             for where in ((known_as or "", index),)
             for offset in (NOTHING if where in unstable else found.get(where, NOTHING),)
         ]
-        if pace.over(len(some)):
-            yield None
+        yield len(some)

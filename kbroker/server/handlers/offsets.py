@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from functools import partial
 from uuid import UUID
 
 from kbroker.cluster.state import ClusterState, Topic
-from kbroker.cooperative import Pace, Work, slices
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.net.responses import Slot
@@ -26,7 +26,7 @@ from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
-from kbroker.server.large_requests import Answer, Awaited, are_many, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 GROUP_NOT_FOUND_FROM = 9  # OffsetCommit answers GROUP_ID_NOT_FOUND; before, ILLEGAL_GENERATION
@@ -38,7 +38,7 @@ KEPT_AS_USUAL = -1  # retention time and expiry time: by the broker's offsets.re
 
 def handle_offset_commit(
     services: Services, call: Call, request: OffsetCommitRequest
-) -> Answer[OffsetCommitResponse] | Slot:
+) -> Work[OffsetCommitResponse | Slot]:
     """OffsetCommit: v2-10.
 
     Answered when the offsets are on disk. Partitions that do not exist and metadata that is too long are refused one by
@@ -46,98 +46,60 @@ def handle_offset_commit(
     v2-v4 retention time · v6 leader epochs (KIP-320) · v7 instance ids (KIP-345) · v8 flexible · v9 GROUP_ID_NOT_FOUND,
     member epochs (KIP-848) · v10 topic ids
     """
-    plan = _CommitPlan(services, call, request)
-    if are_many(request.topics):
-        return in_slices(call, _commit_many(services, call.version, request, plan))
-    for _ in plan.steps():
-        pass
-    if not plan.known:
-        return plan.response
-    to = PendingResponse(partial(_commit_response, plan.response, plan.known), call.version)
-    services.groups.commit(request.group_id, _commit(request, plan, to))
+    version, access, response = call.version, call.access, OffsetCommitResponse()
+    known: list[OffsetCommitResponsePartition] = []  # what the group decides about
+    offsets: list[tuple[str, int, Offset]] = []
+    metadata_max, now_ms = services.settings.offset_metadata_max_bytes, services.clock.wall_ms()
+    retention_ms = request.retention_time_ms
+    expire_ms = min(now_ms + retention_ms, INT64_MAX) if retention_ms != KEPT_AS_USUAL else KEPT_AS_USUAL
+    for asked in request.topics:
+        topic = _topic_of(services.cluster.state, version, asked)
+        key: str | bytes = asked.name if version < TOPIC_IDS_FROM else asked.topic_id
+        allowed = access is None or key in access.topics or access.allows(Resource.TOPIC, key, True)
+        count = len(topic.partitions) if topic is not None and allowed else 0
+        # Also for a topic named by its name: a new topic of that name must not get the offsets of the old one.
+        topic_id = ZERO_UUID if topic is None else topic.id.bytes
+        answers: list[OffsetCommitResponsePartition] = []
+        response.topics.append(
+            OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=answers)
+        )
+        yield 1
+        for each in asked.partitions:
+            yield 1
+            index, metadata = each.partition_index, each.committed_metadata or ""
+            answer = OffsetCommitResponsePartition(partition_index=index)
+            answers.append(answer)
+            if topic is None or not 0 <= index < count:
+                answer.error_code = _why_refused(version, topic, allowed)
+                continue
+            known.append(answer)
+            if len(metadata) * 2 > metadata_max and characters(metadata) > metadata_max:
+                answer.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
+                continue
+            offset, epoch = each.committed_offset, each.committed_leader_epoch
+            offsets.append((topic.name, index, Offset(offset, epoch, metadata, now_ms, expire_ms, topic_id)))
+    if not known:
+        return response
+    to = PendingResponse(partial(_commit_response, response, known), version)
+    services.groups.commit(request.group_id, _commit(request, version, offsets, to))
     return to.outcome()
 
 
-def _commit_many(
-    services: Services, version: int, request: OffsetCommitRequest, plan: _CommitPlan
-) -> Work[OffsetCommitResponse]:
-    yield from plan.steps()
-    if plan.known:
-        ended: Awaited[CommitResult] = Awaited()
-        services.groups.commit(request.group_id, _commit(request, plan, ended))
-        yield ended
-        _commit_response(plan.response, plan.known, ended.value, version)
-    return plan.response
-
-
-def _commit(request: OffsetCommitRequest, plan: _CommitPlan, to: Callable[[CommitResult], None]) -> Commit:
+def _commit(
+    request: OffsetCommitRequest,
+    version: int,
+    offsets: list[tuple[str, int, Offset]],
+    to: Callable[[CommitResult], None],
+) -> Commit:
     return Commit(
         to,
         request.generation_id_or_member_epoch,
         request.member_id,
         request.group_instance_id,
-        tuple(plan.offsets),
+        tuple(offsets),
         None,
-        plan.version >= MEMBER_EPOCHS_FROM,
+        version >= MEMBER_EPOCHS_FROM,
     )
-
-
-class _CommitPlan:
-    """The valid offsets of an OffsetCommit request, and its response, to which the group may add an error."""
-
-    def __init__(self, services: Services, call: Call, request: OffsetCommitRequest) -> None:
-        self.response = OffsetCommitResponse()
-        self.known: list[OffsetCommitResponsePartition] = []  # what the group decides about
-        self.offsets: list[tuple[str, int, Offset]] = []
-        self._services = services
-        self.version = call.version
-        self._access = call.access
-        self._request = request
-
-    def steps(self) -> Generator[None, None, None]:
-        """Look at each partition of the request, with pauses."""
-        services, version, request = self._services, self.version, self._request
-        known, offsets, access, pace = self.known, self.offsets, self._access, Pace()
-        metadata_max = services.settings.offset_metadata_max_bytes
-        now_ms = services.clock.wall_ms()
-        retention_ms = request.retention_time_ms
-        expire_ms = min(now_ms + retention_ms, INT64_MAX) if retention_ms != KEPT_AS_USUAL else KEPT_AS_USUAL
-        for asked in request.topics:
-            topic = _topic_of(services.cluster.state, version, asked)
-            key: str | bytes = asked.name if version < TOPIC_IDS_FROM else asked.topic_id
-            allowed = access is None or key in access.topics or access.allows(Resource.TOPIC, key, True)
-            count = len(topic.partitions) if topic is not None and allowed else 0
-            # Also for a topic named by its name: a new topic of that name must not get the offsets of the old one.
-            topic_id = ZERO_UUID if topic is None else topic.id.bytes
-            answers: list[OffsetCommitResponsePartition] = []
-            if pace.over():
-                yield
-            self.response.topics.append(
-                OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=answers)
-            )
-            for each in asked.partitions:
-                if pace.over():
-                    yield
-                index = each.partition_index
-                answer = OffsetCommitResponsePartition(partition_index=index)
-                answers.append(answer)
-                if topic is None or not 0 <= index < count:
-                    answer.error_code = _why_refused(version, topic, allowed)
-                    continue
-                known.append(answer)
-                metadata = each.committed_metadata or ""
-                if len(metadata) * 2 > metadata_max and characters(metadata) > metadata_max:
-                    answer.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
-                    continue
-                offset = Offset(
-                    each.committed_offset,
-                    each.committed_leader_epoch,
-                    metadata,
-                    now_ms,
-                    expire_ms,
-                    topic_id,
-                )
-                offsets.append((topic.name, index, offset))
 
 
 def _topic_of(state: ClusterState, version: int, asked: OffsetCommitRequestTopic) -> Topic | None:
@@ -176,7 +138,7 @@ def _commit_response(
 
 def handle_offset_delete(
     services: Services, call: Call, request: OffsetDeleteRequest
-) -> Answer[OffsetDeleteResponse] | Slot:
+) -> Work[OffsetDeleteResponse]:
     """OffsetDelete: v0.
 
     Offsets of topics that a live group subscribes to are refused; one that was never committed is forgotten too.
@@ -184,76 +146,31 @@ def handle_offset_delete(
     """
     if not request.group_id:
         return OffsetDeleteResponse(error_code=ErrorCode.INVALID_GROUP_ID)
-    plan = _DeletePlan(services, call, request)
-    if are_many(request.topics) or call.access is not None:  # the audit log cannot read a slot
-        return in_slices(call, _delete_many(services, request, plan))
-    for _ in plan.steps():
-        pass
-    to = PendingResponse(partial(_delete_response, plan.topics, plan.known), call.version)
-    services.groups.delete_offsets(request.group_id, DeleteOffsets(to, tuple(plan.partitions)))
-    return to.outcome()
-
-
-def _delete_many(
-    services: Services, request: OffsetDeleteRequest, plan: _DeletePlan
-) -> Work[OffsetDeleteResponse]:
-    yield from plan.steps()
+    response = OffsetDeleteResponse()
+    known: list[OffsetDeleteResponsePartition] = []  # what the group decides about
+    partitions: list[tuple[str, int]] = []
+    for asked in request.topics:
+        topic = services.cluster.state.topics.get(asked.name)
+        allowed = call.allows(Resource.TOPIC, asked.name)
+        count = len(topic.partitions) if topic is not None and allowed else 0
+        answers: list[OffsetDeleteResponsePartition] = []
+        response.topics.append(OffsetDeleteResponseTopic(name=asked.name, partitions=answers))
+        for each in asked.partitions:
+            answer = OffsetDeleteResponsePartition(partition_index=each.partition_index)
+            answers.append(answer)
+            if 0 <= each.partition_index < count:
+                known.append(answer)
+                partitions.append((asked.name, each.partition_index))
+            else:
+                answer.error_code = _why_refused(0, topic, allowed)
+            yield 1
+        yield 1
     ended: Awaited[DeleteOffsetsResult] = Awaited()
-    services.groups.delete_offsets(request.group_id, DeleteOffsets(ended, tuple(plan.partitions)))
-    yield ended
-    error, answers = ended.value
-    if error is not ErrorCode.NONE:
-        return OffsetDeleteResponse(error_code=error)
-    for some in slices(list(zip(plan.known, answers, strict=True))):
-        for answer, each in some:
-            answer.error_code = each
-        yield None
-    return OffsetDeleteResponse(topics=plan.topics)
-
-
-class _DeletePlan:
-    """The existing partitions of an OffsetDelete request, and its response, to which the group may add errors."""
-
-    def __init__(self, services: Services, call: Call, request: OffsetDeleteRequest) -> None:
-        self._call = call
-        self.topics: list[OffsetDeleteResponseTopic] = []
-        self.known: list[OffsetDeleteResponsePartition] = []  # what the group decides about
-        self.partitions: list[tuple[str, int]] = []
-        self._services = services
-        self._request = request
-
-    def steps(self) -> Generator[None, None, None]:
-        """Look at each partition of the request, with pauses."""
-        topics, pace = self._services.cluster.state.topics, Pace()
-        for asked in self._request.topics:
-            topic = topics.get(asked.name)
-            allowed = self._call.allows(Resource.TOPIC, asked.name)
-            count = len(topic.partitions) if topic is not None and allowed else 0
-            answers: list[OffsetDeleteResponsePartition] = []
-            self.topics.append(OffsetDeleteResponseTopic(name=asked.name, partitions=answers))
-            for each in asked.partitions:
-                index = each.partition_index
-                answer = OffsetDeleteResponsePartition(partition_index=index)
-                answers.append(answer)
-                if 0 <= index < count:
-                    self.known.append(answer)
-                    self.partitions.append((asked.name, index))
-                else:
-                    answer.error_code = _why_refused(0, topic, allowed)
-                if pace.over():
-                    yield
-            if pace.over():
-                yield
-
-
-def _delete_response(
-    topics: list[OffsetDeleteResponseTopic],
-    known: list[OffsetDeleteResponsePartition],
-    forgotten: DeleteOffsetsResult,
-    version: int,
-) -> OffsetDeleteResponse:
-    if forgotten.error is not ErrorCode.NONE:
-        return OffsetDeleteResponse(error_code=forgotten.error)
-    for answer, error in zip(known, forgotten.partitions, strict=True):
+    services.groups.delete_offsets(request.group_id, DeleteOffsets(ended, tuple(partitions)))
+    yield from ended
+    if ended.value.error is not ErrorCode.NONE:
+        return OffsetDeleteResponse(error_code=ended.value.error)
+    for answer, error in zip(known, ended.value.partitions, strict=True):
         answer.error_code = error
-    return OffsetDeleteResponse(topics=topics)
+        yield 1
+    return response

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Generator
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
-from kbroker.cooperative import Pace, breathe, is_large, slices
+from kbroker.cooperative import Work, is_large
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.produce import (
@@ -19,7 +19,7 @@ from kbroker.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from kbroker.protocol.validation import RecordsRejected
-from kbroker.protocol.wire import Message, compile_builder
+from kbroker.protocol.wire import compile_builder
 from kbroker.replication.partition import (
     COMMITTED,
     WRITTEN,
@@ -28,10 +28,10 @@ from kbroker.replication.partition import (
 )
 from kbroker.replication.recompression import Recompression
 from kbroker.security.acls import Resource
-from kbroker.server.call import NO_RESPONSE, Call, NoResponse, Pause
+from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Call, NoResponse
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.produce_permits import ProducePermits
-from kbroker.server.large_requests import DECODED_TIMES, Awaited, Large
+from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 FIRST_WITH_TOPIC_IDS: Final = 13
@@ -46,9 +46,7 @@ CONGESTED_MS_MIN: Final = 1000
 Response = ProduceResponse | Slot | NoResponse
 
 
-def handle_produce(
-    services: Services, call: Call, request: ProduceRequest
-) -> Response | Coroutine[Any, Any, Response | Large[ProduceResponse]]:
+def handle_produce(services: Services, call: Call, request: ProduceRequest) -> Response | Work[Response]:
     """Produce: v3-13 (0-2 are advertised, as Kafka 4 does, and closed).
 
     Batches are appended in request order. acks=1 answers once they are in the leader's file, acks=-1 once every
@@ -115,73 +113,51 @@ _accepted: Final = compile_builder(
 )
 
 
-def _produce_slowly(
-    call: Call, request: ProduceRequest, produce: _Produce, *, many: bool
-) -> Coroutine[Any, Any, Response | Large[ProduceResponse]]:
-    """Append big batches, or many, with pauses. Only this connection is not read from, from now on: what came behind the
-    request in the same read must not overtake it."""
-    pause = Pause(call.connection, times=DECODED_TIMES if many else 1)
-    if not pause.keeps_frame:  # its buffer is reused after this call
+def _produce_slowly(call: Call, request: ProduceRequest, produce: _Produce, *, many: bool) -> Work[Response]:
+    """Append big batches, or many, with pauses. The coordinator of a transaction has been asked about few partitions."""
+    pause = call.pause(DECODED_TIMES if many else 1)
+    if not pause.keeps_frame:  # its buffer is reused after this step
         for topic in request.topic_data:
             for data in topic.partition_data:
                 if data.records is not None:
                     data.records = memoryview(bytearray(_view(data)))
-    return _append_all(request, produce, pause, many=many)
+    if produce.permits is not None:
+        if many:
+            for topic in request.topic_data:
+                for data in topic.partition_data:
+                    produce.want_permit(topic, data)
+                    yield 1
+            produce.ask_for_permits()
+        answered: Awaited[None] = Awaited()
+        produce.permits.when_answered(answered)
+        yield from answered
+    yield from _append_all(request, produce)
+    pause.drop_frame()
+    return (yield from produce.answer_in_steps())
 
 
-async def _append_all(
-    request: ProduceRequest, produce: _Produce, pause: Pause, *, many: bool
-) -> Response | Large[ProduceResponse]:
-    """Append with pauses. Of many batches the response is waited for and encoded with pauses, too."""
-    try:
-        if produce.permits is not None:
-            await _until_permitted(request, produce, produce.permits, many=many)
-        pace = Pace()
-        step_bytes = 0
-        for topic in request.topic_data:
-            answers = produce.answers_of(topic)
-            if pace.over():
-                await breathe()
-            for data in topic.partition_data:
-                if step_bytes >= STEP_BYTES:
-                    step_bytes = 0
-                    await breathe()
-                step_bytes += len(_view(data))
-                partition = produce.find(topic, data)
-                if _is_slow(partition, _view(data)):
-                    await produce.until_room(topic, data)
-                    for work in produce.append_in_slices(topic, data, answers):
-                        await (breathe() if work is None else produce.background.do(work))
-                else:
-                    produce.append(topic, data, partition, answers)
-                data.records = None  # a view of the frame, which must be let go before it is given back
-                if pace.over():
-                    await breathe()
-        pause.drop_frame()
-        if many and request.acks != ACKS_NONE:
-            return Large(await produce.answer_to_many(), pause)
-    except BaseException:
-        pause.end()
-        raise
-    pause.end()
-    return produce.answer()
-
-
-async def _until_permitted(
-    request: ProduceRequest, produce: _Produce, permits: ProducePermits, *, many: bool
-) -> None:
-    """Wait for the coordinator. It is asked here about many partitions; about few it has been asked."""
-    if many:
-        pace = Pace()
-        for topic in request.topic_data:
-            for data in topic.partition_data:
-                produce.want_permit(topic, data)
-                if pace.over():
-                    await breathe()
-        produce.ask_for_permits()
-    answered: Awaited[None] = Awaited()
-    permits.when_answered(answered)
-    await answered
+def _append_all(request: ProduceRequest, produce: _Produce) -> Work[None]:
+    step_bytes = 0
+    for topic in request.topic_data:
+        answers = produce.answers_of(topic)
+        yield 1
+        for data in topic.partition_data:
+            if step_bytes >= STEP_BYTES:
+                step_bytes = 0
+                yield None
+            step_bytes += len(_view(data))
+            partition = produce.find(topic, data)
+            if _is_slow(partition, _view(data)):
+                yield from produce.until_room(topic, data)
+                for work in produce.append_in_slices(topic, data, answers):
+                    if work is None:
+                        yield None
+                    else:
+                        yield from produce.background.do(work)
+            else:
+                produce.append(topic, data, partition, answers)
+            data.records = None  # a view of the frame, which must be let go before it is given back
+            yield 1
 
 
 class _Produce:
@@ -303,7 +279,7 @@ class _Produce:
         except KafkaError as error:
             answers.append(self._refuse(topic, data, error))
 
-    async def until_room(self, topic: TopicProduceData, data: PartitionProduceData) -> None:
+    def until_room(self, topic: TopicProduceData, data: PartitionProduceData) -> Work[None]:
         """Wait while the batch's log is congested. When the request's time is over, the rest of it is refused."""
         partition = self.find(topic, data)
         if partition is None:
@@ -319,7 +295,7 @@ class _Produce:
             moved: Awaited[ErrorCode] = Awaited()
             timer = self._clock.call_at(self._deadline, partial(moved, ErrorCode.REQUEST_TIMED_OUT))
             partition.when_less_congested(timeout_ms, moved)
-            await moved
+            yield from moved
             timer.cancel()
 
     def _partition(
@@ -404,17 +380,16 @@ class _Produce:
         for wait in waits:
             wait.begin(whole, durability, timeout_ms)
 
-    async def answer_to_many(self) -> ProduceResponse:
-        """Return the response once the batches are durable."""
-        ended: Awaited[Message] = Awaited()
-        response = self._response()
-        whole = _Answer(self, _CallbackSlot(ended), response, len(self._waiting) + 1)
-        for waits in slices(self._waiting):
-            self._wait(whole, waits)
-            await breathe()
-        whole.one_less()
-        await ended
-        return response
+    def answer_in_steps(self) -> Work[Response]:
+        """Return what `answer` does, with pauses."""
+        if self._acks == ACKS_NONE or not self._waiting:
+            return self.answer()
+        later = Slot()
+        whole = _Answer(self, later, self._response(), len(self._waiting))
+        for wait in self._waiting:
+            self._wait(whole, [wait])
+            yield 0
+        return later
 
 
 def fill_refusal(answer: PartitionProduceResponse, error: KafkaError) -> None:
@@ -448,20 +423,6 @@ class _Answer:
             if self.failed:
                 self.produce.name_leaders(self.response)
             self.later.fill(self.response)
-
-
-class _CallbackSlot(Slot):
-    """A slot that passes its response to a callback, not to a connection."""
-
-    __slots__ = ("_to",)
-
-    def __init__(self, to: Callable[[Message], None]) -> None:
-        super().__init__()
-        self._to = to
-
-    def fill(self, response: Message) -> None:
-        """Call the callback with the response."""
-        self._to(response)
 
 
 class _Wait:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
-from typing import Any
+from contextlib import suppress
 
 from kbroker.cluster import features
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.producers import InitProducerIdRequest, InitProducerIdResponse
 from kbroker.security.acls import Operation, Resource
@@ -21,7 +21,7 @@ FENCED_FROM = 4  # PRODUCER_FENCED; before, INVALID_PRODUCER_EPOCH
 
 def handle_init_producer_id(
     services: Services, call: Call, request: InitProducerIdRequest
-) -> InitProducerIdResponse | Coroutine[Any, Any, InitProducerIdResponse]:
+) -> InitProducerIdResponse | Work[InitProducerIdResponse]:
     """InitProducerId: v0-5.
 
     Without a transactional id always a new id with epoch 0, from this broker's block. With one, the id's next epoch:
@@ -43,9 +43,9 @@ def handle_init_producer_id(
     return _from_new_block(services, ids) if producer_id is None else _id_response(producer_id)
 
 
-async def _init_transactions(
+def _init_transactions(
     services: Services, call: Call, name: str, request: InitProducerIdRequest
-) -> InitProducerIdResponse:
+) -> Work[InitProducerIdResponse]:
     try:
         services.gate.check(features.TRANSACTIONS)
     except KafkaError as behind:
@@ -57,11 +57,11 @@ async def _init_transactions(
     if not 0 < request.transaction_timeout_ms <= services.settings.transaction_max_timeout_ms:
         return _refusal(ErrorCode.INVALID_TRANSACTION_TIMEOUT)
     init = Init(request.transaction_timeout_ms, request.producer_id, request.producer_epoch)
-    answer = await _ask_coordinator(services, name, init)
-    if answer.error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and await services.producer_ids.refilled(
-        services.propose
-    ):
-        answer = await _ask_coordinator(services, name, init)
+    answer = yield from _ask_coordinator(services, name, init)
+    if answer.error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:  # perhaps for want of an id
+        with suppress(KafkaError):  # the producer asks again
+            yield from services.producer_ids.refill(services.propose)
+            answer = yield from _ask_coordinator(services, name, init)
     if answer.error is ErrorCode.PRODUCER_FENCED and call.version < FENCED_FROM:
         return _refusal(ErrorCode.INVALID_PRODUCER_EPOCH)
     return InitProducerIdResponse(
@@ -69,16 +69,15 @@ async def _init_transactions(
     )
 
 
-async def _ask_coordinator(services: Services, name: str, init: Init) -> Answer:
+def _ask_coordinator(services: Services, name: str, init: Init) -> Work[Answer]:
     answered: Awaited[Answer] = Awaited()
     services.transactions.handle(name, init, answered)
-    await answered
-    return answered.value
+    return (yield from answered)
 
 
-async def _from_new_block(services: Services, ids: ProducerIds) -> InitProducerIdResponse:
+def _from_new_block(services: Services, ids: ProducerIds) -> Work[InitProducerIdResponse]:
     try:
-        return _id_response(await ids.take_from_new_block(services.propose))
+        return _id_response((yield from ids.take_from_new_block(services.propose)))
     except KafkaError as error:
         # 14 is the code that every producer retries here; the others end an idempotent producer for good
         passing = error.code.retriable or error.code is ErrorCode.BROKER_NOT_AVAILABLE

@@ -47,36 +47,36 @@ def catch_up(services: Services) -> Work[KafkaError | None]:
         return None
     ended: Awaited[BaseException | None] = Awaited()
     services.cluster.barrier(lambda _, error: ended(error))
-    yield ended
+    yield from ended
     return None if ended.value is None else KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)
 
 
-async def outcome_of(services: Services, command: object) -> Any:
+def outcome_of(services: Services, command: object) -> Work[Any]:
     """Propose a command. Return its result, or the KafkaError that ended the wait."""
     try:
-        return await services.propose(command)
+        return (yield from services.propose(command))
     except KafkaError as error:
         if error.code is ErrorCode.BROKER_NOT_AVAILABLE:  # this broker stops; no client retries that code
             return KafkaError(ErrorCode.REQUEST_TIMED_OUT, error.message)
         return error
 
 
-async def proposed(services: Services, command: object, count: int) -> Sequence[Any]:
+def proposed(services: Services, command: object, count: int) -> Work[Sequence[Any]]:
     """Propose a command about `count` things, and return its result for each. If it fails, each has the error."""
-    results: Sequence[Any] | KafkaError = await outcome_of(services, command)
+    results: Sequence[Any] | KafkaError = yield from outcome_of(services, command)
     return [results] * count if isinstance(results, KafkaError) else results
 
 
-async def proposed_briefly(services: Services, command: Command, count: int) -> Sequence[Any]:
+def proposed_briefly(services: Services, command: Command, count: int) -> Work[Sequence[Any]]:
     """Propose as `proposed` does, but do not wait for an election or for a majority that is missing."""
     if services.settings.cluster is None:
-        return await proposed(services, command, count)
+        return (yield from proposed(services, command, count))
     if services.cluster.leader == NO_BROKER:
         return [KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)] * count
     ended: Awaited[Sequence[Any]] = Awaited()
     unknown = [KafkaError(ErrorCode.REQUEST_TIMED_OUT)] * count
     timer = services.clock.call_at(services.clock.monotonic() + BRIEF_SECONDS, lambda: ended(unknown))
     services.cluster.propose(command, lambda results, error: ended(unknown if error else results))
-    await ended
+    yield from ended
     timer.cancel()
     return ended.value

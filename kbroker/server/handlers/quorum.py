@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
-
 from kbroker.cluster import unregistering
 from kbroker.cluster.commands import UnregisterBroker
 from kbroker.cluster.log import MemberStatus
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.model import CLUSTER_METADATA_TOPIC, NO_BROKER
 from kbroker.protocol.messages.cluster import (
@@ -25,13 +23,12 @@ from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason
-from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.services import Services
 
 
 def handle_describe_quorum(
     services: Services, call: Call, request: DescribeQuorumRequest
-) -> Answer[DescribeQuorumResponse]:
+) -> Work[DescribeQuorumResponse]:
     """DescribeQuorum: v0-2.
 
     The cluster's log under Kafka's name for it, with its real term and offsets as its leader last saw them.
@@ -39,23 +36,15 @@ def handle_describe_quorum(
     UNKNOWN_TOPIC_OR_PARTITION for all.
     v1 times of fetching and catching up (KIP-836) · v2 directories, nodes with their listeners (KIP-853)
     """
-    return in_slices(call, _describing_quorum(services, call, request))
-
-
-def _describing_quorum(
-    services: Services, call: Call, request: DescribeQuorumRequest
-) -> Work[DescribeQuorumResponse]:
-    pace = Pace()
     response = DescribeQuorumResponse(error_message="")
     asked: list[tuple[str, int]] = []
     for topic in request.topics:
         asked += [(topic.topic_name, each.partition_index) for each in topic.partitions[:2]]
         if len(asked) > 1:
             break
-        if pace.over():
-            yield None
+        yield 1
     if asked != [(CLUSTER_METADATA_TOPIC, 0)]:
-        yield from _fill_not_hosted(response, request, pace)
+        yield from _fill_not_hosted(response, request)
         return response
     response.topics = [
         DescribeQuorumTopicData(
@@ -78,9 +67,7 @@ def _nodes(services: Services) -> list[Node]:
     ]
 
 
-def _fill_not_hosted(
-    response: DescribeQuorumResponse, request: DescribeQuorumRequest, pace: Pace
-) -> Generator[None, None, None]:
+def _fill_not_hosted(response: DescribeQuorumResponse, request: DescribeQuorumRequest) -> Work[None]:
     messages_left = MESSAGES_MAX
     for topic in request.topics:
         partitions: list[DescribeQuorumPartitionData] = []
@@ -94,10 +81,8 @@ def _fill_not_hosted(
                 )
             )
             messages_left = max(messages_left - 1, 0)
-            if pace.over():
-                yield
-        if pace.over():
-            yield
+            yield 1
+        yield 1
 
 
 def _quorum(services: Services, version: int) -> DescribeQuorumPartitionData:
@@ -139,21 +124,18 @@ def _replica(services: Services, member: MemberStatus, version: int) -> ReplicaS
 
 def handle_unregister_broker(
     services: Services, call: Call, request: UnregisterBrokerRequest
-) -> Answer[UnregisterBrokerResponse]:
+) -> Work[UnregisterBrokerResponse]:
     """UnregisterBroker: v0.
 
     Forgets a broker that has stopped. Its replicas stay assigned to its id. INVALID_REQUEST for a broker that runs, a
     voter, and a broker with a partition's only in-sync replica.
     """
-    return in_slices(call, _unregistering(services, request.broker_id))
-
-
-def _unregistering(services: Services, broker: int) -> Work[UnregisterBrokerResponse]:
+    broker = request.broker_id
     refusal = yield from catch_up(services)
     if refusal is None and services.settings.cluster is not None:
         voters = [voter.id for voter in services.cluster.status.voters]
         refusal = unregistering.refusal(services.cluster.state, voters, broker)
-    error = refusal or (yield from result_of(outcome_of(services, UnregisterBroker(broker))))
+    error = refusal or (yield from outcome_of(services, UnregisterBroker(broker)))
     if error is not None:
         return UnregisterBrokerResponse(error_code=error.code, error_message=reason(error))
     return UnregisterBrokerResponse(error_message=None)

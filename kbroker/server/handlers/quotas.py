@@ -7,7 +7,7 @@ from ipaddress import ip_address
 
 from kbroker.cluster.commands import AlterQuotas, QuotaChange, QuotaEntity
 from kbroker.config.options import INT_MAX, LONG_MAX
-from kbroker.cooperative import Pace, Work, is_large
+from kbroker.cooperative import Work, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.quotas import (
     AlterClientQuotasEntryData,
@@ -25,7 +25,6 @@ from kbroker.protocol.messages.quotas import (
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import outcome_of
 from kbroker.server.handlers.shared import reason
-from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.quotas.limits import CLIENT_ID, CONNECTION, FETCH, IP, MUTATION, PRODUCE, REQUEST, USER
 from kbroker.server.services import Services
 
@@ -120,42 +119,33 @@ def _entry(entity: QuotaEntity, values: dict[str, float]) -> EntryData:
 
 def handle_alter_client_quotas(
     services: Services, call: Call, request: AlterClientQuotasRequest
-) -> Answer[AlterClientQuotasResponse]:
+) -> Work[AlterClientQuotasResponse]:
     """AlterClientQuotas: v0-1.
 
     All of an entity's changes or none; an entity that comes twice is refused, and all where they are more than
     ENTITIES_MAX. They count at once, also for clients that are connected.
     v1 flexible
     """
-    steps = _altering(services, request)
-    many = is_large(sum([1 + len(entry.entity) + len(entry.ops) for entry in request.entries]))
-    return in_slices(call, steps) if many else at_once(steps)
-
-
-def _altering(services: Services, request: AlterClientQuotasRequest) -> Work[AlterClientQuotasResponse]:
-    pace = Pace()
     entities: list[QuotaEntity] = []
     for entry in request.entries:
         entities.append(_entity(entry))
-        if pace.over(1 + len(entry.entity)):
-            yield None
-    counted = yield from pace.counted(entities)
+        yield 1 + len(entry.entity)
+    times = yield from counted(entities)
     answers: dict[QuotaEntity, AlterClientQuotasResponseEntryData] = {}
     changes: list[QuotaChange] = []
     for entity, entry in zip(entities, request.entries, strict=True):
         answer = answers[entity] = _answer(entity)
         try:
-            if len(counted) > ENTITIES_MAX:
+            if len(times) > ENTITIES_MAX:
                 raise KafkaError(ErrorCode.INVALID_REQUEST, f"A request may name {ENTITIES_MAX} entities.")
-            if counted[entity] > 1:
+            if times[entity] > 1:
                 raise KafkaError(ErrorCode.INVALID_REQUEST, "An entity may be named once in a request.")
             changes.append(QuotaChange(entity, _values(entity, entry.ops)))
         except KafkaError as error:
             _refuse(answer, error)
-        if pace.over(1 + len(entry.ops)):
-            yield None
+        yield 1 + len(entry.ops)
     if changes and not request.validate_only:
-        refused = yield from result_of(outcome_of(services, AlterQuotas(changes)))
+        refused = yield from outcome_of(services, AlterQuotas(changes))
         if refused is not None:
             for change in changes:
                 _refuse(answers[change.entity], refused)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from kbroker.cluster.commands import NewReplicas, Reassign
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Pace, Work, slices
+from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.cluster import (
     AlterPartitionReassignmentsRequest,
@@ -22,25 +22,18 @@ from kbroker.protocol.messages.cluster import (
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, proposed
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason, unknown_partition
-from kbroker.server.large_requests import Answer, in_slices, result_of
 from kbroker.server.services import Services
 
 
 def handle_alter_partition_reassignments(
     services: Services, call: Call, request: AlterPartitionReassignmentsRequest
-) -> Answer[AlterPartitionReassignmentsResponse]:
+) -> Work[AlterPartitionReassignmentsResponse]:
     """AlterPartitionReassignments: v0-1.
 
     Answers when the moves have begun; each ends when its new replicas are in sync. Null replicas cancel a move.
     v1 the client can forbid a change of the replication factor (KIP-860)
     """
-    return in_slices(call, _altering(services, request))
-
-
-def _altering(
-    services: Services, request: AlterPartitionReassignmentsRequest
-) -> Work[AlterPartitionReassignmentsResponse]:
-    resize, state, pace = request.allow_replication_factor_change, services.cluster.state, Pace()
+    resize, state = request.allow_replication_factor_change, services.cluster.state
     response = AlterPartitionReassignmentsResponse(allow_replication_factor_change=resize, error_message=None)
     behind = yield from catch_up(services)
     if behind is not None:
@@ -68,14 +61,13 @@ def _altering(
                 moves.append(
                     (NewReplicas(state.topics[topic.name].id, asked.partition_index, replicas), result)
                 )
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
+            yield 1
+        yield 1
     for some in slices(moves):
-        errors = yield from result_of(proposed(services, Reassign([move for move, _ in some]), len(some)))
+        errors = yield from proposed(services, Reassign([move for move, _ in some]), len(some))
         for (_, result), error in zip(some, errors, strict=True):
             note(result, error)
+        yield len(some)
     return response
 
 
@@ -109,22 +101,16 @@ def _refusal(
 
 def handle_list_partition_reassignments(
     services: Services, call: Call, request: ListPartitionReassignmentsRequest
-) -> Answer[ListPartitionReassignmentsResponse]:
+) -> Work[ListPartitionReassignmentsResponse]:
     """ListPartitionReassignments: v0.
 
     The moves under way, of the partitions named or of all (null). What does not exist is left out, as in Kafka. The
     broker catches up first: an operator who sees no move may remove a broker.
     """
-    return in_slices(call, _listing(services, request))
-
-
-def _listing(
-    services: Services, request: ListPartitionReassignmentsRequest
-) -> Work[ListPartitionReassignmentsResponse]:
     behind = yield from catch_up(services)
     if behind is not None:
         return ListPartitionReassignmentsResponse(error_code=behind.code, error_message=reason(behind))
-    topics, pace = services.cluster.state.topics, Pace()
+    topics = services.cluster.state.topics
     asked: Iterable[tuple[str, Iterable[int]]]
     if request.topics is None:
         asked = [(topic.name, range(len(topic.partitions))) for topic in topics.values()]
@@ -144,10 +130,8 @@ def _listing(
                         removing_replicas=list(each.removing),
                     )
                 )
-            if pace.over():
-                yield None
+            yield 1
         if moving:
             response.topics.append(OngoingTopicReassignment(name=name, partitions=moving))
-        if pace.over():
-            yield None
+        yield 1
     return response

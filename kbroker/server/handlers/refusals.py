@@ -2,27 +2,22 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import DescribeRefusalsRequest, DescribeRefusalsResponse, Refusal
 from kbroker.server.call import Call
-from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
 
 
 def handle_describe_refusals(
     services: Services, call: Call, request: DescribeRefusalsRequest
-) -> Answer[DescribeRefusalsResponse]:
+) -> Work[DescribeRefusalsResponse]:
     """DescribeRefusals: v0.
 
     Names a log that cannot be opened, a disk that takes no writes, and followers that lag although they are in the ISR.
     Opens no partition.
     """
-    return in_slices(call, _describing(services))
-
-
-def _describing(services: Services) -> Work[DescribeRefusalsResponse]:
-    response, pace = DescribeRefusalsResponse(), Pace()
+    response = DescribeRefusalsResponse()
     unopened, disk_fault = services.partitions.failed_to_open, _disk_fault(services)
     for topic in list(services.cluster.state.topics.values()):
         for index, view in enumerate(topic.partitions):
@@ -33,8 +28,7 @@ def _describing(services: Services) -> Work[DescribeRefusalsResponse]:
                     response.refusals.append(
                         Refusal(topic=topic.name, partition=index, refuses_reads=is_unopened, reason=reason)
                     )
-            if pace.over():
-                yield None
+            yield 1
     return response
 
 

@@ -6,6 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 
 from kbroker.cluster.commands import AlterScramUsers, ScramChange
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
@@ -70,9 +71,9 @@ def _described(
     return DescribeUserScramCredentialsResult(user=user, error_code=code, error_message=why)
 
 
-async def handle_alter_user_scram_credentials(
+def handle_alter_user_scram_credentials(
     services: Services, call: Call, request: AlterUserScramCredentialsRequest
-) -> AlterUserScramCredentialsResponse:
+) -> Work[AlterUserScramCredentialsResponse]:
     """AlterUserScramCredentials: v0.
 
     The changes of one user take effect together or not at all. A user of the broker's configuration answers
@@ -94,7 +95,7 @@ async def handle_alter_user_scram_credentials(
             outcomes[user] = error
     if changes:
         command = AlterScramUsers(changes, services.random.getrandbits(256).to_bytes(32, "big"))
-        results = await proposed(services, command, len(changes))
+        results = yield from proposed(services, command, len(changes))
         outcomes.update(zip((change.user for change in changes), results, strict=True))
     return _altered(outcomes)
 

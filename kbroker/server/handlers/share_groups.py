@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kbroker.cluster import features
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.share import assignor
@@ -26,7 +26,7 @@ from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.share_acknowledge import MEMBER_ID_CHARACTERS_MAX
 from kbroker.server.handlers.shared import named_too_often, shortened
-from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
@@ -38,7 +38,7 @@ _LOGGED = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.GROUP_ID_NOT_FOUND, ErrorCod
 
 def handle_share_group_heartbeat(
     services: Services, call: Call, request: ShareGroupHeartbeatRequest
-) -> Answer[ShareGroupHeartbeatResponse] | Slot:
+) -> ShareGroupHeartbeatResponse | Slot | Work[ShareGroupHeartbeatResponse]:
     """ShareGroupHeartbeat: v1.
 
     The first heartbeat of a cluster creates `__share_group_state`. A member that waits for a new assignment is given a
@@ -49,7 +49,7 @@ def handle_share_group_heartbeat(
     except KafkaError as error:
         return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
     if beat.epoch == JOIN_EPOCH or not services.gate.is_in_use(features.SHARE_GROUPS):
-        return in_slices(call, _first_heartbeat(services, call, request.group_id, beat))
+        return _first_heartbeat(services, call, request.group_id, beat)
     to = PendingResponse(_heartbeat_response, call.version)
     services.groups.handle(request.group_id, beat._replace(to=to), SHARE)
     return to.outcome()
@@ -97,8 +97,7 @@ def _first_heartbeat(
     else:
         answered: Awaited[ShareHeartbeatResult] = Awaited()
         services.groups.handle(group_id, beat._replace(to=answered), SHARE)
-        yield answered
-        result = answered.value
+        result = yield from answered
     if result.error in _LOGGED and beat.epoch == JOIN_EPOCH:
         cure = f"{shortened(result.message)}"
         if result.error is ErrorCode.GROUP_ID_NOT_FOUND:
@@ -120,23 +119,17 @@ def _heartbeat_response(result: ShareHeartbeatResult, version: int) -> ShareGrou
 
 def handle_share_group_describe(
     services: Services, call: Call, request: ShareGroupDescribeRequest
-) -> Answer[ShareGroupDescribeResponse]:
+) -> Work[ShareGroupDescribeResponse]:
     """ShareGroupDescribe: v1.
 
     A group with an assigned topic that the client may not describe is refused. One that is named too often is too.
     """
-    return in_slices(call, _describe_all(services, call, request))
-
-
-def _describe_all(
-    services: Services, call: Call, request: ShareGroupDescribeRequest
-) -> Work[ShareGroupDescribeResponse]:
-    response, pace, refused = ShareGroupDescribeResponse(), Pace(), named_too_often(request.group_ids)
+    response, refused = ShareGroupDescribeResponse(), named_too_often(request.group_ids)
     for group_id in request.group_ids:
         try:
             if group_id in refused:
                 raise KafkaError(ErrorCode.INVALID_REQUEST)
-            described = yield from pace.all_of(_describe(services, call, group_id))
+            described = yield from _describe(services, call, group_id)
             if request.include_authorized_operations:
                 described.authorized_operations = call.operations(Resource.GROUP, group_id)
         except KafkaError as error:
@@ -144,8 +137,7 @@ def _describe_all(
                 group_id=group_id, error_code=error.code, error_message=shortened(error.message)
             )
         response.groups.append(described)
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from kbroker.cluster import features
-from kbroker.cooperative import Pace, Work, slices
+from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.share.events import ChangePartitions, PartitionsChanged
@@ -21,7 +21,7 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.share_groups import share_group
 from kbroker.server.handlers.shared import named_too_often, shortened
-from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 from kbroker.share.methods import Action, StateAnswer, StateRequest
@@ -32,20 +32,14 @@ _Described = m.DescribeShareGroupOffsetsResponsePartition
 
 def handle_describe_share_group_offsets(
     services: Services, call: Call, request: m.DescribeShareGroupOffsetsRequest
-) -> Answer[m.DescribeShareGroupOffsetsResponse]:
+) -> Work[m.DescribeShareGroupOffsetsResponse]:
     """DescribeShareGroupOffsets: v0-1.
 
     A partition without a start offset has -1, as has the lag of one whose leader does not answer. A group that does
     not exist has no offsets.
     v1 lag (KIP-1226)
     """
-    return in_slices(call, _describe_all(services, call, request))
-
-
-def _describe_all(
-    services: Services, call: Call, request: m.DescribeShareGroupOffsetsRequest
-) -> Work[m.DescribeShareGroupOffsetsResponse]:
-    response, pace = m.DescribeShareGroupOffsetsResponse(), Pace()
+    response = m.DescribeShareGroupOffsetsResponse()
     refused = named_too_often([group.group_id for group in request.groups])
     for asked in request.groups:
         group = m.DescribeShareGroupOffsetsResponseGroup(group_id=asked.group_id)
@@ -54,17 +48,16 @@ def _describe_all(
                 raise KafkaError(ErrorCode.INVALID_REQUEST)
             if not call.allows(Resource.GROUP, asked.group_id):
                 raise denial(Resource.GROUP)
-            group.topics = yield from _describe(services, call, asked, pace)
+            group.topics = yield from _describe(services, call, asked)
         except KafkaError as error:
             group.error_code, group.error_message = error.code, error.message
         response.groups.append(group)
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 
 def _describe(
-    services: Services, call: Call, asked: m.DescribeShareGroupOffsetsRequestGroup, pace: Pace
+    services: Services, call: Call, asked: m.DescribeShareGroupOffsetsRequestGroup
 ) -> Work[list[m.DescribeShareGroupOffsetsResponseTopic]]:
     listed, catalog = _listed(services, asked.group_id), services.groups.env.topics
     if asked.topics is None:
@@ -86,10 +79,8 @@ def _describe(
                 answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             elif index in listed.get(topic.topic_id, ()):
                 stored.append((ShareKey(asked.group_id, topic.topic_id, index), answer))
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
+            yield 1
+        yield 1
     for some in slices(stored):
         # a directory of Kafka has states before their first use here
         yield from use_level(services, features.SHARE_GROUPS)
@@ -111,7 +102,7 @@ def _fill(services: Services, stored: list[tuple[ShareKey, _Described]]) -> Work
     states = yield from _ask_all(services, [StateRequest(Action.READ, key) for key in keys])
     ends: Awaited[dict[ShareKey, int]] = Awaited()
     services.shares.ask_ends(keys, ends)
-    yield ends
+    yield from ends
     for key, answer in stored:
         state = states[key].state
         answer.error_code = states[key].error
@@ -122,20 +113,14 @@ def _fill(services: Services, stored: list[tuple[ShareKey, _Described]]) -> Work
 
 def handle_alter_share_group_offsets(
     services: Services, call: Call, request: m.AlterShareGroupOffsetsRequest
-) -> Answer[m.AlterShareGroupOffsetsResponse]:
+) -> Work[m.AlterShareGroupOffsetsResponse]:
     """AlterShareGroupOffsets: v0.
 
     Only for a group without members; one that does not exist is created. The records from the new start offset on are
     delivered as if for the first time. As in Kafka, -1 leaves the choice to `share.auto.offset.reset`, and a lower offset
     means the log's start.
     """
-    return in_slices(call, _alter(services, call, request))
-
-
-def _alter(
-    services: Services, call: Call, request: m.AlterShareGroupOffsetsRequest
-) -> Work[m.AlterShareGroupOffsetsResponse]:
-    response, pace = m.AlterShareGroupOffsetsResponse(), Pace()
+    response = m.AlterShareGroupOffsetsResponse()
     resets: dict[ShareKey, StateRequest] = {}
     answers: list[tuple[ShareKey, m.AlterShareGroupOffsetsResponsePartition]] = []
     added: dict[bytes, set[int]] = {}
@@ -157,10 +142,8 @@ def _alter(
                 resets[key] = StateRequest(Action.RESET, key, start=start)
                 answers.append((key, answer))
                 added.setdefault(shape.id, set()).add(key.partition)
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
+            yield 1
+        yield 1
     add = {topic_id: frozenset(some) for topic_id, some in added.items()}
     try:
         with services.shares.changing(request.group_id):
@@ -175,18 +158,12 @@ def _alter(
 
 def handle_delete_share_group_offsets(
     services: Services, call: Call, request: m.DeleteShareGroupOffsetsRequest
-) -> Answer[m.DeleteShareGroupOffsetsResponse]:
+) -> Work[m.DeleteShareGroupOffsetsResponse]:
     """DeleteShareGroupOffsets: v0.
 
     Only for a group without members. Its next consumer of the topic begins where `share.auto.offset.reset` says.
     """
-    return in_slices(call, _delete(services, call, request))
-
-
-def _delete(
-    services: Services, call: Call, request: m.DeleteShareGroupOffsetsRequest
-) -> Work[m.DeleteShareGroupOffsetsResponse]:
-    response, pace = m.DeleteShareGroupOffsetsResponse(), Pace()
+    response = m.DeleteShareGroupOffsetsResponse()
     for name in dict.fromkeys(topic.topic_name for topic in request.topics):
         response.responses.append(answer := m.DeleteShareGroupOffsetsResponseTopic(topic_name=name))
         if not call.allows(Resource.TOPIC, name):
@@ -195,8 +172,7 @@ def _delete(
             answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         else:
             answer.topic_id = shape.id
-        if pace.over():
-            yield None
+        yield 1
     wanted = [answer for answer in response.responses if not answer.error_code]
     try:
         with services.shares.changing(request.group_id):
@@ -245,7 +221,7 @@ def _change(services: Services, call: Call, group_id: str, change: ChangePartiti
     yield from use_level(services, features.SHARE_GROUPS)
     changed: Awaited[PartitionsChanged] = Awaited()
     services.groups.handle(group_id, change._replace(to=changed), SHARE)
-    yield changed
+    yield from changed
     if changed.value.error:
         raise KafkaError(changed.value.error, changed.value.message)
     return changed.value.partitions
@@ -259,7 +235,8 @@ def _ask_all(services: Services, requests: list[StateRequest]) -> Work[dict[Shar
         ended: Awaited[None] = Awaited()
         for request in some:
             services.shares.states.ask(request, partial(_answered, answers, left, ended, request.key))
-        yield ended
+        yield from ended
+        yield len(some)
     return answers
 
 

@@ -7,7 +7,7 @@ from itertools import islice
 
 from kbroker.cluster.names import INTERNAL_TOPICS, check_topic_name
 from kbroker.cluster.state import Topic
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.metadata import (
     Cursor,
@@ -20,7 +20,6 @@ from kbroker.protocol.messages.metadata import (
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.shared import reachable
-from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
 
 METADATA_NEWEST = 13  # as the Metadata of this version describes a partition
@@ -28,7 +27,7 @@ METADATA_NEWEST = 13  # as the Metadata of this version describes a partition
 
 def handle_describe_topic_partitions(
     services: Services, call: Call, request: DescribeTopicPartitionsRequest
-) -> Answer[DescribeTopicPartitionsResponse]:
+) -> Work[DescribeTopicPartitionsResponse]:
     """DescribeTopicPartitions: v0.
 
     Topics by name (none named: all), each once, as many partitions as the request and `max.request.partition.size.limit`
@@ -42,19 +41,12 @@ def handle_describe_topic_partitions(
     limit = max(
         1, min(request.response_partition_limit, services.settings.value("max.request.partition.size.limit"))
     )
-    return in_slices(call, _described(_Page(services, call, limit), names, cursor))
-
-
-def _described(
-    page: _Page, names: Sequence[str], cursor: Cursor | None
-) -> Work[DescribeTopicPartitionsResponse]:
-    pace = Pace()
+    page = _Page(services, call, limit)
     for name in names:
         begin = cursor.partition_index if cursor is not None and cursor.topic_name == name else 0
         if not page.add(name, begin):
             break
-        if pace.over(1 + len(page.response.topics[-1].partitions)):
-            yield None
+        yield 1 + len(page.response.topics[-1].partitions)
     return page.response
 
 

@@ -15,7 +15,7 @@ from kbroker.cluster.names import check_topic_name
 from kbroker.cluster.placement import check_assignment, check_replication_factor, place_in
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config.checks import check_topic
-from kbroker.cooperative import Pace, Work, is_large
+from kbroker.cooperative import Work, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, new_uuid
 from kbroker.protocol.messages.topics import (
@@ -39,7 +39,6 @@ from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed, proposed_briefly
 from kbroker.server.handlers.shared import reason, topic_rows
-from kbroker.server.large_requests import Answer, at_once, in_slices, result_of
 from kbroker.server.needs import denial
 from kbroker.server.quotas.limits import Mutations
 from kbroker.server.services import Services
@@ -56,7 +55,7 @@ Replicas = tuple[int, ...]
 
 def handle_create_topics(
     services: Services, call: Call, request: CreateTopicsRequest
-) -> Answer[CreateTopicsResponse]:
+) -> Work[CreateTopicsResponse]:
     """CreateTopics: v2-7.
 
     Answers when the topics are durable in the cluster's state; clients can produce to them at once. A name that comes
@@ -64,22 +63,8 @@ def handle_create_topics(
     v4 -1 for the broker's defaults (KIP-464) · v5 flexible, configs in the answer (KIP-525) · v6 THROTTLING_QUOTA_EXCEEDED
     (KIP-599) · v7 topic ids (KIP-516)
     """
-    if is_large(len(request.topics)):
-        return in_slices(call, _creating_topics(services, call, request))
-    return create_topics(services, call, request)
-
-
-async def create_topics(services: Services, call: Call, request: CreateTopicsRequest) -> CreateTopicsResponse:
-    """Create topics without pauses. For small requests, and for the embedded broker."""
-    return await at_once(_creating_topics(services, call, request))
-
-
-def _creating_topics(
-    services: Services, call: Call, request: CreateTopicsRequest
-) -> Work[CreateTopicsResponse]:
     behind = yield from catch_up_if_allowed(services, call, Resource.TOPIC)
-    pace = Pace()
-    counted = Counter([topic.name for topic in request.topics])
+    times = yield from counted(topic.name for topic in request.topics)
     wanted = {topic.name: topic for topic in request.topics}
     outcome: dict[str, NewTopic | KafkaError] = {}
     too_many = _partitions_asked_for(services, request.topics) > PARTITIONS_PER_REQUEST_MAX
@@ -91,27 +76,25 @@ def _creating_topics(
                 ErrorCode.POLICY_VIOLATION,
                 f"A request may create {PARTITIONS_PER_REQUEST_MAX} partitions at most.",
             )
-        elif counted[name] > 1:
+        elif times[name] > 1:
             outcome[name] = KafkaError(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
         elif not call.allows(Resource.TOPIC, name):
             outcome[name] = denial(Resource.TOPIC)
         else:
             outcome[name] = behind or _checked(services, topic, quota, spellings)
-        if pace.over():
-            yield None
+        yield 1
     refused: dict[str, KafkaError] = {}
     if not request.validate_only:
-        refused = yield from result_of(_create(services, outcome.values()))
+        refused = yield from _create(services, outcome.values())
     describe = _TopicResults(services, call)
     response = CreateTopicsResponse()
     for name, planned in outcome.items():
         response.topics.append(describe.result(name, refused.get(name, planned)))
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 
-async def auto_create(services: Services, call: Call, names: Sequence[str]) -> dict[str, KafkaError]:
+def auto_create(services: Services, call: Call, names: Sequence[str]) -> Work[dict[str, KafkaError]]:
     """Create missing topics of a Metadata request with the broker's defaults. Returns the errors of refused ones."""
     limit = PARTITIONS_PER_REQUEST_MAX // services.settings.num_partitions
     quota = services.quotas.mutations(call, strict=False)
@@ -126,7 +109,7 @@ async def auto_create(services: Services, call: Call, names: Sequence[str]) -> d
         for name in names[: max(limit, 1)]
     }
     refused = {name: plan for name, plan in planned.items() if isinstance(plan, KafkaError)}
-    failed = await _create(services, planned.values(), briefly=True)
+    failed = yield from _create(services, planned.values(), briefly=True)
     for name, plan in planned.items():
         if isinstance(plan, NewTopic):
             code = failed[name].code if name in failed else ErrorCode.NONE
@@ -142,14 +125,14 @@ async def auto_create(services: Services, call: Call, names: Sequence[str]) -> d
     return refused
 
 
-async def _create(
+def _create(
     services: Services, outcome: Iterable[NewTopic | KafkaError], *, briefly: bool = False
-) -> dict[str, KafkaError]:
+) -> Work[dict[str, KafkaError]]:
     """Propose the valid topics. Returns the errors of those that were refused."""
     new = [planned for planned in outcome if isinstance(planned, NewTopic)]
     if not new:
         return {}
-    results = await (proposed_briefly if briefly else proposed)(services, CreateTopics(new), len(new))
+    results = yield from (proposed_briefly if briefly else proposed)(services, CreateTopics(new), len(new))
     return {
         topic.name: result
         for topic, result in zip(new, results, strict=True)
@@ -346,7 +329,7 @@ class _TopicResults:
 
 def handle_delete_topics(
     services: Services, call: Call, request: DeleteTopicsRequest
-) -> Answer[DeleteTopicsResponse]:
+) -> Work[DeleteTopicsResponse]:
     """DeleteTopics: v1-6.
 
     Answers when the deletion is durable in the cluster's state; files go later. What is named twice is refused.
@@ -354,50 +337,32 @@ def handle_delete_topics(
     v3 TOPIC_DELETION_DISABLED (KIP-322) · v4 flexible · v5 error messages, THROTTLING_QUOTA_EXCEEDED (KIP-599) · v6 topic
     ids (KIP-516)
     """
-    if is_large(len(request.topics) + len(request.topic_names)):
-        return in_slices(call, _deleting_topics(services, call, request))
-    return delete_topics(services, call, request)
-
-
-async def delete_topics(services: Services, call: Call, request: DeleteTopicsRequest) -> DeleteTopicsResponse:
-    """Delete topics without pauses. For small requests, and for the embedded broker."""
-    return await at_once(_deleting_topics(services, call, request))
-
-
-def _deleting_topics(
-    services: Services, call: Call, request: DeleteTopicsRequest
-) -> Work[DeleteTopicsResponse]:
-    pace = Pace()
     response = DeleteTopicsResponse()
     asked = (
         request.topics if call.version >= 6 else [DeleteTopicState(name=name) for name in request.topic_names]
     )
-    yield None
     if not services.settings.delete_topic_enable:
         for each in asked:
             response.responses.append(_deletion_disabled(call, each))
-            if pace.over():
-                yield None
+            yield 1
         return response
-    counted = Counter([(each.name, each.topic_id) for each in asked])
-    yield None
+    times = yield from counted((each.name, each.topic_id) for each in asked)
     behind = yield from catch_up_if_allowed(services, call, Resource.TOPIC)
     found: dict[Named, Topic | KafkaError] = {}
     for each in asked:
         key = each.name, each.topic_id
         if key not in found:
-            found[key] = behind or _to_delete(services.cluster.state, call, each, times=counted[key])
-        if pace.over():
-            yield None
+            found[key] = behind or _to_delete(services.cluster.state, call, each, times=times[key])
+        yield 1
     _refuse_named_by_id(found)
-    yield None
+    yield len(found)
     quota = services.quotas.mutations(call, strict=call.version >= 5)
     found = {key: _within_quota(topic, quota) for key, topic in found.items()}
     topics = [topic for topic in found.values() if isinstance(topic, Topic)]
     refused: dict[UUID, KafkaError] = {}
     if topics:
         command = DeleteTopics([topic.id for topic in topics])
-        results = yield from result_of(proposed(services, command, len(topics)))
+        results = yield from proposed(services, command, len(topics))
         refused = {
             topic.id: result
             for topic, result in zip(topics, results, strict=True)
@@ -405,8 +370,7 @@ def _deleting_topics(
         }
     for (name, wire_id), topic in found.items():
         response.responses.append(_deleted(name, wire_id, topic, refused))
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 
@@ -488,29 +452,20 @@ def _deleted(
 
 def handle_create_partitions(
     services: Services, call: Call, request: CreatePartitionsRequest
-) -> Answer[CreatePartitionsResponse]:
+) -> Work[CreatePartitionsResponse]:
     """CreatePartitions: v0-3.
 
     `count` is the number of partitions afterwards; assignments are those of the new ones.
     v2 flexible · v3 THROTTLING_QUOTA_EXCEEDED (KIP-599)
     """
-    steps = _creating_partitions(services, call, request)
-    return in_slices(call, steps) if is_large(len(request.topics)) else at_once(steps)
-
-
-def _creating_partitions(
-    services: Services, call: Call, request: CreatePartitionsRequest
-) -> Work[CreatePartitionsResponse]:
     behind = yield from catch_up_if_allowed(services, call, Resource.TOPIC)
-    pace = Pace()
-    counted = Counter([topic.name for topic in request.topics])
+    times = yield from counted(topic.name for topic in request.topics)
     outcome: dict[str, MorePartitions | KafkaError] = {}
     room = PARTITIONS_PER_REQUEST_MAX
     quota = services.quotas.mutations(call, strict=call.version >= 3)
     for topic in request.topics:
-        if pace.over():
-            yield None
-        if behind or counted[topic.name] > 1:
+        yield 1
+        if behind or times[topic.name] > 1:
             outcome[topic.name] = behind or KafkaError(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
             continue
         try:
@@ -523,12 +478,11 @@ def _creating_partitions(
         except KafkaError as error:
             outcome[topic.name] = error
     if not request.validate_only:
-        outcome |= yield from result_of(_grow(services, outcome))
+        outcome |= yield from _grow(services, outcome)
     response = CreatePartitionsResponse()
     for name, each in outcome.items():
         response.results.append(_grown_result(name, each))
-        if pace.over():
-            yield None
+        yield 1
     return response
 
 
@@ -563,13 +517,13 @@ def _grown(services: Services, asked: CreatePartitionsTopic, room: int) -> MoreP
     return MorePartitions(topic.id, there, replicas)
 
 
-async def _grow(
+def _grow(
     services: Services, outcome: Mapping[str, MorePartitions | KafkaError]
-) -> dict[str, KafkaError]:
+) -> Work[dict[str, KafkaError]]:
     more = {name: each for name, each in outcome.items() if isinstance(each, MorePartitions)}
     if not more:
         return {}
-    results = await proposed(services, CreatePartitions(list(more.values())), len(more))
+    results = yield from proposed(services, CreatePartitions(list(more.values())), len(more))
     return {
         name: result for name, result in zip(more, results, strict=True) if isinstance(result, KafkaError)
     }

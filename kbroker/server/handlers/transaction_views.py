@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.coordination.shards import hashing_items
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.transactions import (
@@ -22,7 +22,6 @@ from kbroker.protocol.messages.transactions import (
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.id_patterns import IdPattern
-from kbroker.server.large_requests import Answer, in_slices
 from kbroker.server.services import Services
 from kbroker.transactions.machine import Status
 from kbroker.transactions.records import by_topic
@@ -33,19 +32,13 @@ _STATE_NAMES = frozenset({*(each.text for each in Status), "Dead", "PrepareEpoch
 
 def handle_describe_producers(
     services: Services, call: Call, request: DescribeProducersRequest
-) -> Answer[DescribeProducersResponse]:
+) -> Work[DescribeProducersResponse]:
     """DescribeProducers: v0.
 
     Any replica answers. A partition that is named twice is answered once.
     v0 KIP-664
     """
-    return in_slices(call, _describe_producers(services, call, request))
-
-
-def _describe_producers(
-    services: Services, call: Call, request: DescribeProducersRequest
-) -> Work[DescribeProducersResponse]:
-    response, pace = DescribeProducersResponse(), Pace()
+    response = DescribeProducersResponse()
     seen: set[tuple[str, int]] = set()
     for asked in request.topics:
         allowed = call.allows(Resource.TOPIC, asked.name)
@@ -55,17 +48,15 @@ def _describe_producers(
                 seen.add((asked.name, index))
                 topic.partitions.append(answer := PartitionResponse(partition_index=index))
                 if allowed:
-                    yield from _add_producers(services, asked.name, answer, pace)
+                    yield from _add_producers(services, asked.name, answer)
                 else:
                     answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            if pace.over():
-                yield None
-        if pace.over():
-            yield None
+            yield 1
+        yield 1
     return response
 
 
-def _add_producers(services: Services, topic: str, answer: PartitionResponse, pace: Pace) -> Work[None]:
+def _add_producers(services: Services, topic: str, answer: PartitionResponse) -> Work[None]:
     try:
         producers = services.partitions.hosted(topic, answer.partition_index).log.producers.producers
     except (KafkaError, OSError) as error:
@@ -82,35 +73,25 @@ def _add_producers(services: Services, topic: str, answer: PartitionResponse, pa
                 current_txn_start_offset=known.transaction_start,
             )
         )
-        if pace.over():
-            yield None
+        yield 1
 
 
 def handle_describe_transactions(
     services: Services, call: Call, request: DescribeTransactionsRequest
-) -> Answer[DescribeTransactionsResponse]:
+) -> Work[DescribeTransactionsResponse]:
     """DescribeTransactions: v0.
 
     A decided transaction names only the partitions that lack its marker. An id that is named twice is answered once.
     v0 KIP-664
     """
-    return in_slices(call, _describe_transactions(services, call, request))
-
-
-def _describe_transactions(
-    services: Services, call: Call, request: DescribeTransactionsRequest
-) -> Work[DescribeTransactionsResponse]:
-    response, pace = DescribeTransactionsResponse(), Pace()
+    response = DescribeTransactionsResponse()
     for transactional_id in dict.fromkeys(request.transactional_ids):
         try:
             described = _described(services, call, transactional_id)
         except KafkaError as error:
             described = TransactionState(error_code=error.code, transactional_id=transactional_id)
         response.transaction_states.append(described)
-        if pace.over(
-            hashing_items(transactional_id) + sum(len(topic.partitions) for topic in described.topics)
-        ):
-            yield None
+        yield hashing_items(transactional_id) + sum(len(topic.partitions) for topic in described.topics)
     return response
 
 
@@ -137,7 +118,7 @@ def _described(services: Services, call: Call, transactional_id: str) -> Transac
 
 def handle_list_transactions(
     services: Services, call: Call, request: ListTransactionsRequest
-) -> Answer[ListTransactionsResponse]:
+) -> Work[ListTransactionsResponse]:
     """ListTransactions: v0-2.
 
     Lists the ids of this coordinator that the client may describe.
@@ -146,12 +127,8 @@ def handle_list_transactions(
     """
     if services.transactions.shards.loading:
         return ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-    return in_slices(call, _list(services, call, request))
-
-
-def _list(services: Services, call: Call, request: ListTransactionsRequest) -> Work[ListTransactionsResponse]:
     states, producer_ids = set(request.state_filters), set(request.producer_id_filters)
-    response, pace = ListTransactionsResponse(unknown_state_filters=sorted(states - _STATE_NAMES)), Pace()
+    response = ListTransactionsResponse(unknown_state_filters=sorted(states - _STATE_NAMES))
     now_ms = services.clock.wall_ms()
     try:
         pattern = IdPattern(request.transactional_id_pattern) if request.transactional_id_pattern else None
@@ -172,8 +149,7 @@ def _list(services: Services, call: Call, request: ListTransactionsRequest) -> W
                         transaction_state=state.status.text,
                     )
                 )
-            if pace.over(1 if pattern is None else pattern.items(name)):
-                yield None
+            yield 1 if pattern is None else pattern.items(name)
     except KafkaError as error:
         services.unsupported_clients.tell(
             call, "pattern of transactional ids refused", cure=str(error.message)

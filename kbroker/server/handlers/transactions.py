@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.coordination.shards import hashing_items
 from kbroker.errors import ErrorCode
 from kbroker.model import TopicPartition
@@ -27,7 +27,7 @@ from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.shared import unknown_partition
-from kbroker.server.large_requests import Answer, Awaited, are_many, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 from kbroker.transactions import machine
 from kbroker.transactions.machine import Add, End
@@ -51,7 +51,7 @@ def known_error(error: ErrorCode, version: int, fenced_from: int = FENCED_FROM) 
 
 def handle_add_partitions_to_txn(
     services: Services, call: Call, request: AddPartitionsToTxnRequest
-) -> Answer[AddPartitionsToTxnResponse] | Slot:
+) -> Work[AddPartitionsToTxnResponse | Slot]:
     """AddPartitionsToTxn: v0-5.
 
     All partitions are added or none: if one is denied or unknown, the others get OPERATION_NOT_ATTEMPTED.
@@ -61,7 +61,7 @@ def handle_add_partitions_to_txn(
     if call.version >= FOR_BROKERS_FROM:
         if not call.allows(Resource.CLUSTER, CLUSTER_NAME):
             return AddPartitionsToTxnResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
-        return in_slices(call, _add_for_broker(services, call, request))
+        return (yield from _add_for_broker(services, call, request))
     plan = _AddPlan(
         services,
         call,
@@ -73,10 +73,7 @@ def handle_add_partitions_to_txn(
         ),
     )
     response = AddPartitionsToTxnResponse(results_by_topic_v3_and_below=plan.topics)
-    if are_many(request.v3_and_below_topics):
-        return in_slices(call, _add_many(plan, response))
-    for _ in plan.check(Pace()):
-        pass
+    yield from plan.check()
 
     def respond(answer: machine.Answer, version: int) -> AddPartitionsToTxnResponse:
         plan.fill(answer)
@@ -87,23 +84,17 @@ def handle_add_partitions_to_txn(
     return to.outcome()
 
 
-def _add_many(plan: _AddPlan, response: AddPartitionsToTxnResponse) -> Work[AddPartitionsToTxnResponse]:
-    yield from plan.carry_out(Pace())
-    return response
-
-
 def _add_for_broker(
     services: Services, call: Call, request: AddPartitionsToTxnRequest
 ) -> Work[AddPartitionsToTxnResponse]:
-    response, pace = AddPartitionsToTxnResponse(), Pace()
+    response = AddPartitionsToTxnResponse()
     for asked in request.transactions:
         plan = _AddPlan(services, call, asked)
         response.results_by_transaction.append(
             AddPartitionsToTxnResult(transactional_id=asked.transactional_id, topic_results=plan.topics)
         )
-        yield from plan.carry_out(pace)
-        if pace.over(hashing_items(asked.transactional_id)):
-            yield None
+        yield from plan.carry_out()
+        yield hashing_items(asked.transactional_id)
     return response
 
 
@@ -118,15 +109,15 @@ class _AddPlan:
         self._valid: list[tuple[TopicPartition, AddPartitionsToTxnPartitionResult]] = []
         self._all_valid = True
 
-    def carry_out(self, pace: Pace) -> Work[None]:
+    def carry_out(self) -> Work[None]:
         """Check, submit and fill, with pauses."""
-        yield from self.check(pace)
+        yield from self.check()
         ended: Awaited[machine.Answer] = Awaited()
         self.submit(ended)
-        yield ended
+        yield from ended
         self.fill(ended.value)
 
-    def check(self, pace: Pace) -> Work[None]:
+    def check(self) -> Work[None]:
         """Refuse the partitions that are denied or unknown."""
         state, call = self._services.cluster.state, self._call
         is_broker = call.version >= FOR_BROKERS_FROM
@@ -144,10 +135,8 @@ class _AddPlan:
                     self._all_valid = False
                 else:
                     self._valid.append((TopicPartition(topic.name, index), result))
-                if pace.over():
-                    yield None
-            if pace.over():
-                yield None
+                yield 1
+            yield 1
 
     def _denial_of(self, topic: AddPartitionsToTxnTopic) -> ErrorCode:
         allowed = topic.name not in INTERNAL_TOPICS and self._call.allows(Resource.TOPIC, topic.name)

@@ -15,7 +15,7 @@ from kbroker.protocol.messages.transactions import (
 )
 from kbroker.replication.transaction_rules import EndMarker
 from kbroker.server.call import Call
-from kbroker.server.large_requests import Answer, Awaited, in_slices
+from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 RAISES_EPOCH_FROM = 2  # the marker's transaction.version
@@ -23,16 +23,12 @@ RAISES_EPOCH_FROM = 2  # the marker's transaction.version
 
 def handle_write_txn_markers(
     services: Services, call: Call, request: WriteTxnMarkersRequest
-) -> Answer[WriteTxnMarkersResponse]:
+) -> Work[WriteTxnMarkersResponse]:
     """WriteTxnMarkers: v1-2.
 
     Answered when the markers are committed. The coordinator is not told: a marker for a live transaction tears it.
     v1 flexible · v2 the transaction's version (KIP-1228)
     """
-    return in_slices(call, _write_all(services, request))
-
-
-def _write_all(services: Services, request: WriteTxnMarkersRequest) -> Work[WriteTxnMarkersResponse]:
     response = WriteTxnMarkersResponse()
     for asked in request.markers:
         response.markers.append(result := WritableTxnMarkerResult(producer_id=asked.producer_id))
@@ -46,8 +42,9 @@ def _write_all(services: Services, request: WriteTxnMarkersRequest) -> Work[Writ
                     WritableTxnMarkerPartitionResult(partition_index=index, error_code=error)
                     for index, error in zip(indexes, errors, strict=True)
                 ]
-            yield None
-        yield None
+                yield len(indexes)
+            yield 1
+        yield 1
     return response
 
 
@@ -65,5 +62,4 @@ def _write(
     )
     ended: Awaited[list[ErrorCode]] = Awaited()
     services.transactions.marker_writer.write_all(marker, [(tp, NO_EPOCH) for tp in partitions], ended)
-    yield ended
-    return ended.value
+    return (yield from ended)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.coordination.failures import client_error_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.events import Commit, CommitResult, Offset
@@ -20,7 +20,6 @@ from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.offsets import KEPT_AS_USUAL, characters
 from kbroker.server.handlers.pending import PendingResponse
-from kbroker.server.large_requests import Answer, Awaited, are_many, in_slices
 from kbroker.server.services import Services
 from kbroker.transactions.permits import Applicant, Granted
 
@@ -31,7 +30,7 @@ ADDS_FROM = 5
 
 def handle_txn_offset_commit(
     services: Services, call: Call, request: TxnOffsetCommitRequest
-) -> Answer[TxnOffsetCommitResponse] | Slot:
+) -> Work[TxnOffsetCommitResponse | Slot]:
     """TxnOffsetCommit: v0-5.
 
     Answered when the offsets are on disk. Until the transaction ends, OffsetFetch with `require_stable` refuses their
@@ -40,21 +39,10 @@ def handle_txn_offset_commit(
     partition to the transaction (KIP-890)
     """
     plan = _Plan(services, call, request)
-    if are_many(request.topics):
-        return in_slices(call, _commit_many(plan, call.version))
-    for _ in plan.check():
-        pass
+    yield from plan.check()
     to = PendingResponse(plan.respond, call.version)
     plan.submit(to)
     return to.outcome()
-
-
-def _commit_many(plan: _Plan, version: int) -> Work[TxnOffsetCommitResponse]:
-    yield from plan.check()
-    ended: Awaited[CommitResult] = Awaited()
-    plan.submit(ended)
-    yield ended
-    return plan.respond(ended.value, version)
 
 
 class _Plan:
@@ -70,7 +58,7 @@ class _Plan:
 
     def check(self) -> Work[None]:
         """Look at each partition of the request, with pauses."""
-        services, pace, denial = self._services, Pace(), self._denial()
+        services, denial = self._services, self._denial()
         metadata_max, now_ms = services.settings.offset_metadata_max_bytes, services.clock.wall_ms()
         for asked in self._request.topics:
             topic = services.cluster.state.topics.get(asked.name)
@@ -90,10 +78,8 @@ class _Plan:
                     offset = Offset(*position, metadata, now_ms, KEPT_AS_USUAL, topic.id.bytes)
                     self._offsets.append((topic.name, index, offset))
                     self._valid.append(answer)
-                if pace.over():
-                    yield None
-            if pace.over():
-                yield None
+                yield 1
+            yield 1
 
     def _denial(self) -> ErrorCode:
         if not self._call.allows(Resource.TRANSACTIONAL_ID, self._request.transactional_id):

@@ -9,8 +9,8 @@ time is that of its decoding and its handler. Writing, syncing and sending serve
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Generator, Mapping
-from typing import Any, NamedTuple, Protocol
+from collections.abc import Callable, Mapping
+from typing import NamedTuple, Protocol
 
 from kbroker.config.addresses import plain
 from kbroker.errors import ErrorCode, KafkaError
@@ -193,10 +193,6 @@ class Quotas:
             self.throttle_seconds[limit.whose[0]] += seconds
             self.throttled.mute(connection, seconds, now)
 
-    def measured(self, call: CountedCall, work: Coroutine[Any, Any, Any]) -> _TimedWork:
-        """Return `work` as an awaitable that counts its time for the client when it has ended."""
-        return _TimedWork(self, call, work)
-
     def mutations(self, call: CountedCall, *, strict: bool) -> Mutations:
         """Return the quota of a request that creates or deletes partitions."""
         limit = self._limit(MUTATION, call) if self.active else None
@@ -289,37 +285,6 @@ class Mutations:
         else:
             bucket.take(partitions, now)
             quotas.throttle(limit, self._connection, bucket.wait(now), now)
-
-
-class _TimedWork:
-    """A handler's work that counts its own time, without that of its pauses."""
-
-    __slots__ = ("_call", "_quotas", "_work")
-
-    def __init__(self, quotas: Quotas, call: CountedCall, work: Coroutine[Any, Any, Any]) -> None:
-        self._quotas = quotas
-        self._call = call
-        self._work = work
-
-    def __await__(self) -> Generator[Any, Any, Any]:
-        quotas, steps = self._quotas, self._work.__await__()
-        now = quotas.now
-        spent = 0.0
-        sent: Any = None
-        thrown: BaseException | None = None
-        while True:
-            began = now()
-            try:
-                waits_for = steps.send(sent) if thrown is None else steps.throw(thrown)
-            except StopIteration as end:
-                quotas.handled(self._call, spent + now() - began)
-                return end.value
-            spent += now() - began
-            sent = thrown = None
-            try:
-                sent = yield waits_for
-            except BaseException as error:  # noqa: BLE001 - handed on: it is the work's
-                thrown = error
 
 
 def _normalized(entity: Entity) -> Entity:

@@ -5,11 +5,12 @@ A handler is called at once and in order, as without it. Knows nothing of the te
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from functools import partial
 from typing import Any, cast
 from uuid import UUID
 
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.net.connection import Connection
 from kbroker.net.responses import Slot
@@ -18,7 +19,7 @@ from kbroker.protocol.messages import APIS
 from kbroker.protocol.messages.produce import ProduceRequest
 from kbroker.protocol.wire import Message
 from kbroker.server.call import NO_RESPONSE, Call, NoResponse
-from kbroker.server.large_requests import Large
+from kbroker.server.large_requests import is_work
 from kbroker.server.services import Services
 from kbroker.storage.segments.region import Region
 from kbroker.testing.faults.events import begin_rebalance
@@ -29,7 +30,7 @@ from kbroker.testing.faults.rules import LOGIN_APIS, Action, Filter
 from kbroker.testing.faults.script import Script
 
 Handler = Callable[[Services, Call, Any], Any]
-Answer = Slot | NoResponse | Coroutine[Any, Any, "Answer"]
+Answer = Slot | NoResponse | Work[Any]
 # The requests of each connection that are not answered yet, in the order of their arrival.
 Unanswered = dict[Connection, list["_Exchange"]]
 
@@ -141,14 +142,11 @@ class _Exchange:
             self._awaited = answer
             answer.relay_to(self._relayed)
             return self._slot
-        if isinstance(answer, Large):
-            answer.end()
-            return self._answer(answer.response)
-        return self._answer(answer) if isinstance(answer, Message | NoResponse) else self._await(answer)
+        return self._follow_work(answer) if is_work(answer) else self._answer(answer)
 
-    async def _await(self, answer: Coroutine[Any, Any, Any]) -> Answer:
+    def _follow_work(self, work: Work[Any]) -> Work[Answer]:
         try:
-            return self._follow(await answer)
+            return self._follow((yield from work))
         except BaseException:  # the dispatcher closes the connection, or the broker ends
             self.end(failed=True)
             raise

@@ -52,10 +52,10 @@ async def test_the_groups_topic_is_made_once_with_kafkas_configs(house):
 
 
 async def test_two_concurrent_first_requests_are_both_answered(house):
-    first = handle_find_coordinator(house.services, house.call(3), request(3, "a"))
-    second = handle_find_coordinator(house.services, house.call(3), request(3, "b"))
+    first = house.begin(handle_find_coordinator, house.call(3), request(3, "a"))
+    second = house.begin(handle_find_coordinator, house.call(3), request(3, "b"))
 
-    assert [0, 0] == [(await answer).error_code for answer in (first, second)]
+    assert [0, 0] == [(await house.finished(answer)).error_code for answer in (first, second)]
 
 
 async def test_the_topic_has_no_more_replicas_than_there_are_brokers(house):

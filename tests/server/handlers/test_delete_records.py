@@ -109,7 +109,7 @@ async def test_a_topic_that_goes_while_its_records_are_waited_for_is_not_known(h
     asked = [DeleteRecordsPartition(partition_index=0, offset=-1)]
     request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name="t", partitions=asked)])
 
-    later = handle_delete_records(house.services, house.call(2), request)
+    later = house.begin(handle_delete_records, house.call(2), request)
     house.delete("t")
 
     [topic] = (await house.finished(later)).topics

@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -226,7 +225,7 @@ def wait_for_ends(house, connection, *timestamps):
         for index, timestamp in enumerate(timestamps)
     ]
     request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="t", partitions=asked)])
-    return handle_list_offsets(house.services, Call(11, SimpleNamespace(**CALLER), connection), request)
+    return house.begin(handle_list_offsets, Call(11, SimpleNamespace(**CALLER), connection), request)
 
 
 def offsets(response) -> list[int]:
@@ -237,11 +236,11 @@ def offsets(response) -> list[int]:
 async def test_the_latest_offset_includes_records_written_before_the_request(house, timestamp, offset):
     connection = FakeConnection()
 
-    later = asyncio.ensure_future(wait_for_ends(house, connection, timestamp, LATEST))
+    later = wait_for_ends(house, connection, timestamp, LATEST)
 
     house.broker.turn.run()
-    await asyncio.sleep(0)
-    assert (False, 1) == (later.done(), connection.paused)
+    house.loop.step()
+    assert (None, 1) == (later.response, connection.paused)
     assert ([offset, 0], 0) == (offsets(await house.finished(later)), connection.paused)
 
 
@@ -263,28 +262,26 @@ async def test_the_earliest_offset_does_not_wait_for_a_flush(house):
 
 
 async def test_the_wait_for_a_slow_flush_is_limited(house):
-    later = asyncio.ensure_future(wait_for_ends(house, FakeConnection(), LATEST))
+    later = wait_for_ends(house, FakeConnection(), LATEST)
     partition = house.partitions.get("t", 0)
     house.broker.turn.run()  # written; the threads that sync it stand still
     now = house.broker.clock.monotonic()
 
     assert partition.expire(now + WAIT_MS_MAX / 1000 - 0.1)
-    await asyncio.sleep(0)
-    assert not later.done()
+    house.loop.step()
+    assert later.response is None
     assert not partition.expire(now + WAIT_MS_MAX / 1000)
     house.broker.turn.run()
+    house.loop.step()
 
-    assert [1] == offsets(await later)
+    assert [1] == offsets(later.response)
 
 
 async def test_a_cancelled_request_resumes_its_connection(house):
     connection = FakeConnection()
-    later = asyncio.ensure_future(wait_for_ends(house, connection, LATEST))
-    await asyncio.sleep(0)
+    wait_for_ends(house, connection, LATEST)
 
-    later.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await later
+    house.loop.driver.cancel_all()
 
     assert 0 == connection.paused
     house.broker.settle()

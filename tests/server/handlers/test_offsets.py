@@ -163,12 +163,12 @@ async def test_the_group_without_a_name_keeps_offsets_too(house, groups):
 
 async def test_a_commit_is_answered_when_the_group_says_so(house, groups):
     groups.answer = None
-    slot = handle_offset_commit(house.services, house.call(8), commit(topic(partition(0))))
+    slot = house.begin(handle_offset_commit, house.call(8), commit(topic(partition(0))))
     assert slot.response is None
 
     groups.tell(DONE)
 
-    assert [[(0, 0)]] == codes(slot.response)
+    assert [[(0, 0)]] == codes(await house.finished(slot))
 
 
 # -- OffsetDelete

@@ -115,7 +115,7 @@ def test_waiting_fetches_of_few_partitions_do_not_pause_their_connection(house):
 
 def wires(house: House, count: int) -> list[Wire]:
     """Connections of one loop, whose requests are served in the house."""
-    dispatcher = Dispatcher(house.services, APIS, start_task=lambda work, name: None)
+    dispatcher = Dispatcher(house.services, APIS)
     buffers = Buffers(Budget(-1))
     made = []
     for _ in range(count):

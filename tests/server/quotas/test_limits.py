@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbroker.cooperative import breathe
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.produce import ProduceResponse
 from kbroker.server.quotas import limits as q
@@ -228,35 +227,6 @@ def test_time_counts_in_per_cent_of_one_processor_and_waits_for_a_window_at_most
     assert 500 == house.connection.throttle_ms()
     house.quotas.handled(house.call(), 9.0)
     assert 1_000 == house.connection.throttle_ms()
-
-
-def test_the_time_of_a_handler_that_waits_is_counted_between_its_waits():
-    house = House({ANNE: {REQUEST: 100.0}})
-
-    async def work():
-        house.clock.advance(9_000)
-        await breathe()
-        house.clock.advance(2_000)
-        return "done"
-
-    steps = house.quotas.measured(house.call(), work()).__await__()
-    next(steps)
-    house.clock.advance(1_000)  # time of others
-    with pytest.raises(StopIteration) as end:
-        next(steps)
-
-    # 11 s in the 10 that the windows allow at once
-    assert ("done", 1_000) == (end.value.value, house.connection.throttle_ms())
-
-
-async def test_an_error_of_a_handler_whose_time_is_counted_comes_through():
-    house = House({ANNE: {REQUEST: 10.0}})
-
-    async def work():
-        raise KafkaError(ErrorCode.NOT_CONTROLLER)
-
-    with pytest.raises(KafkaError):
-        await house.quotas.measured(house.call(), work())
 
 
 # -- changes of partitions

@@ -45,9 +45,10 @@ class Served:
         self.quotas.load({EVERYBODY: limits})
         apis = {METADATA: Api(lambda services, call, request: serve(self, call), (0, 13), (0, 13), NOTHING)}
         dispatcher = Dispatcher(
-            SimpleNamespace(authorizer=None, share_sessions=ShareSessions(0, None), quotas=self.quotas),
+            SimpleNamespace(
+                authorizer=None, share_sessions=ShareSessions(0, None), quotas=self.quotas, driver=None
+            ),
             apis,
-            start_task=lambda work, name: None,
         )
         self.wire = Wire(on_frame=dispatcher.on_frame, on_close=dispatcher.on_close)
         self.wire.connection.context = Peer("PLAINTEXT", "User:ANONYMOUS")
