@@ -1,5 +1,8 @@
 """`Loading`: reads a partition's log into its state machine, in slices, so that the loop serves clients meanwhile.
 
+The log is compacted as bytes while it is read (`NewestRecords`), and only what is left is decoded. If the newest value
+of a key then proves unreadable, the log is read once more, without that key's unreadable values.
+
 Records are decoded on the loop: threads that compute would take the interpreter from it for longer than a slice
 lasts. One state machine at a time reads a slice, so that all together hold the loop no longer than one.
 """
@@ -10,7 +13,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Protocol
 
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Pace, RoundRobin
+from kbroker.coordination.newest_records import NO_PRODUCER, TYPE_BYTES, KeyRules, NewestRecords
+from kbroker.coordination.plain_batches import offset_after, take_plain
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.observe import logs
 from kbroker.protocol.markers import COMMIT, marker_in
@@ -28,6 +33,10 @@ LOAD_BYTES = 256 * 1024
 # A slice holds the loop for so long at most.
 SLICE_SECONDS = 0.004
 SLICE_RECORDS = 100  # between two checks of the clock
+# Items of a `Pace` that decoding a record counts for, and the bytes that count for one more.
+RECORD_ITEMS, BYTES_PER_ITEM = 10, 10
+# Reasons for which records are left out that the broker's log tells apart: damage may be of as many kinds as records.
+REASONS_MAX = 20
 # A read that fails because files are being replaced (compaction) is tried again so often, with a pause that grows.
 READS_MAX = 5
 READ_PAUSE_SECONDS = 0.05
@@ -38,17 +47,18 @@ DAMAGE_PAUSE_SECONDS = 1.0
 class StateMachine(Protocol):
     """The state behind a `StateMachineLog`: gives its records their meaning."""
 
-    def decode(self, key: bytes | None, value: bytes | None) -> Any:
-        """Return the meaning of a record; None if it has none."""
+    @property
+    def key_rules(self) -> KeyRules:
+        """The key types whose newest record is not all that counts."""
+
+    def decode(self, key: bytes, value: bytes | None) -> Any:
+        """Return the meaning of a record; None if it has none. ProtocolError if it cannot be read. Changes nothing."""
 
     def reset(self) -> None:
         """Drop all state: the log is about to be read."""
 
     def apply(self, entry: Any, producer_id: int) -> None:
-        """Apply the next decoded record of the log. `producer_id`: of the transaction that it is part of, or -1."""
-
-    def end_transaction(self, producer_id: int, commit: bool) -> None:
-        """Apply the next marker of the log."""
+        """Apply the next decoded record that still counts. `producer_id`: of its transaction if that is open, or -1."""
 
     def finish(self) -> Iterator[None]:
         """Complete the state, in small steps, once the log has been read to its end."""
@@ -76,7 +86,6 @@ class Loading:
         clock: Clock,
         done: Callable[[KafkaError | None], None],
     ) -> None:
-        self.records = 0
         self._partition = partition
         self._machine = machine
         self._loaders = loaders
@@ -89,6 +98,14 @@ class Loading:
         self._failed_reads = 0  # in a row
         self._damaged_batches = 0  # left out
         self._first_damage = ""
+        self._newest = NewestRecords(machine.key_rules)
+        self._left_out: dict[str, int] = {}  # records, by reason
+        self._suspects: set[bytes] = set()  # keys, without their type, that have an unreadable value
+
+    @property
+    def records(self) -> int:
+        """The number of records that were read."""
+        return self._newest.taken
 
     def start(self) -> None:
         """Begin to read. An empty log ends it at once."""
@@ -134,18 +151,20 @@ class Loading:
             self._loaders.end_turn()
             partition.watch(self)
         else:
-            self._log_skipped()
-            self._in_slices(self._machine.finish(), partial(self._end, None))
+            self._in_slices(self._apply_newest(), partial(self._finish, len(self._suspects)))
 
-    def _apply_region(self, region: Region, data: memoryview | None, error: BaseException | None) -> None:
+    def _apply_region(self, region: Region, data: bytes | None, error: BaseException | None) -> None:
         if self._stopped:
             return self._loaders.end_turn()
         if error is None and data is not None and not region.stale:
             self._failed_reads = 0
+            after = offset_after(data, self._next_offset, self._partition.log.end)
+            if after >= 0 and not self._suspects:
+                return self._in_slices(self._take_whole(data, after), self._read_next)
             if self._partition.leading is not None and self._waits_for_whole_replica(region, data):
                 self._clock.call_at(self._clock.monotonic() + DAMAGE_PAUSE_SECONDS, self.partition_moved)
                 return self._loaders.end_turn()
-            return self._in_slices(self._apply_batches(data), self._read_next)
+            return self._in_slices(self._take_checked(data), self._read_next)
         if error is not None and not isinstance(error, (OSError, EOFError)):
             return self._end(KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, repr(error)))
         self._failed_reads += 1
@@ -160,11 +179,11 @@ class Loading:
             self._clock.monotonic() + READ_PAUSE_SECONDS * self._failed_reads, self.partition_moved
         )
 
-    def _waits_for_whole_replica(self, region: Region, data: memoryview) -> bool:
+    def _waits_for_whole_replica(self, region: Region, data: bytes) -> bool:
         """Report damage in a region. Return whether there is some that another replica may not have."""
         log, offset, expected = self._partition.log, self._next_offset, 0
         try:
-            for batch in split_batches(data):
+            for batch in split_batches(memoryview(data)):
                 base, last = batch.base_offset, batch.last_offset
                 if not batch.crc_ok or last < offset:
                     raise Damaged(region.at, "a batch has a wrong CRC or offset")
@@ -204,63 +223,108 @@ class Loading:
         self._loaders.end_turn()
         self._done(error)
 
-    # -- records
+    # -- reading
 
-    def _apply_batches(self, data: memoryview) -> Iterator[None]:
-        """Apply the batches of a region.
+    def _take_whole(self, data: bytes, offset_after_them: int) -> Iterator[None]:
+        """Take batches that are known to be whole: nearly all."""
+        at = 0
+        while at < len(data):
+            before, at = at, take_plain(data, at, self._newest)
+            if at == before:
+                at += RecordBatch(memoryview(data)[at:]).size
+                yield from self._take_batch(RecordBatch(memoryview(data)[before:at]))
+            yield
+        self._next_offset = offset_after_them
 
-        Leaves out and counts damaged ones: an older state of some keys is better than none at all.
-        """
-        for batch in split_batches(data):
-            decoded: list[Any] = []
-            try:
-                if not batch.crc_ok:
-                    raise ProtocolError("its checksum is wrong")
-                if batch.is_control:
-                    marker = marker_in(batch.view)
-                    self._machine.end_transaction(
-                        batch.producer_id, marker is not None and marker.kind == COMMIT
-                    )
-                else:
-                    yield from self._decode(batch, decoded)
-            except (KafkaError, ProtocolError) as error:
-                self._damaged_batches += 1
-                self._first_damage = self._first_damage or f"batch at offset {batch.base_offset}: {error}"
-            else:
-                yield from self._apply(decoded, batch.producer_id if batch.is_transactional else -1)
+    def _take_checked(self, data: bytes) -> Iterator[None]:
+        for batch in split_batches(memoryview(data)):
+            yield from self._take_batch(batch)
             self._next_offset = batch.next_offset
             yield
 
-    def _decode(self, batch: RecordBatch, decoded: list[Any]) -> Iterator[None]:
-        decode, start = self._machine.decode, self._next_offset
-        for number, record in enumerate(decode_records(batch), 1):
-            if record.offset >= start:
-                each = decode(record.key, record.value)
-                if each is not None:
-                    decoded.append(each)
+    def _take_batch(self, batch: RecordBatch) -> Iterator[None]:
+        """Take any batch. Leaves out and counts a damaged one: an older state of some keys is better than none."""
+        records: list[tuple[bytes, bytes | None]] = []
+        try:
+            if not batch.crc_ok:
+                raise ProtocolError("its checksum is wrong")
+            if batch.is_control:
+                marker = marker_in(batch.view)
+                self._newest.end_transaction(batch.producer_id, marker is not None and marker.kind == COMMIT)
+                return
+            for number, record in enumerate(decode_records(batch), 1):
+                if record.offset >= self._next_offset:
+                    records.append((record.key or b"", record.value))
+                if number % SLICE_RECORDS == 0:
+                    yield
+        except (KafkaError, ProtocolError) as error:
+            self._damaged_batches += 1
+            self._first_damage = self._first_damage or f"batch at offset {batch.base_offset}: {error}"
+            return
+        producer_id = batch.producer_id if batch.is_transactional else NO_PRODUCER
+        for number, (key, value) in enumerate(records, 1):
+            why = self._why_unreadable(key, value) if key[TYPE_BYTES:] in self._suspects else None
+            if why is None:
+                self._newest.take(key, value, producer_id)
+            else:
+                self._leave_out(why)
             if number % SLICE_RECORDS == 0:
                 yield
 
-    def _apply(self, decoded: list[Any], producer_id: int) -> Iterator[None]:
-        self.records += len(decoded)
-        apply = self._machine.apply
-        for number, each in enumerate(decoded, 1):
-            apply(each, producer_id)
-            if number % SLICE_RECORDS == 0:
+    # -- decoding
+
+    def _apply_newest(self) -> Iterator[None]:
+        decode, apply, pace = self._machine.decode, self._machine.apply, Pace()
+        for key, value, producer_id in self._newest.drain():
+            try:
+                entry = decode(key, value)
+            except ProtocolError as error:
+                self._leave_out(str(error))
+                if self._why_unreadable(key, None) is None:  # the key may have had a readable value before
+                    self._suspects.add(key[TYPE_BYTES:])
+            else:
+                if entry is not None:
+                    apply(entry, producer_id)
+            if pace.over(RECORD_ITEMS + len(value or b"") // BYTES_PER_ITEM):
                 yield
 
-    def _log_skipped(self) -> None:
+    def _finish(self, suspects_before: int) -> None:
+        if len(self._suspects) == suspects_before:
+            self._log_left_out()
+            return self._in_slices(self._machine.finish(), partial(self._end, None))
+        self._machine.reset()
+        self._newest = NewestRecords(self._machine.key_rules)
+        self._next_offset, self._damaged_batches, self._left_out = 0, 0, {}
+        self._read_next()
+
+    def _why_unreadable(self, key: bytes, value: bytes | None) -> str | None:
+        try:
+            self._machine.decode(key, value)
+        except ProtocolError as error:
+            return str(error)
+        return None
+
+    def _leave_out(self, why: str, count: int = 1) -> None:
+        if why not in self._left_out and len(self._left_out) >= REASONS_MAX:
+            why = "other reasons"
+        self._left_out[why] = self._left_out.get(why, 0) + count
+
+    def _log_left_out(self) -> None:
+        partition = str(self._partition.tp)
         if self._damaged_batches:
-            partition = str(self._partition.tp)
             logger.error(
                 "batches left out", partition=partition, why=self._first_damage, count=self._damaged_batches
             )
+        if self._newest.misplaced:
+            self._leave_out("a transaction holds a record that is no offset", self._newest.misplaced)
+        for why, count in self._left_out.items():
+            logger.warning("records left out", partition=partition, why=why, count=count)
 
 
-def _read_region(region: Region) -> memoryview:
+def _read_region(region: Region) -> bytes:
     """Read whole batches. Runs in a thread, which touches nothing but the file."""
     view = memoryview(bytearray(region.size))
     have = region.file.read_into(view, region.at)
     if have < region.size:
         raise EOFError(f"{have} bytes instead of {region.size}")
-    return view
+    return bytes(view)

@@ -44,6 +44,7 @@ from kbroker.groups.group_offsets import TOMBSTONES_PER_SLICE, GroupOffsets
 from kbroker.groups.kinds import CLASSIC, KINDS, SHARE, module_of
 from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
 from kbroker.groups.records import (
+    KEY_RULES,
     Entry,
     Record,
     group_key,
@@ -297,6 +298,7 @@ class GroupShard:
     def __init__(self, partition: Partition, context: GroupContext) -> None:
         self.groups: dict[str, HostedGroup] = {}
         self.epoch = partition.leader_epoch
+        self.key_rules = KEY_RULES
         self.context = context
         self._clock = context.clock
         self._loaded = LoadedGroups()
@@ -330,8 +332,8 @@ class GroupShard:
 
     # -- loading: the side of the `StateMachineLog`
 
-    def decode(self, key: bytes | None, value: bytes | None) -> Entry:
-        """Decode a record. Never raises."""
+    def decode(self, key: bytes, value: bytes | None) -> Entry:
+        """Decode a record."""
         return read_record(key, value)
 
     def reset(self) -> None:
@@ -349,10 +351,6 @@ class GroupShard:
         """Add the next record of the log to the groups that are being loaded."""
         self._loaded.apply(entry, producer_id)
 
-    def end_transaction(self, producer_id: int, commit: bool) -> None:
-        """Apply the next marker of the log to the groups that are being loaded."""
-        self._loaded.end_transaction(producer_id, commit)
-
     def finish(self) -> Iterator[None]:
         """Create the groups from the records of the log; sessions of their members begin again.
 
@@ -361,8 +359,6 @@ class GroupShard:
         topics that other brokers held, or that were empty.
         """
         loaded, self._loaded = self._loaded, LoadedGroups()
-        for why, count in loaded.unreadable.items():
-            logger.warning("records left out", partition=str(self.state_log.tp), why=why, count=count)
         self._superseded = list(loaded.superseded)
         id_of, was_deleted = self.context.id_of, self.context.was_deleted
         while loaded.groups:

@@ -1,8 +1,7 @@
 """Encode and decode the records of `__consumer_offsets`: groups and offsets. Knows no log and no group.
 
 Written as Kafka 4.3 does: offsets in version 4 (1 where the commit named a retention time), groups in version 3. Read
-in every version there ever was. A record that cannot be read is `Unreadable`, with a reason that many records may
-share.
+in every version there ever was. The error of a record that cannot be read has a reason that many records may share.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ from struct import Struct
 from typing import Any, NamedTuple
 
 from kbroker.cooperative import Work
+from kbroker.coordination.newest_records import KeyRules
 from kbroker.errors import ProtocolError
 from kbroker.groups.events import GroupRecord, MemberRecord, Offset
 from kbroker.groups.kinds import KIND_OF_KEY_TYPE
@@ -74,13 +74,13 @@ class KindEntry(NamedTuple):
     value: bytes | None
 
 
-class Unreadable(NamedTuple):
-    """A record that cannot be decoded."""
+Entry = OffsetEntry | GroupEntry | KindEntry
 
-    why: str
-
-
-Entry = OffsetEntry | GroupEntry | KindEntry | Unreadable
+KEY_RULES = KeyRules(
+    same_as={LEGACY_OFFSET_COMMIT: OFFSET_COMMIT},
+    tombstones_kept=frozenset({GROUP_METADATA}),  # it also ends a group of another kind
+    transactional=frozenset({LEGACY_OFFSET_COMMIT, OFFSET_COMMIT}),
+)
 
 
 # -- writing
@@ -185,13 +185,13 @@ def decoded(types: Mapping[int, RecordType], key: bytes, value: bytes) -> tuple[
     return decode(row.key, 0, key, _INT16.size), decode(row.value, _version(value), value, _INT16.size)
 
 
-def read_record(key: bytes | None, value: bytes | None) -> Entry:
-    """Decode a record. Never raises."""
-    if key is None or len(key) < _INT16.size:
-        return Unreadable("no key type")
+def read_record(key: bytes, value: bytes | None) -> Entry:
+    """Decode a record. ProtocolError if it cannot be read."""
+    if len(key) < _INT16.size:
+        raise ProtocolError("no key type")
     (kind,) = _INT16.unpack_from(key)
     if kind not in TYPES and kind not in KIND_OF_KEY_TYPE:
-        return Unreadable(f"key type {kind} is not known")
+        raise ProtocolError(f"key type {kind} is not known")
     try:
         if kind in (OFFSET_COMMIT, LEGACY_OFFSET_COMMIT):
             return _read_offset(key, value)
@@ -199,7 +199,7 @@ def read_record(key: bytes | None, value: bytes | None) -> Entry:
             return _read_group(key, value)
         return KindEntry(_group_id_in(key), KIND_OF_KEY_TYPE[kind], key, value)
     except ProtocolError as error:
-        return Unreadable(f"a record of key type {kind} is damaged: {error}")
+        raise ProtocolError(f"a record of key type {kind} is damaged: {error}") from error
 
 
 def _group_id_in(key: bytes) -> str:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from struct import Struct, error
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
+from kbroker.coordination.newest_records import KeyRules
 from kbroker.coordination.record_building import Record
 from kbroker.errors import ProtocolError
 from kbroker.protocol.codec import decode, encode_body
@@ -20,6 +21,12 @@ from kbroker.share.stored import ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, Sp
 VERSION = 0
 _SNAPSHOT, _UPDATE = range(2)
 _INT16 = Struct(">h")
+# In the value of an update: its start offset, the number of its spans plus one, and in each span its last offset.
+_START_AT: Final = 10
+_COUNT_AT: Final = 18
+_LAST_IN_SPAN: Final = 8
+_SPAN_BYTES: Final = 20
+_OFFSET_BYTES: Final = 8
 
 
 class Update(NamedTuple):
@@ -57,6 +64,25 @@ def read_record(key: bytes, value: bytes | None) -> Entry:
         whole.snapshot_epoch,
         whole.create_timestamp,
     )
+
+
+def covers(update: bytes, earlier: bytes) -> bool:
+    """Tell whether the start offset of an update has passed all that an earlier one says. False where in doubt."""
+    if len(update) <= _COUNT_AT or len(earlier) <= _COUNT_AT or update[_START_AT] > 0x7F:
+        return False
+    count = earlier[_COUNT_AT] - 1
+    end = _COUNT_AT + 1 + count * _SPAN_BYTES
+    if count >= 0x7F or end >= len(earlier):
+        return False
+    # Offsets that are not negative compare as their bytes do.
+    start = update[_START_AT:_COUNT_AT]
+    for at in range(_COUNT_AT + 1 + _LAST_IN_SPAN, end, _SPAN_BYTES):
+        if earlier[at : at + _OFFSET_BYTES] >= start or earlier[at + _SPAN_BYTES - _LAST_IN_SPAN - 1]:
+            return False
+    return earlier[_START_AT] > 0x7F or earlier[_START_AT:_COUNT_AT] <= start
+
+
+KEY_RULES = KeyRules(same_as={_UPDATE: _SNAPSHOT}, update_type=_UPDATE, covers=covers)
 
 
 def snapshot_record(key: ShareKey, state: StoredState, now_ms: int) -> Record:

@@ -18,7 +18,7 @@ from kbroker.cooperative import RoundRobin
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.record_building import Record
 from kbroker.coordination.state_machine_log import StateMachineLog
-from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads, Timer
@@ -53,6 +53,8 @@ class ShardContext(NamedTuple):
 class StateShard:
     """The state machine behind a `StateMachineLog`."""
 
+    key_rules = records.KEY_RULES
+
     def __init__(self, partition: Partition, context: ShardContext) -> None:
         self.epoch = partition.leader_epoch
         self.states: dict[ShareKey, StoredState] = {}
@@ -71,7 +73,6 @@ class StateShard:
         # While the log is pruned: the states that still depend on records which are about to be deleted.
         self._unsaved: dict[ShareKey, None] = {}
         self._prune_timer: Timer | None = None
-        self._unreadable = 0
 
     def end(self) -> None:
         """Stop serving, and tell requests that wait to look for the coordinator again."""
@@ -198,23 +199,19 @@ class StateShard:
 
     # -- loading: the side of the `StateMachineLog`
 
-    def decode(self, key: bytes | None, value: bytes | None) -> records.Entry | None:
-        """Decode a record. One that cannot be read is counted and left out."""
-        try:
-            return records.read_record(key or b"", value)
-        except ProtocolError:
-            self._unreadable += 1
-            return None
+    def decode(self, key: bytes, value: bytes | None) -> records.Entry:
+        """Decode a record."""
+        return records.read_record(key, value)
 
     def reset(self) -> None:
         """Remove all states from memory."""
         if self._prune_timer is not None:
             self._prune_timer.cancel()
         self.states, self._changing, self._unsaved = {}, set(), {}
-        self._prune_timer, self._unreadable = None, 0
+        self._prune_timer = None
 
     def apply(self, entry: records.Entry, producer_id: int) -> None:
-        """Take the next record of the log. An update whose snapshot was pruned has a later snapshot behind it."""
+        """Take the next record of the log."""
         key, value = entry
         if value is None:
             self.states.pop(key, None)
@@ -223,13 +220,8 @@ class StateShard:
         elif key in self.states:
             self.states[key] = self.states[key].updated(value.start, value.spans)
 
-    def end_transaction(self, producer_id: int, commit: bool) -> None:
-        """Ignore a marker: no transaction writes to this log."""
-
     def finish(self) -> Iterator[None]:
         """Drop the states of topics that are gone."""
-        if self._unreadable:
-            logger.warning("records left out", partition=str(self.state_log.tp), count=self._unreadable)
         for key in list(self.states):
             if self._view_of(key) is None:
                 self.states.pop(key, None)

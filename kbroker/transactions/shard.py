@@ -9,10 +9,10 @@ from typing import NamedTuple
 from kbroker.cooperative import RoundRobin
 from kbroker.coordination.alarms import Alarms
 from kbroker.coordination.catch_up import CatchUp
+from kbroker.coordination.newest_records import KeyRules
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
-from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
-from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
 from kbroker.transactions.hosted import Host, HostedId
@@ -21,8 +21,6 @@ from kbroker.transactions.marker_sender import MarkerSender
 from kbroker.transactions.methods import Fate
 from kbroker.transactions.records import read_state
 from kbroker.turn import Turn
-
-logger = logs.get_logger("transactions")
 
 # A request whose record is not committed by then is answered COORDINATOR_NOT_AVAILABLE.
 COMMIT_MS = 5000
@@ -44,6 +42,8 @@ class ShardContext(NamedTuple):
 
 class TransactionShard:
     """The state machine behind a `StateMachineLog`."""
+
+    key_rules = KeyRules()
 
     def __init__(self, partition: Partition, context: ShardContext) -> None:
         self.epoch = partition.leader_epoch
@@ -74,8 +74,6 @@ class TransactionShard:
         # By producer id and epoch: the partitions of the commits that were loaded as prepared. Their completed
         # state names none, and must not speak for records in others.
         self._loaded_commits: dict[tuple[int, int], frozenset[TopicPartition]] = {}
-        self._unreadable: list[ProtocolError] = []  # the first one only
-        self._unreadable_count = 0
 
     def end(self) -> None:
         """Stop serving, and tell requests that wait to look for the coordinator again."""
@@ -131,19 +129,14 @@ class TransactionShard:
 
     # -- loading: the side of the `StateMachineLog`
 
-    def decode(self, key: bytes | None, value: bytes | None) -> tuple[str, Transaction | None] | None:
-        """Decode a record. One that cannot be read is counted and left out."""
-        try:
-            return read_state(key or b"", value)
-        except ProtocolError as error:
-            self._unreadable = self._unreadable or [error]
-            self._unreadable_count += 1
-            return None
+    def decode(self, key: bytes, value: bytes | None) -> tuple[str, Transaction | None] | None:
+        """Decode a record."""
+        return read_state(key, value)
 
     def reset(self) -> None:
         """Remove all ids from memory."""
         ids, self.ids = self.ids, {}
-        self._loaded, self._loaded_open, self._unreadable, self._unreadable_count = {}, [], [], 0
+        self._loaded, self._loaded_open = {}, []
         for hosted in ids.values():
             hosted.close()
 
@@ -155,14 +148,8 @@ class TransactionShard:
         else:
             self._loaded[transactional_id] = state
 
-    def end_transaction(self, producer_id: int, commit: bool) -> None:
-        """Ignore a marker: no transaction writes to this log."""
-
     def finish(self) -> Iterator[None]:
         """Create the ids from their newest records."""
-        if self._unreadable:
-            why, count = str(self._unreadable[0]), self._unreadable_count
-            logger.warning("records left out", partition=str(self.state_log.tp), why=why, count=count)
         while self._loaded:
             transactional_id, state = self._loaded.popitem()
             hosted = self.ids[transactional_id] = HostedId(transactional_id, state, self._host)

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from kbroker.coordination import state_machine_loading, state_machine_log
+from kbroker.coordination.newest_records import KeyRules
 from kbroker.coordination.record_building import build
 from kbroker.coordination.state_machine_loading import SLICE_RECORDS
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
@@ -23,6 +24,8 @@ from tests.support.storage import ManualClock, config
 class Table:
     """A machine that keeps the last value of each key, and what it was told."""
 
+    key_rules = KeyRules(transactional=frozenset({0xFFFF}))  # keys too short for a type
+
     def __init__(self):
         self.rows = {}
         self.story = []
@@ -33,9 +36,6 @@ class Table:
     def reset(self):
         self.rows = {}
         self.story.append("reset")
-
-    def end_transaction(self, producer_id, commit):
-        self.story.append((producer_id, commit))
 
     def apply(self, said, producer_id=-1):
         key, value = said
@@ -60,9 +60,9 @@ class Table:
 class Bench:
     """A shard on a partition of its own, loaded."""
 
-    def __init__(self, stand=None, *, load=True, codec=compression.NONE, **topic):
+    def __init__(self, stand=None, *, load=True, table=None, codec=compression.NONE, **topic):
         self.stand = stand or Stand(topic=config(**topic))
-        self.table = Table()
+        self.table = table or Table()
         self.answers = {}
         self.state_log = StateMachineLog(
             self.stand.partition,
@@ -499,7 +499,7 @@ def marker(base, producer_id, how):
     )
 
 
-def test_records_of_transactions_and_markers_are_handed_over_in_their_order():
+def test_only_records_of_open_transactions_are_handed_over_with_their_producer():
     stand = Stand()
     stand.log.producers  # noqa: B018 - loaded, as a leader has them
     append(stand, transactional(0, 1, at(0, b"a", b"1"), at(1, b"b", b"1")))
@@ -512,8 +512,8 @@ def test_records_of_transactions_and_markers_are_handed_over_in_their_order():
     stand.settle()
 
     table = Bench(stand).table
-    assert {b"b": b"plain", b"e": b"plain"} == table.rows
-    assert [(1, b"a"), (1, b"b"), (2, b"c"), (3, b"d"), (1, True), (2, False)] == table.story[1:-2]
+    assert {b"a": b"1", b"b": b"plain", b"e": b"plain"} == table.rows
+    assert [(3, b"d")] == table.story[1:-2]
 
 
 def test_records_without_a_meaning_are_skipped():

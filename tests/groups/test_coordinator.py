@@ -10,6 +10,7 @@ from kbroker.cluster.commands import CreatePartitions, MorePartitions
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.coordination import shards
 from kbroker.coordination.shards import spread
+from kbroker.coordination.state_machine_loading import REASONS_MAX
 from kbroker.errors import ErrorCode
 from kbroker.groups import coordinator
 from kbroker.groups.coordinator import FETCHED_PER_SLICE
@@ -25,8 +26,6 @@ from kbroker.groups.events import (
     SyncResult,
 )
 from kbroker.groups.group_shard import MEMBER_BATCHES_MAX, GroupShard
-from kbroker.groups.loaded_groups import REASONS_MAX
-from kbroker.groups.records import Unreadable
 from tests.support.groups import GroupHouse
 
 T = ("t", 0)
@@ -546,10 +545,11 @@ def test_groups_without_members_and_offsets_are_removed():
 def test_many_kinds_of_damaged_records_make_few_log_lines(house, caplog):
     house.commit("g", {T: 5})
     [shard] = house.groups.shards
-    for number in range(100):
-        shard.apply(Unreadable(f"damage of kind {number}"), -1)
-    for _ in shard.finish():
-        pass
+    unknown_types = [(bytes([1, number]), b"") for number in range(100)]
+    shard.state_log.append(unknown_types, lambda error: None, lambda: None)
+    house.settle()
+
+    house.again()
 
     told = [line for line in caplog.messages if "records left out" in line]
     assert REASONS_MAX + 1 == len(told)

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kbroker.errors import ProtocolError
 from kbroker.groups.events import GroupRecord, MemberRecord, Offset
 from kbroker.groups.records import (
     MEMBERS_PER_SLICE,
     GroupEntry,
     OffsetEntry,
     OffsetKeys,
-    Unreadable,
     group_key,
     group_value,
     offset_value,
@@ -204,7 +206,7 @@ def test_deleted_groups_and_offsets_are_read_from_tombstones():
 @pytest.mark.parametrize(
     ("key", "value", "why"),
     [
-        (None, b"", "no key type"),
+        (b"", b"", "no key type"),
         (b"\0", b"", "no key type"),
         (b"\0\x11\0\1g", b"", "key type 17 is not known"),
         (b"\0\3\0\2g", b"", "key type 3 is damaged"),
@@ -218,15 +220,17 @@ def test_deleted_groups_and_offsets_are_read_from_tombstones():
     ],
 )
 def test_an_unreadable_record_says_why(key, value, why):
-    read = read_record(key, value)
-
-    assert isinstance(read, Unreadable)
-    assert why in read.why
+    with pytest.raises(ProtocolError, match=why):
+        read_record(key, value)
 
 
 @given(st.binary(max_size=60), st.none() | st.binary(max_size=80))
-def test_any_bytes_decode_to_an_entry(key, value):
-    read_record(key, value)
-    read_record(b"\0\1" + key, value)
-    read_record(KEY, value and b"\0\4" + value)
-    read_record(group_key("g"), value and b"\0\3" + value)
+def test_any_bytes_decode_to_an_entry_or_a_protocol_error(key, value):
+    for record in [
+        (key, value),
+        (b"\0\1" + key, value),
+        (KEY, value and b"\0\4" + value),
+        (group_key("g"), value and b"\0\3" + value),
+    ]:
+        with contextlib.suppress(ProtocolError):
+            read_record(*record)

@@ -1,0 +1,110 @@
+"""Read the batches of a state machine's log without an object for each. Pure.
+
+A segment holds up to 800,000 batches, most of one record. A plain batch is not compressed, and its records have no
+headers. Other batches, and damaged ones, are left to `protocol.records`.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Final
+
+from kbroker.coordination.newest_records import NO_PRODUCER, NewestRecords
+from kbroker.protocol.crc import crc32c
+from kbroker.protocol.markers import COMMIT
+from kbroker.protocol.records import CODEC_MASK, CONTROL, CRC_START, HEADER_BYTES, LOG_OVERHEAD, TRANSACTIONAL
+
+# Records that one call takes, a millisecond or two, and those of a batch that is still read without a pause.
+RECORDS_PER_STEP: Final = 1000
+BATCH_RECORDS_MAX: Final = 15_000
+
+_PLACE: Final = Struct(">qi4xbI2xi")  # base offset, length, magic, CRC, last offset delta
+_CONTENT: Final = Struct(">8xi9xh20xq6xi")  # length, attributes, producer id, number of records
+_COMMIT_KEY: Final = COMMIT.to_bytes(2, "big")  # behind the version
+
+
+def offset_after(data: bytes, first: int, end: int) -> int:
+    """Return the offset after the batches in `data`; -1 unless all are whole, in order, and from `first` to below `end`."""
+    at, size, expected, unpack = 0, len(data), first, _PLACE.unpack_from
+    while size - at >= HEADER_BYTES:
+        place: tuple[int, int, int, int, int] = unpack(data, at)
+        base, length, magic, crc, last_delta = place
+        stop = at + LOG_OVERHEAD + length
+        if magic != 2 or stop < at + HEADER_BYTES or stop > size or base < expected or last_delta < 0:
+            return -1
+        if crc32c(data[at + CRC_START : stop]) != crc:
+            return -1
+        at, expected = stop, base + last_delta + 1
+    return expected if at == size and expected <= end else -1
+
+
+def take_plain(data: bytes, at: int, newest: NewestRecords) -> int:
+    """Give `newest` some of the whole batches from position `at` on, as far as they are plain. Return the next position."""
+    size, left, unpack = len(data), RECORDS_PER_STEP, _CONTENT.unpack_from
+    while at < size and left > 0:
+        content: tuple[int, int, int, int] = unpack(data, at)
+        length, attributes, producer_id, count = content
+        stop = at + LOG_OVERHEAD + length
+        if attributes & CODEC_MASK or count > BATCH_RECORDS_MAX:
+            break
+        keys: list[bytes] = []
+        values: list[bytes | None] = []
+        try:
+            if _split(data, at + HEADER_BYTES, count, keys, values) != stop:
+                break
+        except IndexError:
+            break
+        if attributes & CONTROL:
+            newest.end_transaction(producer_id, count > 0 and keys[0][2:] == _COMMIT_KEY)
+        else:
+            if not attributes & TRANSACTIONAL:
+                producer_id = NO_PRODUCER
+            for index in range(count):
+                newest.take(keys[index], values[index], producer_id)
+        at, left = stop, left - count - 1
+    return at
+
+
+def _split(data: bytes, at: int, count: int, keys: list[bytes], values: list[bytes | None]) -> int:
+    """Collect the keys and values of records. Return the position after them; -1 if one is not plain."""
+    for _ in range(count):
+        length, at = _size(data, at)
+        end = at + length
+        at += 1  # attributes
+        while data[at] > 0x7F:  # timestamp delta
+            at += 1
+        at += 1
+        while data[at] > 0x7F:  # offset delta
+            at += 1
+        length, at = _size(data, at + 1)
+        if length < 0:
+            return -1
+        keys.append(data[at : at + length])
+        at += length
+        if data[at] == 1:  # a length of -1
+            values.append(None)
+            at += 1
+        else:
+            length, at = _size(data, at)
+            if length < 0:
+                return -1
+            values.append(data[at : at + length])
+            at += length
+        if data[at] or at + 1 != end:  # headers
+            return -1
+        at = end
+    return at
+
+
+def _size(data: bytes, at: int) -> tuple[int, int]:
+    """Return a zigzag varint of up to three bytes that is not negative, else -1, and the position after it."""
+    first = data[at]
+    if first & 1:
+        return -1, at
+    if first < 0x80:
+        return first >> 1, at + 1
+    second = data[at + 1]
+    if second < 0x80:
+        return (first >> 1) + (second - 1) * 64, at + 2
+    third = data[at + 2]
+    return ((first >> 1) + (second - 129) * 64 + third * 8192 if third < 0x80 else -1), at + 3
