@@ -30,6 +30,7 @@ from kbroker.protocol.records import split_batches
 from kbroker.protocol.wire import Message
 
 SEGMENT_BYTES = 100 * 10**6
+MESSAGE_BYTES_MAX = 1_048_588  # the default
 LOAD_S_MAX = 300
 CONFIG = {
     "offsets.topic.num.partitions": "1",
@@ -66,6 +67,7 @@ def loaded(
         [segment] = (bench.folder / name).glob(f"**/{asked.topic}-0/*.log")
         _fill(segment, list(asked.history(setting)), size_bytes)
         size_bytes = segment.stat().st_size
+        _rebuild_indexes(peer)
         peer.launch()
         _until(lambda: peer.plain.connect().close() is None, LOAD_S_MAX)
         meter = Meter(peer)
@@ -76,7 +78,7 @@ def loaded(
 
 
 def _fill(segment: Path, history: list[bytes], size_bytes: int) -> None:
-    """Append a history again and again. The next start makes the indexes anew, before it opens its port."""
+    """Append a history again and again. Delete the indexes, which lack it."""
     offset = split_batches(memoryview(segment.read_bytes()))[-1].next_offset
     batches = [
         (batch[8:12] + bytes(4) + batch[16:], int.from_bytes(batch[57:61], "big")) for batch in history
@@ -89,6 +91,15 @@ def _fill(segment: Path, history: list[bytes], size_bytes: int) -> None:
                 offset += count
     for index in segment.parent.glob("*index"):
         index.unlink()
+
+
+def _rebuild_indexes(peer: Kbroker) -> None:
+    """Start and stop. No record fits a batch meanwhile, so that the share coordinator cannot prune its log."""
+    peer.configure({"message.max.bytes": "100"})
+    peer.launch()
+    _until(lambda: bool(_topic_id(peer.plain)), LOAD_S_MAX)
+    peer.stop()
+    peer.configure({"message.max.bytes": str(MESSAGE_BYTES_MAX)})
 
 
 def _until(test: Callable[[], bool], seconds: float) -> None:
