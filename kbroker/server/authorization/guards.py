@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Any
 
 from kbroker.cooperative import Work
+from kbroker.protocol.error_places import refusal_of
 from kbroker.protocol.wire import Message
 from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.authorization.changes import CHANGES
-from kbroker.server.authorization.denials import denied
 from kbroker.server.call import Call
 from kbroker.server.large_requests import response_of
 from kbroker.server.needs import Needs, denial
@@ -30,7 +30,7 @@ def _for_cluster(handler: Handler) -> Handler:
     def handle(services: Any, call: Call, request: Any) -> Any:
         if call.allows(Resource.CLUSTER, CLUSTER_NAME):
             return handler(services, call, request)
-        return denied(request, call.version, denial(Resource.CLUSTER))
+        return refusal_of(request, call.version, denial(Resource.CLUSTER))
 
     return handle
 
@@ -45,7 +45,7 @@ def _for_group(handler: Handler) -> Handler:
             or call.allows(Resource.GROUP, request.group_id)
         ):
             return handler(services, call, request)
-        return denied(request, call.version, denial(Resource.GROUP))
+        return refusal_of(request, call.version, denial(Resource.GROUP))
 
     return handle
 

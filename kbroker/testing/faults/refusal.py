@@ -7,21 +7,21 @@ from typing import Any
 
 from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.error_places import (
+    GROUP,
+    Level,
+    Path,
+    counterpart_of,
+    fields_of,
+    name_of,
+    refusal_of,
+    set_fields,
+)
 from kbroker.protocol.messages import APIS, RESPONSES
 from kbroker.protocol.messages.share_fetch import AcknowledgedPartition
 from kbroker.protocol.wire import Message, Struct
-from kbroker.server.authorization.denials import denied
 from kbroker.server.handlers.share_acknowledge import NO_LEADER
-from kbroker.testing.faults.places import (
-    GROUP,
-    NAMING_FIELDS,
-    Level,
-    Outline,
-    Path,
-    Place,
-    fields_of,
-    name_of,
-)
+from kbroker.testing.faults.places import Outline, Place
 
 MESSAGE = "a fault of the test"
 
@@ -44,8 +44,6 @@ _BESIDE_AN_ERROR: dict[str, Any] = {
     **dict.fromkeys(("base_offset", "committed_offset", "high_watermark", "low_watermark"), -1),
     **dict.fromkeys(("node_id", "port", "producer_epoch"), -1),
 }
-# An element of a response repeats these fields of the request's element, beside its name.
-_REPEATED_FIELDS = ("topic_id", "resource_type")
 
 
 def errors_in(struct: Struct) -> Iterator[int]:
@@ -90,9 +88,9 @@ class Refusal:
         """Return the handler's response, if there is one, with the error in place of the refused elements."""
         request = self._outline.request
         if not self._path:
-            whole = run_now(denied(request, self._version, KafkaError(self._code, MESSAGE)))
+            whole: Message = run_now(refusal_of(request, self._version, KafkaError(self._code, MESSAGE)))
             self._set_error(whole)
-            self._set(whole, member_id=getattr(request, "member_id", ""))
+            set_fields(whole, self._version, member_id=getattr(request, "member_id", ""))
             return whole
         response = answered or RESPONSES[request.API_KEY]()
         self._cut(response, [level.response for level in self._path], self._outline.top)
@@ -123,11 +121,7 @@ class Refusal:
 
     def _counterpart(self, parent: Struct, level: Level, element: Any) -> Struct:
         """Return the element of the response that answers one of the request. Add it to `parent` if it is missing."""
-        struct = fields_of(type(parent), self._version)[level.response].of
-        assert isinstance(struct, type)
-        naming = dict.fromkeys(NAMING_FIELDS[level.kind], name_of(element, level.kind, self._version))
-        naming.update({name: getattr(element, name) for name in _REPEATED_FIELDS if hasattr(element, name)})
-        naming = {name: naming[name] for name in naming.keys() & fields_of(struct, self._version).keys()}
+        struct, naming = counterpart_of(element, parent, level, self._version)
         siblings: list[Struct] = getattr(parent, level.response)
         for sibling in siblings:
             if all(getattr(sibling, name) == value for name, value in naming.items()):
@@ -136,14 +130,11 @@ class Refusal:
         return siblings[-1]
 
     def _set_error(self, struct: Struct) -> None:
-        self._set(struct, **dict.fromkeys(_ERROR_FIELDS, self._code.value), **_BESIDE_AN_ERROR)
+        set_fields(
+            struct, self._version, **dict.fromkeys(_ERROR_FIELDS, self._code.value), **_BESIDE_AN_ERROR
+        )
         if isinstance(struct, AcknowledgedPartition):
-            self._set(struct, current_leader=NO_LEADER)
-
-    def _set(self, struct: Struct, **values: Any) -> None:
-        """Set those of the fields that the struct has in this version."""
-        for name in values.keys() & fields_of(type(struct), self._version).keys():
-            setattr(struct, name, values[name])
+            set_fields(struct, self._version, current_leader=NO_LEADER)
 
 
 def _path_to(code: ErrorCode, outline: Outline) -> Path:

@@ -4,8 +4,9 @@ import pytest
 
 from kbroker.errors import ErrorCode
 from kbroker.protocol.codec import decode, encode
+from kbroker.protocol.error_places import fields_of
 from kbroker.protocol.messages import REQUESTS, RESPONSES
-from kbroker.testing.faults.places import Outline, fields_of
+from kbroker.testing.faults.places import Outline
 from kbroker.testing.faults.refusal import Refusal, errors_in
 from kbroker.testing.faults.rules import API_KEYS
 

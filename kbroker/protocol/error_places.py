@@ -1,0 +1,176 @@
+"""The places of errors in responses: the lists of a request that its response repeats, with an error in each element.
+
+Reads the declarations of messages. The response of an API without a row here has one error for all.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any, NamedTuple
+
+from kbroker.cooperative import Work
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages import APIS, RESPONSES
+from kbroker.protocol.wire import Field, Struct
+
+# The kinds of elements. A KEY is a group or a transactional id, by FindCoordinator's `key_type`.
+GROUP, TRANSACTIONAL_ID, TOPIC, PARTITION = "group", "transactional_id", "topic", "partition"
+KEY, RESOURCE, MARKER, USER, UNNAMED = "key", "resource", "marker", "user", "unnamed"
+
+# The names that Kafka's schemas give to the field which identifies an element.
+NAMING_FIELDS: dict[str, tuple[str, ...]] = {
+    GROUP: ("group_id",),
+    TRANSACTIONAL_ID: ("transactional_id",),
+    TOPIC: ("name", "topic", "topic_name"),
+    PARTITION: ("index", "partition", "partition_index", "partition_id"),
+    KEY: ("key",),
+    RESOURCE: ("resource_name",),
+    MARKER: ("producer_id",),
+    USER: ("name", "user"),
+    UNNAMED: (),
+}
+# An element of a response repeats these fields of the request's element, beside its name.
+_REPEATED_FIELDS = ("topic_id", "resource_type", "entity")
+
+
+class Level(NamedTuple):
+    """A list of elements of one kind: the name of its field in the request, and in the response."""
+
+    kind: str
+    request: str
+    response: str  # empty: the response has no such list, only those below it
+
+
+Path = tuple[Level, ...]  # from the message down to its smallest elements
+
+_TOPICS = Level(TOPIC, "topics", "topics")
+_PARTITIONS = Level(PARTITION, "partitions", "partitions")
+_INDEXES = Level(PARTITION, "partition_indexes", "partitions")
+_ADDED = Level(PARTITION, "partitions", "results_by_partition")
+
+# An API with several paths has them in different versions.
+PATHS: dict[str, list[Path]] = {
+    "Produce": [
+        (Level(TOPIC, "topic_data", "responses"), Level(PARTITION, "partition_data", "partition_responses"))
+    ],
+    "Fetch": [(Level(TOPIC, "topics", "responses"), _PARTITIONS)],
+    "ListOffsets": [(_TOPICS, _PARTITIONS)],
+    "OffsetForLeaderEpoch": [(_TOPICS, _PARTITIONS)],
+    "DeleteRecords": [(_TOPICS, _PARTITIONS)],
+    "OffsetCommit": [(_TOPICS, _PARTITIONS)],
+    "TxnOffsetCommit": [(_TOPICS, _PARTITIONS)],
+    "AddPartitionsToTxn": [
+        (Level(TOPIC, "v3_and_below_topics", "results_by_topic_v3_and_below"), _ADDED),
+        (
+            Level(TRANSACTIONAL_ID, "transactions", "results_by_transaction"),
+            Level(TOPIC, "topics", "topic_results"),
+            _ADDED,
+        ),
+    ],
+    "WriteTxnMarkers": [(Level(MARKER, "markers", "markers"), _TOPICS, _INDEXES)],
+    "DescribeProducers": [(_TOPICS, _INDEXES)],
+    "DescribeTransactions": [(Level(TRANSACTIONAL_ID, "transactional_ids", "transaction_states"),)],
+    "OffsetDelete": [(_TOPICS, _PARTITIONS)],
+    "OffsetFetch": [(_TOPICS, _INDEXES), (Level(GROUP, "groups", "groups"), _TOPICS, _INDEXES)],
+    "Metadata": [(_TOPICS,)],
+    "DescribeTopicPartitions": [(_TOPICS,)],
+    "CreateTopics": [(_TOPICS,)],
+    "CreatePartitions": [(Level(TOPIC, "topics", "results"),)],
+    "DeleteTopics": [(Level(TOPIC, "topic_names", "responses"),), (Level(TOPIC, "topics", "responses"),)],
+    "FindCoordinator": [(Level(KEY, "coordinator_keys", "coordinators"),)],
+    "DescribeGroups": [(Level(GROUP, "groups", "groups"),)],
+    "ConsumerGroupDescribe": [(Level(GROUP, "group_ids", "groups"),)],
+    "ShareGroupDescribe": [(Level(GROUP, "group_ids", "groups"),)],
+    # ShareFetch has no row: a partition that is taken out of its request would never be added to its session.
+    "ShareAcknowledge": [(Level(TOPIC, "topics", "responses"), _PARTITIONS)],
+    "DescribeShareGroupOffsets": [(Level(GROUP, "groups", "groups"), _TOPICS, _PARTITIONS)],
+    "AlterShareGroupOffsets": [(Level(TOPIC, "topics", "responses"), _PARTITIONS)],
+    "DeleteShareGroupOffsets": [(Level(TOPIC, "topics", "responses"),)],
+    "DeleteGroups": [(Level(GROUP, "groups_names", "results"),)],
+    "DescribeConfigs": [(Level(RESOURCE, "resources", "results"),)],
+    "AlterConfigs": [(Level(RESOURCE, "resources", "responses"),)],
+    "IncrementalAlterConfigs": [(Level(RESOURCE, "resources", "responses"),)],
+}
+# Administrative APIs whose clients read the errors of the elements, even if the response has one of its own.
+ADMIN_PATHS: dict[str, list[Path]] = {
+    "ElectLeaders": [
+        (
+            Level(TOPIC, "topic_partitions", "replica_election_results"),
+            Level(PARTITION, "partitions", "partition_result"),
+        )
+    ],
+    "AlterPartitionReassignments": [(Level(TOPIC, "topics", "responses"), _PARTITIONS)],
+    "AlterReplicaLogDirs": [(Level(UNNAMED, "dirs", ""), Level(TOPIC, "topics", "results"), _PARTITIONS)],
+    "CreateAcls": [(Level(UNNAMED, "creations", "results"),)],
+    "DeleteAcls": [(Level(UNNAMED, "filters", "filter_results"),)],
+    "AlterClientQuotas": [(Level(UNNAMED, "entries", "entries"),)],
+    "AlterUserScramCredentials": [
+        (Level(USER, "deletions", "results"),),
+        (Level(USER, "upsertions", "results"),),
+    ],
+}
+
+
+def refusal_of(request: Any, version: int, error: KafkaError) -> Work[Any]:
+    """Return the response to a request that is refused as a whole. Yields how many elements it has answered."""
+    api, response = APIS[request.API_KEY][1], RESPONSES[request.API_KEY]()
+    fields, paths = fields_of(type(response), version), ADMIN_PATHS.get(api, [])
+    if "error_code" not in fields:
+        paths = paths or PATHS.get(api, [])
+    users: set[str] = set()
+    for path in paths:
+        if path[0].request in fields_of(type(request), version):
+            yield from _refuse_each(request, response, path, version, error.code, users)
+    set_fields(response, version, error_code=error.code, error_message=error.message)
+    return response
+
+
+def _refuse_each(
+    asked: Struct, answer: Struct, path: Path, version: int, code: int, users: set[str]
+) -> Work[None]:
+    level, below = path[0], path[1:]
+    for element in getattr(asked, level.request) or ():
+        yield 1
+        if level.kind == USER:  # answered once
+            if element.name in users:
+                continue
+            users.add(element.name)
+        result = answer
+        if level.response:
+            struct, naming = counterpart_of(element, answer, level, version)
+            getattr(answer, level.response).append(result := struct(**naming))
+        if below:
+            yield from _refuse_each(element, result, below, version, code, users)
+        else:
+            set_fields(result, version, error_code=code, error_message=None)
+
+
+def counterpart_of(
+    element: Any, parent: Struct, level: Level, version: int
+) -> tuple[type[Struct], dict[str, Any]]:
+    """Return the class that answers a request's element within `parent`, and the fields that name the answer."""
+    struct = fields_of(type(parent), version)[level.response].of
+    assert isinstance(struct, type)
+    naming = dict.fromkeys(NAMING_FIELDS[level.kind], name_of(element, level.kind, version))
+    naming.update({name: getattr(element, name) for name in _REPEATED_FIELDS if hasattr(element, name)})
+    return struct, {name: naming[name] for name in naming.keys() & fields_of(struct, version).keys()}
+
+
+def set_fields(struct: Struct, version: int, **values: Any) -> None:
+    """Set those of the fields that a struct has in a version."""
+    for name in values.keys() & fields_of(type(struct), version).keys():
+        setattr(struct, name, values[name])
+
+
+@cache
+def fields_of(struct: type[Struct], version: int) -> dict[str, Field]:
+    """Return the fields that a struct has in a version, by name."""
+    return {field.name: field for field in struct.FIELDS if field.is_in(version)}
+
+
+def name_of(element: Any, kind: str, version: int) -> Any:
+    """Return an element's name or index. None: a topic that is named by its id."""
+    if not isinstance(element, Struct):
+        return element
+    fields = fields_of(type(element), version)
+    return next((getattr(element, name) for name in NAMING_FIELDS[kind] if name in fields), None)
