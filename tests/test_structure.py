@@ -29,6 +29,7 @@ MAY_OPEN = {
     "kbroker/testing/host.py": "/dev/null",
     "kbroker/cli": "what the user names, read only",
     "kbroker/client/tokens.py": "the file of a token",
+    "kbroker/schemas/protobuf": "protoc's temporary folder, and the built-in imports",
     "kbroker/security": "certificates and keys",
     "kbroker/config": "server.properties",
     "kbroker/console/static_files.py": "the console's own style sheet, script and icon",

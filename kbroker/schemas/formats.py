@@ -36,6 +36,11 @@ def parse(
         from kbroker.schemas.avro.schema import AvroSchema
 
         return AvroSchema(text, references, is_new=is_new)
+    if schema_type == PROTOBUF:
+        require_libraries(PROTOBUF)
+        from kbroker.schemas.protobuf.schema import ProtobufSchema
+
+        return ProtobufSchema(text, references)
     raise InvalidSchema(f"the schema type {schema_type!r} is unknown: use one of {', '.join(SCHEMA_TYPES)}")
 
 

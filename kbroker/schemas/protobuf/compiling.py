@@ -1,0 +1,134 @@
+"""Turn a schema and its references, each a text or a descriptor in base64, into checked descriptors.
+
+The name of a reference never reaches protoc or the file system: each file gets a number, and each import is rewritten.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Callable, Mapping
+
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from google.protobuf.message import DecodeError
+
+from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
+from kbroker.schemas.json_text import shown
+from kbroker.schemas.protobuf import built_in
+from kbroker.schemas.protobuf.literals import unquoted
+from kbroker.schemas.protobuf.protoc import PROTOC
+
+_MAIN = "schema.proto"
+_ROOT = "root.proto"  # imports the main file, which may be no text
+_BASE64 = re.compile(r"[A-Za-z0-9+/\r\n]++={0,2}")
+_COMMENT = r"//[^\n]*+|/\*(?s:.*?)(?:\*/|\Z)"
+_STRING = r""""(?:[^"\\\n]|\\.)*+"?|'(?:[^'\\\n]|\\.)*+'?"""
+_GAP = rf"(?:\s|{_COMMENT})*+"
+_IMPORT = re.compile(
+    rf"{_COMMENT}|{_STRING}|(?<!\w)(import{_GAP}(?:(?:public|weak|option){_GAP})?)({_STRING})"
+)
+_META_OPTION = re.compile(r"\(\.?confluent\.\w+_meta\)")
+_NUMBERED = re.compile(r"\b(?:texts/)?(reference-\d+|schema)\.proto(?::(\d+):\d+)?")
+
+
+def is_descriptor(text: str) -> bool:
+    return _BASE64.fullmatch(text.strip()) is not None
+
+
+def compile_files(text: str, references: Mapping[str, str]) -> list[FileDescriptorProto]:
+    """Return the files that a schema imports, each behind its own imports, and the schema's file as the last one."""
+    return _Compilation(references).run(text)
+
+
+class _Compilation:
+    def __init__(self, references: Mapping[str, str]) -> None:
+        self._references = references
+        self._paths: dict[str, str] = {}  # by the name of the import
+        self._waiting: list[tuple[str, str]] = []
+        self._texts = {_ROOT: f'syntax = "proto3"; import public "{_MAIN}";'.encode()}
+        self._descriptors = FileDescriptorSet()
+
+    def run(self, text: str) -> list[FileDescriptorProto]:
+        if not text.strip():
+            raise InvalidSchema("the text is empty")
+        self._waiting.append((_MAIN, text))
+        while self._waiting:
+            self._add(*self._waiting.pop())
+        names = {path: name for name, path in self._paths.items()}
+        try:
+            compiled = PROTOC.compile(_ROOT, self._texts, self._descriptors.SerializeToString())
+            files = list(FileDescriptorSet.FromString(compiled).file)[:-1]
+        except InvalidSchema as error:
+            raise InvalidSchema(_NUMBERED.sub(lambda found: _place(found, names), str(error))) from None
+        except DecodeError:
+            raise SchemaTooLarge("the schema's messages are nested too deep") from None
+        names[_MAIN] = "default"  # as other registries call it
+        while names[_MAIN] in self._paths:
+            names[_MAIN] += "_"
+        for file in files:
+            file.name = names[file.name]
+            _rename_imports(file, names.__getitem__)
+        return files
+
+    def _add(self, path: str, text: str) -> None:
+        if is_descriptor(text):
+            file = _decoded(text)
+            file.name = path
+            _rename_imports(file, self._path_of)
+            self._descriptors.file.append(file)
+            return
+        imported = set()
+
+        def rewritten(found: re.Match[str]) -> str:
+            if found[1] is None:
+                return found[0]
+            imported.add(name := unquoted(found[2]))
+            return f'{found[1]}"{self._path_of(name)}"'
+
+        text = _IMPORT.sub(rewritten, text)
+        # Confluent's converters write these options without their import.
+        if built_in.CONFLUENT_META not in imported and _META_OPTION.search(_IMPORT.sub("", text)):
+            text += f'\nimport "{self._path_of(built_in.CONFLUENT_META)}";'
+        try:
+            self._texts[path] = text.encode()
+        except UnicodeEncodeError:
+            raise InvalidSchema("the text holds half of a surrogate pair") from None
+
+    def _path_of(self, name: str) -> str:
+        """Return the path that protoc knows an import by. A new import joins the files to compile."""
+        if name in self._paths:
+            return self._paths[name]
+        path, text = name, built_in.text_of(name)
+        # A client may register built-in files too. protoc works only with its own google/protobuf.
+        if name in self._references and not (text and name.startswith("google/protobuf/")):
+            path, text = f"reference-{len(self._paths)}.proto", self._references[name]
+        if text is None:
+            raise InvalidSchema(f"the import {shown(str(name))} is not built in: add it as a reference")
+        self._paths[name] = path
+        self._waiting.append((path, text))
+        return path
+
+
+def _decoded(text: str) -> FileDescriptorProto:
+    try:
+        file = FileDescriptorProto.FromString(base64.b64decode(text))
+    except (DecodeError, ValueError):
+        raise InvalidSchema("the text is neither a .proto file nor a FileDescriptorProto in base64") from None
+    if not any(field.name != "name" for field, _ in file.ListFields()):
+        raise InvalidSchema("the text is neither a .proto file nor a FileDescriptorProto in base64")
+    return file
+
+
+def _rename_imports(file: FileDescriptorProto, rename: Callable[[str], str]) -> None:
+    for imports in (
+        file.dependency,
+        getattr(file, "option_dependency", []),
+    ):  # the second: since edition 2024
+        for index, name in enumerate(imports):
+            imports[index] = rename(name)
+
+
+def _place(found: re.Match[str], names: Mapping[str, str]) -> str:
+    name = names.get(f"{found[1]}.proto")
+    file = "the schema" if name is None else f"the reference {shown(name)}"
+    return f"line {found[2]} of {file}" if found[2] else file

@@ -1,0 +1,27 @@
+"""String literals of the Protobuf language."""
+
+from __future__ import annotations
+
+import re
+
+_SPECIAL = re.compile(r'["\\\x00-\x1f\x7f]')
+_ESCAPE = re.compile(r"\\(?:([0-7]{1,3})|(.))")
+
+
+def quoted(value: str | bytes) -> str:
+    """Return the literal for a string, or for bytes."""
+    if isinstance(value, bytes):
+        return (
+            '"'
+            + "".join(chr(byte) if byte < 128 and chr(byte).isalnum() else f"\\{byte:03o}" for byte in value)
+            + '"'
+        )
+    escaped = _SPECIAL.sub(
+        lambda found: f"\\{found[0]}" if found[0] in '"\\' else f"\\{ord(found[0]):03o}", value
+    )
+    return f'"{escaped}"'
+
+
+def unquoted(literal: str) -> str:
+    """Return the string of a literal that has no other escapes than `quoted` writes."""
+    return _ESCAPE.sub(lambda found: chr(int(found[1], 8)) if found[1] else found[2], literal[1:-1])

@@ -1,0 +1,140 @@
+"""Compile files with protoc. It needs a folder, writes to stderr and can crash, so it runs in a child process."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Mapping
+from pathlib import Path
+
+from kbroker.schemas.errors import InvalidSchema, ParserFailed, SchemaTooLarge
+from kbroker.schemas.limits import PARSER_SECONDS_MAX
+
+ERRORS_SHOWN_MAX = 3
+_ERROR_BYTES_MAX = 64 * 1024
+_SCRIPT = Path(__file__).with_name("protoc_process.py")
+
+Process = subprocess.Popen[bytes]
+
+
+class Protoc:
+    """The child processes. A call takes the idle one or starts another, so that a slow file delays no other."""
+
+    def __init__(self, seconds_max: int = PARSER_SECONDS_MAX) -> None:
+        self._seconds_max = seconds_max
+        self._lock = threading.Lock()
+        self._idle: Process | None = None
+
+    def compile(self, root: str, texts: Mapping[str, bytes], descriptors: bytes) -> bytes:
+        """Return the FileDescriptorSet of a file and all its imports, which are texts or in a FileDescriptorSet.
+
+        The keys of `texts` become paths: they must not come from a user.
+        """
+        arguments = ["protoc", "-Itexts", "--descriptor_set_out=out", "--include_imports", f"texts/{root}"]
+        try:
+            with tempfile.TemporaryDirectory(prefix="kbroker-protoc-") as name:
+                folder = Path(name)
+                for path, text in texts.items():
+                    (folder / "texts" / path).parent.mkdir(parents=True, exist_ok=True)
+                    (folder / "texts" / path).write_bytes(text)
+                if descriptors:
+                    (folder / "in").write_bytes(descriptors)
+                    arguments.append("--descriptor_set_in=in")
+                if self._run(json.dumps([name, self._seconds_max, arguments]).encode() + b"\n"):
+                    return (folder / "out").read_bytes()
+                with (folder / "errors").open("rb") as errors:
+                    raise InvalidSchema(_first_errors(errors.read(_ERROR_BYTES_MAX)))
+        except OSError as error:
+            raise ParserFailed(
+                f"protoc needs a process and a temporary folder (set TMPDIR): {error}"
+            ) from None
+
+    def close(self) -> None:
+        if process := self._exchange(None):
+            _end(process)
+
+    def forget(self) -> None:
+        """Leave the idle process to the parent, after a fork."""
+        self._lock = threading.Lock()
+        self._idle = None
+
+    def _run(self, job: bytes) -> bool:
+        process = self._exchange(None)
+        answer = _ask(process, job) if process else b""
+        # An idle process ends by itself, with the status 0, and perhaps just now.
+        if process is None or (not answer and _end(process) != -signal.SIGALRM):
+            process = _start()
+            answer = _ask(process, job)
+        if answer:
+            if spare := self._exchange(process):
+                _end(spare)
+            return answer == b"0\n"
+        status = _end(process)
+        if status == -signal.SIGALRM:
+            raise SchemaTooLarge(f"protoc needs more than {self._seconds_max} s for the schema")
+        raise ParserFailed(f"the process of protoc ended with the status {status}")
+
+    def _exchange(self, process: Process | None) -> Process | None:
+        with self._lock:
+            process, self._idle = self._idle, process
+        return process
+
+
+def _start() -> Process:
+    paths = [os.path.abspath(each) for each in sys.path]
+    return subprocess.Popen(
+        [sys.executable, "-I", "-S", _SCRIPT, *paths],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        start_new_session=True,  # Ctrl-C is for the parent
+    )
+
+
+def _ask(process: Process, job: bytes) -> bytes:
+    assert process.stdin is not None
+    assert process.stdout is not None
+    try:
+        process.stdin.write(job)
+        process.stdin.flush()
+    except BrokenPipeError:
+        return b""
+    return process.stdout.readline()
+
+
+def _end(process: Process) -> int:
+    for pipe in (process.stdin, process.stdout):
+        assert pipe is not None
+        with contextlib.suppress(BrokenPipeError):
+            pipe.close()
+    try:
+        return process.wait(1)
+    except subprocess.TimeoutExpired:  # a fork of this process keeps the pipe open
+        process.kill()
+        return process.wait()
+
+
+def _first_errors(output: bytes) -> str:
+    lines = output.decode(errors="replace").splitlines()
+    errors = [
+        line[:300]
+        for line in lines
+        if ".proto:" in line
+        and "warning:" not in line.lower()
+        and "or had errors" not in line
+        and "No edition or" not in line
+    ]
+    logged = [line.partition("] ")[2][:300] for line in lines if line.startswith("E")]  # about a descriptor
+    return " ".join((errors or logged)[:ERRORS_SHOWN_MAX]) or "protoc refuses the schema"
+
+
+# One for the whole program: a start costs a tenth of a second, and a small file a few milliseconds.
+PROTOC = Protoc()
+atexit.register(PROTOC.close)
+os.register_at_fork(after_in_child=PROTOC.forget)
