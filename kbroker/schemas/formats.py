@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from importlib.util import find_spec
 
 from kbroker.schemas.errors import InvalidSchema, MissingLibrary, SchemaTooLarge
-from kbroker.schemas.limits import REFERENCED_CHARACTERS_MAX, REFERENCES_MAX, TEXT_CHARACTERS_MAX
+from kbroker.schemas.limits import REASONS_MAX, REFERENCED_CHARACTERS_MAX, REFERENCES_MAX, TEXT_CHARACTERS_MAX
 from kbroker.schemas.model import AVRO, JSON, PROTOBUF, SCHEMA_TYPES, Incompatibility, Schema
 
 # The packages of the extra `registry` that each format needs, by the module that they install.
@@ -36,6 +36,11 @@ def parse(
         from kbroker.schemas.avro.schema import AvroSchema
 
         return AvroSchema(text, references, is_new=is_new)
+    if schema_type == JSON:
+        require_libraries(JSON)
+        from kbroker.schemas.json_schema.schema import JsonSchema
+
+        return JsonSchema(text, references)
     if schema_type == PROTOBUF:
         require_libraries(PROTOBUF)
         from kbroker.schemas.protobuf.schema import ProtobufSchema
@@ -54,7 +59,10 @@ def incompatibilities(*, reader: Schema, writer: Schema) -> list[Incompatibility
             f"the reader is a schema of type {reader.schema_type}, the writer of type {writer.schema_type}"
         )
         return [Incompatibility("SCHEMA_TYPE_CHANGED", "schemaType", reason)]
-    return reader.compare(writer)
+    try:
+        return list(dict.fromkeys(reader.compare(writer)))[:REASONS_MAX]
+    except RecursionError:  # the caller's own stack is deep
+        raise SchemaTooLarge("the schemas' types contain each other too many levels deep") from None
 
 
 def require_libraries(*schema_types: str) -> None:

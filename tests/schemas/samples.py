@@ -75,3 +75,51 @@ PROTOBUF_FILES = {
         }
     """,
 }
+
+_CONSTRAINTS = {
+    "id": {"type": "integer", "minimum": 1, "exclusiveMaximum": 1e9, "multipleOf": 2},
+    "name": {
+        "type": ["string", "null"],
+        "minLength": 1,
+        "maxLength": 9,
+        "pattern": "^[a-z]+$",
+        "format": "email",
+    },
+    "state": {"enum": ["new", 1, None, [1], {"a": True}], "default": "new"},
+    "tags": {"type": "array", "contains": {"const": "a"}, "uniqueItems": True, "minItems": 1, "maxItems": 5},
+    "payment": {"oneOf": [{"$ref": "#/$defs/card"}, {"type": "null"}], "not": {"required": ["pin"]}},
+    "parent": {"$ref": "#"},
+}
+_OBJECT = {
+    "$id": "https://example.com/order.json",
+    "type": "object",
+    "$defs": {
+        "card": {"allOf": [{"type": "object"}, {"anyOf": [{"required": ["number"]}, {"maxProperties": 0}]}]}
+    },
+    "patternProperties": {"^x-": {"type": "string"}, "^(y|z)+$": True},
+    "propertyNames": {"maxLength": 20},
+    "required": ["id"],
+    "if": {"properties": {"state": {"const": "new"}}},
+    "then": {"required": ["name"]},
+    "else": {"minProperties": 2},
+}
+JSON_SCHEMAS = {
+    "draft 7": {
+        **_OBJECT,
+        "properties": {**_CONSTRAINTS, "pair": {"items": [{"type": "number"}], "additionalItems": False}},
+        "additionalProperties": False,
+        "dependencies": {"name": ["state"], "tags": {"required": ["name"]}},
+    },
+    "draft 2020-12": {
+        "$schema": "https://json-schema.org/draft/2020-12/schema",
+        **_OBJECT,
+        "properties": {
+            **_CONSTRAINTS,
+            "pair": {"prefixItems": [{"type": "number"}], "unevaluatedItems": False},
+            "some": {"contains": {"type": "null"}, "minContains": 2, "maxContains": 3},
+        },
+        "unevaluatedProperties": False,
+        "dependentRequired": {"name": ["state"]},
+        "dependentSchemas": {"tags": {"required": ["name"]}},
+    },
+}

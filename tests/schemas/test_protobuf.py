@@ -154,7 +154,10 @@ def test_an_import_is_never_read_from_a_file(tmp_path, monkeypatch):
         ('import "circle";', "recursively imports itself"),
         ("message A {" * 5000, "nest|recursion"),
         ("// \ud800\n;", "half of a surrogate pair"),
-        (encoded(FileDescriptorProto(message_type=[{"name": "A {} message B"}])), "Invalid symbol name|not a valid identifier"),
+        (
+            encoded(FileDescriptorProto(message_type=[{"name": "A {} message B"}])),
+            "Invalid symbol name|not a valid identifier",
+        ),
     ],
     ids=range(10),
 )

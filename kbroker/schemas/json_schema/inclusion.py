@@ -1,0 +1,240 @@
+"""Decide whether a reader accepts every value of a writer. Where that cannot be shown, the answer is no."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from kbroker.schemas.comparison import Comparison, Reasons, below
+from kbroker.schemas.json_schema import patterns, scalars
+from kbroker.schemas.json_schema.nodes import ANYTHING, OF_KIND, Node, node_of
+from kbroker.schemas.json_schema.writer import Writer, with_parts
+from kbroker.schemas.json_text import shown
+from kbroker.schemas.model import Incompatibility
+
+Found = Iterator[Incompatibility]
+
+
+def compare(reader: Node, writer: Node) -> Reasons:
+    return _Inclusion().between(reader, writer, "#")
+
+
+class _Inclusion:
+    def __init__(self) -> None:
+        self._comparison = Comparison()
+        self._steps = self._comparison.steps
+        self._last_branch: dict[Node, int] = {}
+
+    def between(self, reader: Node, writer: Node, path: str) -> Reasons:
+        return self._reasons(reader, Writer(with_parts([writer], self._steps), self._steps), path)
+
+    def _reasons(self, reader: Node | None, writer: Writer, path: str) -> Reasons:
+        reasons: Reasons = []
+        for part in with_parts([reader], self._steps) if writer.kinds else ():
+            reasons += self._judge(part, writer, path)
+        return reasons
+
+    def _judge(self, reader: Node, writer: Writer, path: str) -> Reasons:
+        return self._comparison.judge((reader, writer.nodes), lambda: self._by_cases(reader, writer, path))
+
+    def _by_cases(self, reader: Node, writer: Writer, path: str) -> Reasons:
+        """Judge a node's own constraints: for the writer as a whole, and else for each case that the writer has."""
+        if not writer.kinds:
+            return []
+        unions = [each.branches for each in writer.nodes if each.branches is not None]
+        reasons: Reasons = []
+        for branches in unions:
+            found = self._for_all(reader, (writer.narrowed(each) for each in branches), path)
+            if not found:
+                return []
+            reasons = reasons or found
+        if unions:
+            return reasons
+        reasons = (
+            self._union(reader, writer, path)
+            if reader.branches is not None
+            else list(self._own(reader, writer, path))
+        )
+        if reasons and (cases := _cases(reader, writer)):
+            found = self._for_all(reader, (writer.narrowed(each) for each in cases), path)
+            return found if reader.branches is not None or not found else reasons
+        return reasons
+
+    def _for_all(self, reader: Node, cases: Iterable[Writer], path: str) -> Reasons:
+        for case in cases:
+            if reasons := self._judge(reader, case, path):
+                return reasons
+        return []
+
+    def _union(self, reader: Node, writer: Writer, path: str) -> Reasons:
+        """Return no reason if a branch accepts the writer's values, else those of the only branch of their type."""
+        branches = reader.branches or []
+        start = self._last_branch.get(reader, 0)  # the writer's branches mostly come in the same order
+        close = []
+        for offset in range(len(branches)):
+            self._steps.take()
+            index = (start + offset) % len(branches)
+            reasons = self._reasons(branches[index], writer, path)
+            if not reasons:
+                self._last_branch[reader] = index
+                return []
+            if not any(each.kind == "TYPE_NARROWED" and each.path == path for each in reasons):
+                close.append(reasons)
+        if len(close) == 1:
+            return close[0]
+        reason = f"no branch of the reader's anyOf or oneOf accepts the writer's {scalars.described(writer)}"
+        return [Incompatibility("SUM_TYPE_NARROWED", path, reason), *min(close, key=len, default=[])]
+
+    def _own(self, reader: Node, writer: Writer, path: str) -> Found:
+        self._steps.take(4 + 2 * len(writer.nodes))  # a step is to take as long as one of Avro
+        for kind, reason in scalars.reasons(reader, writer):
+            yield Incompatibility(kind, path, reason)
+        if "array" in writer.kinds & reader.kinds:
+            yield from self._array(reader, writer, path)
+        if "object" in writer.kinds & reader.kinds:
+            yield from self._properties(reader, writer, path)
+            yield from self._presence(reader, writer, path)
+        if reader.negated and not self._excludes(reader.negated, writer):
+            yield Incompatibility(
+                "NOT_TYPE_EXTENDED", path, 'the reader\'s "not" excludes values that the writer allows'
+            )
+        if reader.condition:
+            yield from self._condition(reader.condition, writer, path)
+
+    def _array(self, reader: Node, writer: Writer, path: str) -> Found:
+        listed = max(len(each.prefix) for each in (reader, *writer.plain))
+        counts = [each.upper["array"].value for each in writer.plain if "array" in each.upper]
+        for index in range(int(min([listed + 1, *counts]))):
+            item = reader.prefix[index] if index < len(reader.prefix) else reader.items
+            written = writer.item(index)
+            if not written.kinds:
+                break  # the writer's arrays end here
+            yield from self._reasons(
+                item, written, below(path, f"/items/{index}" if index < listed else "/items")
+            )
+        if reader.contains and not any(
+            self._contains_enough(reader, each) for each in (ANYTHING, *writer.plain)
+        ):
+            yield Incompatibility(
+                "CONTAINS_NARROWED", path, "the writer's arrays need not meet the reader's \"contains\""
+            )
+
+    def _contains_enough(self, reader: Node, written: Node) -> bool:
+        assert reader.contains is not None
+        if reader.contains_min == 0 and reader.contains_max is None:
+            return True
+        if not written.contains or written.contains_min < reader.contains_min:
+            return False
+        if reader.contains_max is None:
+            return not self.between(reader.contains, written.contains, "")
+        is_bounded = written.contains_max is not None and written.contains_max <= reader.contains_max
+        return is_bounded and self._are_equal(reader.contains, written.contains)
+
+    def _properties(self, reader: Node, writer: Writer, path: str) -> Found:
+        names = dict(reader.properties)
+        if reader.patterns or reader.additional:
+            for each in writer.plain:
+                self._steps.take(len(each.properties))
+                names |= each.properties
+        for name in names:
+            yield from self._property(reader, writer, name, below(path, f"/properties/{name}"))
+        for pattern, node in reader.patterns.items():
+            for written in writer.unlisted(pattern):
+                yield from self._reasons(node, written, below(path, f"/patternProperties/{pattern}"))
+        for written in writer.unlisted(None, reader.patterns) if reader.additional else ():
+            place = below(path, "/additionalProperties")
+            reasons = self._reasons(reader.additional, written, place)
+            if reasons and reader.additional and not reader.additional.kinds:
+                reason = "the writer allows properties that it does not list, and the reader does not"
+                reasons = [Incompatibility("ADDITIONAL_PROPERTIES_REMOVED", place, reason)]
+            yield from reasons
+
+    def _property(self, reader: Node, writer: Writer, name: str, path: str) -> Found:
+        answers = {pattern: patterns.matches(pattern, name, self._steps) for pattern in reader.patterns}
+        for pattern, answer in answers.items():
+            if answer is not False:
+                yield from self._reasons(
+                    reader.patterns[pattern], writer.property(name, matched=[pattern]), path
+                )
+        if name in reader.properties:
+            written = writer.property(name)
+            reasons = self._reasons(reader.properties[name], written, path)
+            if reasons and not written.nodes and not any(name in each.properties for each in writer.plain):
+                reason = (
+                    "only the reader lists this property, and the writer allows any value for it: "
+                    'an object can gain properties only if it has had "additionalProperties": false'
+                )
+                reasons = [Incompatibility("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path, reason)]
+            yield from reasons
+        elif reader.additional and not any(answers.values()):
+            reasons = self._reasons(reader.additional, writer.property(name, unmatched=answers), path)
+            if reasons and not reader.additional.kinds:
+                reason = "only the writer lists this property, and the reader allows no others than its own"
+                reasons = [Incompatibility("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", path, reason)]
+            yield from reasons
+
+    def _presence(self, reader: Node, writer: Writer, path: str) -> Found:
+        """Judge which properties an object must have, and what follows from having one."""
+        self._steps.take(len(reader.required) + sum(len(each.required) for each in writer.plain))
+        required = {name for each in writer.plain for name in each.required}
+        for name in reader.required:
+            if name not in required and not any(
+                each.has_default for each in with_parts([reader.properties.get(name)], self._steps)
+            ):
+                reason = "only the reader requires this property, and it has no default"
+                yield Incompatibility("REQUIRED_ATTRIBUTE_ADDED", below(path, f"/properties/{name}"), reason)
+        for name, needed in reader.dependent_names.items():
+            given = [name, *(other for each in writer.plain for other in each.dependent_names.get(name, ()))]
+            self._steps.take(len(needed) + len(given))
+            if writer.property(name).kinds and (missing := sorted(set(needed).difference(given) - required)):
+                reason = f"only the reader requires {shown(missing)} beside this property"
+                yield Incompatibility(
+                    "DEPENDENCY_ARRAY_EXTENDED", below(path, f"/dependencies/{name}"), reason
+                )
+        for name, node in reader.dependent_nodes.items():
+            if writer.property(name).kinds:
+                written = writer.narrowed(
+                    OF_KIND["object"], *(each.dependent_nodes.get(name) for each in writer.plain)
+                )
+                yield from self._reasons(node, written, below(path, f"/dependencies/{name}"))
+        if reader.names:
+            written = writer.of([OF_KIND["string"], *(each.names for each in writer.plain)])
+            yield from self._reasons(reader.names, written, below(path, "/propertyNames"))
+
+    def _excludes(self, negated: Node, writer: Writer) -> bool:
+        if not writer.kinds.intersection(*(each.kinds for each in with_parts([negated], self._steps))):
+            return True
+        if (
+            negated.values is not None
+            and writer.values is not None
+            and negated.values.keys().isdisjoint(writer.values)
+        ):
+            return True
+        return any(each.negated and self._includes(each.negated, negated) for each in writer.plain)
+
+    def _condition(self, condition: tuple[Node, Node, Node], writer: Writer, path: str) -> Found:
+        same = [
+            each.condition
+            for each in writer.plain
+            if each.condition and self._are_equal(condition[0], each.condition[0])
+        ]
+        yield from self._reasons(
+            condition[1], writer.narrowed(condition[0], *(each[1] for each in same)), below(path, "/then")
+        )
+        yield from self._reasons(
+            condition[2], writer.narrowed(*(each[2] for each in same)), below(path, "/else")
+        )
+
+    def _are_equal(self, one: Node, other: Node) -> bool:
+        return self._includes(one, other) and self._includes(other, one)
+
+    def _includes(self, wider: Node, narrower: Node) -> bool:
+        return not self.between(wider, narrower, "")
+
+
+def _cases(reader: Node, writer: Writer) -> Iterable[Node]:
+    """Return the nodes that split a writer without unions: its values, or the kinds that a reader's union tells apart."""
+    if writer.values is not None:
+        return () if any(each.is_one_value for each in writer.nodes) else map(node_of, writer.values.values())
+    if reader.branches is not None and len(writer.kinds) > 1:
+        return [OF_KIND[kind] for kind in sorted(writer.kinds)]
+    return ()

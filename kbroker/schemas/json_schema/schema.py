@@ -1,0 +1,47 @@
+"""A JSON Schema with its references."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Any, Self
+
+from kbroker.schemas import json_text
+from kbroker.schemas.errors import InvalidSchema
+from kbroker.schemas.json_schema import documents, inclusion, reading
+from kbroker.schemas.model import JSON, Incompatibility, Schema
+
+
+class JsonSchema(Schema):
+    schema_type = JSON
+
+    def __init__(self, text: str, references: Mapping[str, str]) -> None:
+        self._value = json_text.read(text)
+        if not isinstance(self._value, dict | bool):
+            raise InvalidSchema(
+                f"the text is {json_text.shown(self._value)}, but a schema is an object, true or false"
+            )
+        referenced = {}
+        for name, each in references.items():
+            try:
+                referenced[name] = json_text.read(each)
+            except InvalidSchema as error:
+                raise InvalidSchema(
+                    f"the reference {json_text.shown(name)} is no JSON Schema: {error}"
+                ) from None
+        self.text = json_text.write(self._value)
+        self._registry, address = documents.registry_of(self._value, referenced)
+        self._root = reading.read(self._value, self._registry.resolver(address))
+
+    @cached_property
+    def normalized_text(self) -> str:
+        return json_text.write(self._value, sort_keys=True)
+
+    def native(self) -> Any:
+        import jsonschema  # a sixth of a second, which a registry need not pay
+
+        name = {2019: "201909", 2020: "202012"}.get(draft := documents.draft_of(self._value), draft)
+        return getattr(jsonschema, f"Draft{name}Validator")(self._value, registry=self._registry)
+
+    def compare(self, writer: Self) -> list[Incompatibility]:
+        return inclusion.compare(self._root, writer._root)

@@ -1,0 +1,103 @@
+"""The values that a writer can produce at one place: those that meet all of several nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Iterator
+from typing import Any
+
+from kbroker.schemas.comparison import Steps
+from kbroker.schemas.json_schema import patterns
+from kbroker.schemas.json_schema.nodes import ANYTHING, KINDS, Node, key_of, kind_of
+
+
+def with_parts(nodes: Iterable[Node | None], steps: Steps) -> tuple[Node, ...]:
+    """Return the nodes together with all their parts, each once."""
+    found: dict[Node, None] = {}
+    waiting = [each for each in nodes if each]
+    for node in waiting:
+        steps.take()
+        if node not in found and node is not ANYTHING:
+            found[node] = None
+            waiting += node.parts
+    return tuple(each for each in found if not each.is_only_ref)
+
+
+class Writer:
+    """A conjunction of nodes, of which only the own constraints count. Leaving one out can only admit more values."""
+
+    def __init__(self, nodes: tuple[Node, ...], steps: Steps) -> None:
+        steps.take(len(nodes))
+        self.nodes = nodes
+        self.plain = tuple(each for each in nodes if each.branches is None)
+        self._steps = steps
+        self.kinds = KINDS.intersection(*(each.kinds for each in nodes))
+        self.values: dict[Hashable, Any] | None = None
+        if lists := [each.values for each in nodes if each.values is not None]:
+            shortest = min(lists, key=len)
+            steps.take(len(shortest) * len(lists) // 4)
+            self.values = {
+                key: value
+                for key, value in shortest.items()
+                if kind_of(value) in self.kinds and all(key in each for each in lists)
+            }
+            self.kinds = frozenset(map(kind_of, self.values.values()))
+        elif self.kinds == KINDS and self.plain == nodes:
+            # As in Confluent's rules: a schema with `properties` and without `type` describes objects.
+            self.kinds = frozenset().union(*(each.implied_kinds for each in nodes)) or KINDS
+        elif self.kinds <= {"null", "boolean"}:
+            self.values = {key_of(each): each for each in (None, False, True) if kind_of(each) in self.kinds}
+
+    def of(self, nodes: Iterable[Node | None]) -> Writer:
+        """Return the writer of other nodes, in the same comparison."""
+        return Writer(with_parts(nodes, self._steps), self._steps)
+
+    def narrowed(self, *nodes: Node | None) -> Writer:
+        """Return this writer without its unions, and with further constraints."""
+        return Writer(tuple(dict.fromkeys((*self.plain, *with_parts(nodes, self._steps)))), self._steps)
+
+    def item(self, index: int) -> Writer:
+        return self.of(
+            each.prefix[index] if index < len(each.prefix) else each.items for each in self._each()
+        )
+
+    def property(self, name: str, matched: Iterable[str] = (), unmatched: Iterable[str] = ()) -> Writer:
+        """Return the writer of a property. The caller may know patterns that the name matches, or does not match."""
+        known: dict[str, bool | None] = {**dict.fromkeys(matched, True), **dict.fromkeys(unmatched, False)}
+        self._steps.take(len(known))
+        found: list[Node | None] = []
+        for node in self._each():
+            answers = {
+                pattern: known[pattern] if pattern in known else patterns.matches(pattern, name, self._steps)
+                for pattern in node.patterns
+            }
+            self._steps.take(len(answers))
+            found += [node.patterns[pattern] for pattern, answer in answers.items() if answer]
+            if name in node.properties:
+                found.append(node.properties[name])
+            elif all(answer is False for answer in answers.values()):
+                found.append(node.additional)
+        return self.of(found)
+
+    def unlisted(self, matched: str | None, unmatched: Iterable[str] = ()) -> Iterator[Writer]:
+        """Yield the possible writers of a property that no `properties` lists, by the patterns that its name matches."""
+        certain = [] if matched is None else [each.patterns.get(matched) for each in self._each()]
+        open_cases: list[Node | None] = []
+        for node in self._each():
+            if matched in node.patterns:
+                continue
+            self._steps.take(len(node.patterns))
+            possible = [
+                each
+                for pattern, each in node.patterns.items()
+                if pattern not in unmatched and not (matched and patterns.are_disjoint(pattern, matched))
+            ]
+            if not possible:
+                certain.append(node.additional)
+            elif not open_cases or open_cases[0] is None:
+                open_cases = [node.additional, *possible]
+        for case in open_cases or [None]:
+            yield self.of([*certain, case])
+
+    def _each(self) -> tuple[Node, ...]:
+        self._steps.take(len(self.plain))
+        return self.plain
