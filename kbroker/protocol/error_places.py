@@ -5,7 +5,6 @@ Reads the declarations of messages. The response of an API without a row here ha
 
 from __future__ import annotations
 
-from functools import cache
 from typing import Any, NamedTuple
 
 from kbroker.cooperative import Work
@@ -31,6 +30,10 @@ NAMING_FIELDS: dict[str, tuple[str, ...]] = {
 }
 # An element of a response repeats these fields of the request's element, beside its name.
 _REPEATED_FIELDS = ("topic_id", "resource_type", "entity")
+
+_fields: dict[
+    tuple[type[Struct], int], dict[str, Field]
+] = {}  # by class and version, filled as they are asked for
 
 
 class Level(NamedTuple):
@@ -162,10 +165,14 @@ def set_fields(struct: Struct, version: int, **values: Any) -> None:
         setattr(struct, name, values[name])
 
 
-@cache
 def fields_of(struct: type[Struct], version: int) -> dict[str, Field]:
     """Return the fields that a struct has in a version, by name."""
-    return {field.name: field for field in struct.FIELDS if field.is_in(version)}
+    fields = _fields.get((struct, version))
+    if fields is None:
+        fields = _fields[struct, version] = {
+            field.name: field for field in struct.FIELDS if field.is_in(version)
+        }
+    return fields
 
 
 def name_of(element: Any, kind: str, version: int) -> Any:
