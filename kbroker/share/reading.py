@@ -11,6 +11,7 @@ from kbroker.protocol.records import CONTROL, TRANSACTIONAL
 from kbroker.replication.partition import Partition
 from kbroker.share.window import Offer
 from kbroker.storage.checks.spot_checks import check_edges
+from kbroker.storage.derived.aborted import AbortedBatches
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.region import Region
 
@@ -45,6 +46,8 @@ def trim(
     """
     wanted, at, size, work = offer.last, offer.first, 0, 0
     skipped: list[tuple[int, int]] = []
+    transactions = partition.log.transactions
+    aborted = AbortedBatches(transactions.aborted) if decided and transactions is not None else None
     try:
         for batch in scan.walk(region.file, region.at, region.at + region.size, wait=wait):
             if batch.last >= partition.high_watermark or batch.last < at or (size and batch.base < at):
@@ -52,7 +55,7 @@ def trim(
             if batch.base > at:
                 _check_gap(partition, region, batch, at)
                 work += GAP_BATCHES
-            skip_to = batch.last + 1 if _is_empty(partition, region, batch, decided) else batch.base
+            skip_to = batch.last + 1 if _is_empty(region, batch, aborted) else batch.base
             if skip_to > at:
                 first = skipped.pop()[0] if skipped and skipped[-1][1] + 1 == at else at
                 skipped.append((first, skip_to - 1))
@@ -71,15 +74,13 @@ def trim(
     return Batches(Region(partition.log, region.file, region.at, size), last, skipped)
 
 
-def _is_empty(partition: Partition, region: Region, batch: scan.BatchHeader, decided: bool) -> bool:
+def _is_empty(region: Region, batch: scan.BatchHeader, aborted: AbortedBatches | None) -> bool:
     if not batch.records or batch.attributes & CONTROL:
         _check_crc(region, batch.position, batch.size)
         return True
-    transactions = partition.log.transactions
-    if not decided or not batch.attributes & TRANSACTIONAL or transactions is None:
+    if aborted is None or not batch.attributes & TRANSACTIONAL:
         return False
-    aborted = transactions.aborted.within(batch.base, batch.last + 1)
-    return any(each.producer_id == batch.producer_id for each in aborted)
+    return aborted.has(batch.producer_id, batch.base, batch.last)
 
 
 def _check_gap(partition: Partition, region: Region, batch: scan.BatchHeader, offset: int) -> None:

@@ -21,6 +21,8 @@ ENTRY_SIZE = _ENTRY.size
 _VERSION = 0
 _SHORTS = ENTRY_SIZE // 2  # an entry is a version of 2 bytes and four numbers of 8
 _SWAP = sys.byteorder == "little"
+# Entries that a search passes in one step if all of them began too late. Behind a long transaction that is nearly all.
+BLOCK = 256
 
 
 class AbortedTxn(NamedTuple):
@@ -35,13 +37,16 @@ class AbortedTxn(NamedTuple):
 class AbortedIndex:
     """Aborted transactions in the order of their end markers. Kept in arrays, 32 bytes each, since there may be many."""
 
-    __slots__ = ("_firsts", "_markers", "_producers", "_stables")
+    __slots__ = ("_block_firsts", "_firsts", "_markers", "_producers", "_stables")
 
     def __init__(self) -> None:
         self._producers = array("q")
         self._firsts = array("q")
         self._markers = array("q")  # strictly rising
         self._stables = array("q")
+        self._block_firsts: dict[int, int] | None = (
+            None  # the least first offset of full blocks, by their first entry
+        )
 
     @staticmethod
     def decode(raw: bytes) -> AbortedIndex:
@@ -115,14 +120,25 @@ class AbortedIndex:
     def within(self, start: int, end: int) -> list[AbortedTxn]:
         """Return the transactions that may have records from offset `start` to below `end`."""
         found = []
-        for at in range(bisect_left(self._markers, start), len(self._markers)):
-            if self._firsts[at] < end:
+        at, count = bisect_left(self._markers, start), len(self._markers)
+        while at < count:
+            if not at % BLOCK and at + BLOCK <= count and self._first_of_block(at) >= end:
+                at += BLOCK - 1
+            elif self._firsts[at] < end:
                 found.append(
                     AbortedTxn(self._producers[at], self._firsts[at], self._markers[at], self._stables[at])
                 )
             if self._stables[at] >= end:
                 break  # whatever was aborted later began later
+            at += 1
         return found
+
+    def _first_of_block(self, at: int) -> int:
+        if self._block_firsts is None:
+            self._block_firsts = {}
+        if (first := self._block_firsts.get(at)) is None:
+            first = self._block_firsts[at] = min(self._firsts[at : at + BLOCK])
+        return first
 
     def between(self, start: int, end: int) -> AbortedIndex:
         """Return a copy of the entries with a marker from `start` to below `end`."""
@@ -145,6 +161,7 @@ class AbortedIndex:
         """Remove the entries with a marker from `start` to below `end`, except those whose marker is in `markers`."""
         first, last = bisect_left(self._markers, start), bisect_left(self._markers, end)
         kept = [at for at in range(first, last) if self._markers[at] in markers]
+        self._block_firsts = None
         for numbers in self._columns():
             numbers[first:last] = array("q", [numbers[at] for at in kept])
 
@@ -152,9 +169,39 @@ class AbortedIndex:
         return self._producers, self._firsts, self._markers, self._stables
 
     def _delete(self, start: int, end: int) -> bool:
+        if start < end:
+            self._block_firsts = None
         for numbers in self._columns():
             del numbers[start:end]
         return start < end
+
+
+class AbortedBatches:
+    """Tells a reader that goes forward which batches were aborted. Valid while the log stays as it is.
+
+    Each look at the index covers twice the offsets of the one before.
+    """
+
+    __slots__ = ("_by_producer", "_index", "_known_to", "_offsets")
+
+    def __init__(self, index: AbortedIndex) -> None:
+        self._index = index
+        self._known_to = 0
+        self._offsets = BLOCK
+        self._by_producer: dict[int, list[AbortedTxn]] = {}  # the last marker first
+
+    def has(self, producer_id: int, base: int, last: int) -> bool:
+        """Tell whether the transactional batch with the offsets `base` to `last` was aborted."""
+        if last >= self._known_to:
+            self._known_to = last + self._offsets
+            self._offsets *= 2
+            self._by_producer = {}
+            for each in reversed(self._index.within(base, self._known_to)):
+                self._by_producer.setdefault(each.producer_id, []).append(each)
+        own = self._by_producer.get(producer_id)
+        while own and own[-1].marker < base:
+            own.pop()
+        return own is not None and bool(own) and own[-1].first <= last
 
 
 def _column(shorts: array[int], at: int) -> array[int]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import random
 import struct
+from array import array
 
 import pytest
 
-from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn
+from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedBatches, AbortedIndex, AbortedTxn
 
 ENTRIES = [AbortedTxn(1, 0, 3, 1), AbortedTxn(2, 1, 5, 4), AbortedTxn(1, 4, 8, 9), AbortedTxn(3, 10, 12, 13)]
 
@@ -79,3 +81,56 @@ def test_indexes_are_merged_in_the_order_of_the_markers(parts):
     first.merge(second)
 
     assert ENTRIES == list(first)
+
+
+class CountedReads(array):
+    """A column of the index that counts the entries that are read singly."""
+
+    reads = 0
+
+    def __getitem__(self, at):
+        self.reads += isinstance(at, int)
+        return super().__getitem__(at)
+
+
+def behind_a_long_transaction(count: int) -> AbortedIndex:
+    """Producer 0 begins at offset 0, and aborts after `count` transactions of producer 1 with a record each."""
+    short = (AbortedTxn(1, 2 * number + 1, 2 * number + 2, 0) for number in range(count))
+    return index_of(*short, AbortedTxn(0, 0, 2 * count + 1, 2 * count + 2))
+
+
+def test_a_reader_passes_aborts_behind_a_long_transaction_in_linear_time():
+    count = 20_000
+    index = behind_a_long_transaction(count)
+    index._firsts = firsts = CountedReads("q", index._firsts)
+
+    for fetch in range(1, 2 * count, 1000):
+        batches = AbortedBatches(index)
+        assert all(batches.has(1, offset, offset) for offset in range(fetch, fetch + 1000, 2))
+
+    assert firsts.reads < 10 * count
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_aborted_transactions_are_found_as_by_a_look_at_each_also_after_removals(seed):
+    chance, firsts, entries, batches = random.Random(seed), {}, [], []
+    for offset in range(6000):
+        producer = 0 if offset % 1900 == 0 else chance.randrange(1, 5)
+        if producer in firsts and (not producer or chance.random() < 0.8):
+            first = firsts.pop(producer)
+            if not producer or chance.random() < 0.8:
+                entries.append(AbortedTxn(producer, first, offset, min(firsts.values(), default=offset + 1)))
+        else:
+            firsts.setdefault(producer, offset)
+            batches.append((producer, offset))
+    index = index_of(*entries)
+
+    for remove in (int, lambda: index.delete_before(100), lambda: index.keep(0, 900, ())):
+        remove()
+        entries, reader = list(index), AbortedBatches(index)
+        for producer, offset in batches[::40]:
+            around = [each for each in entries if each.first <= offset <= each.marker]
+            assert around == index.within(offset, offset + 1)
+            assert any(each.producer_id == producer for each in around) == reader.has(
+                producer, offset, offset
+            )
