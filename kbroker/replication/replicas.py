@@ -20,6 +20,7 @@ from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
 from kbroker.replication.first_batches import RefusedFirstBatches
 from kbroker.replication.partition import Partition, ValidationLimits
+from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock, Timer
 from kbroker.storage.directory import LogDirectory
 from kbroker.turn import Turn
@@ -92,6 +93,9 @@ class Replicas:
         self._deadline_timer: Timer | None = None
         self.traffic: dict[str, TopicTraffic] = {}  # of the topics that have an open partition
         self.first_batches = RefusedFirstBatches(clock)
+        self.searches = TimeSearches(
+            clock, directory.threads, decompressed_max=settings.kbroker_batch_decompressed_bytes_max
+        )
         self.replicator: Replicating | None = None  # None: the broker runs alone
 
     @property

@@ -7,6 +7,7 @@ write. One write is under way at most, and a failed one is repeated. Knows no se
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
+from functools import partial
 from math import inf
 from typing import NamedTuple
 
@@ -15,13 +16,14 @@ from kbroker.coordination.alarms import Alarms
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition, Watcher
+from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock
 from kbroker.share import reading
 from kbroker.share.methods import Action, StateAnswer, StateRequest
 from kbroker.share.state_client import StateClient
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
-from kbroker.share.time_search import TimeSearches
 from kbroker.share.window import RENEW, Acknowledgement, Acquired, Window
+from kbroker.storage.segments.lookup import OffsetAtTime
 from kbroker.storage.segments.region import Region
 from kbroker.turn import Turn
 
@@ -119,13 +121,22 @@ class SharePartition:
             self._begin(stored, partition.log.start if reset == "earliest" else partition.high_watermark)
         else:
             since_ms = max(0, self._context.clock.wall_ms() - duration_ms_of(reset))
-            self._context.searches.find(partition, since_ms, lambda start: self._begin(stored, start))
+            end = partition.high_watermark
+            self._context.searches.find_in_turn(
+                partition, since_ms, end, partial(self._start_found, stored, end)
+            )
 
-    def _begin(self, stored: StoredState, start: int | KafkaError) -> None:
+    def _start_found(
+        self, stored: StoredState, end: int, found: OffsetAtTime | None, error: BaseException | None
+    ) -> None:
+        if error is None:
+            self._begin(stored, end if found is None else found[0])
+        elif not self.ended:
+            self.end(error.code if isinstance(error, KafkaError) else ErrorCode.UNKNOWN_SERVER_ERROR)
+
+    def _begin(self, stored: StoredState, start: int) -> None:
         if self.ended:
             return
-        if isinstance(start, KafkaError):
-            return self.end(start.code)
         config = self.config
         self._state_epoch = stored.state_epoch
         self._window = Window(

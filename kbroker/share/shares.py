@@ -148,9 +148,8 @@ class Shares:
     @cached_property
     def _context(self) -> PartitionContext:
         from kbroker.share.partition import PartitionContext
-        from kbroker.share.time_search import TimeSearches
 
-        searches = TimeSearches(self._clock, self._threads)
+        searches = self._partitions.searches
         return PartitionContext(
             self._turn, self._clock, self._alarms, self.states, searches, self._ask_assigned, self._forget
         )

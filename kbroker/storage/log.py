@@ -885,27 +885,13 @@ class PartitionLog:
         except OSError as error:
             raise self.unreadable(error) from error
 
-    def find_time(self, timestamp_ms: int, *, up_to: int, wait: bool = True) -> tuple[int, int, int] | None:
-        """Find the first record at or after a time: (offset, timestamp, leader epoch). `wait`: as for `read`."""
-        return self._look(lookup.find_time, timestamp_ms, min(up_to, self.written), self.start, wait)
+    def find_time(self, timestamp_ms: int, *, up_to: int) -> tuple[int, int, int] | None:
+        """Find the first record at or after a time, without pauses: (offset, timestamp, leader epoch)."""
+        return lookup.at_once(lookup.find(self, timestamp_ms, up_to))
 
     def max_timestamp(self, up_to: int) -> tuple[int, int, int] | None:
-        """Find the first record with the largest timestamp: (offset, timestamp, leader epoch)."""
-        return self._look(lookup.max_timestamp, min(up_to, self.written))
-
-    def _look(
-        self, how: Callable[..., tuple[int, int, int] | None], *what: int
-    ) -> tuple[int, int, int] | None:
-        first = count_below(self.segments, self.start)
-        try:
-            found = how(self.segments[first:], self.context.indexes, *what)
-        except scan.Damaged as error:
-            raise self.damaged(error) from error
-        except OSError as error:
-            raise self.unreadable(error) from error
-        if found is not None and found[0] < self.start:  # deleted records of a batch that is still there
-            return (self.start, *found[1:])
-        return found
+        """Find the first record with the largest timestamp, without pauses: (offset, timestamp, leader epoch)."""
+        return lookup.at_once(lookup.find(self, None, up_to))
 
     def unreadable(self, error: OSError) -> KafkaError:
         """Report a read that failed. Returns the error for the client."""

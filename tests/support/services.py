@@ -269,6 +269,7 @@ class House:
         """One turn of the loop."""
         self.loop.step()
         if hasattr(self, "broker"):
+            self.broker.clock.advance(0)
             self.broker.settle()
 
     async def finished(self, answer: Any) -> Any:

@@ -20,6 +20,7 @@ from kbroker.server.handlers.readable_end import WhenReadable, is_behind
 from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
+from kbroker.storage.segments.lookup import OffsetAtTime
 
 LATEST = -1
 EARLIEST = -2
@@ -73,7 +74,9 @@ def handle_list_offsets(
         response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=answers))
         for asked in topic.partitions:
             double = times[asked.partition_index] > 1
-            answers.append(_answer(services, call, topic.name, asked, decided=decided, double=double))
+            answers.append(
+                (yield from _answer(services, call, topic.name, asked, decided=decided, double=double))
+            )
             yield 1
         yield 1
     return response
@@ -91,7 +94,7 @@ def _if_behind(services: Services, topic: str, asked: ListOffsetsPartition) -> P
 
 def _answer(
     services: Services, call: Call, topic: str, asked: ListOffsetsPartition, *, decided: bool, double: bool
-) -> ListOffsetsPartitionResponse:
+) -> Work[ListOffsetsPartitionResponse]:
     answer = ListOffsetsPartitionResponse(partition_index=asked.partition_index)
     try:
         if not call.allows(Resource.TOPIC, topic):
@@ -102,7 +105,7 @@ def _answer(
         partition.check_epoch(asked.current_leader_epoch)
         if asked.timestamp not in NOT_OF_THE_END:
             services.partitions.check_lease(partition)
-        found = _find(partition, asked.timestamp, call.version, decided=decided)
+        found = yield from _find(services, partition, asked.timestamp, call.version, decided=decided)
     except KafkaError as error:
         answer.error_code = error.code
     else:
@@ -114,8 +117,8 @@ def _answer(
 
 
 def _find(
-    partition: Partition, timestamp: int, version: int, *, decided: bool
-) -> tuple[int, int, int] | None:
+    services: Services, partition: Partition, timestamp: int, version: int, *, decided: bool
+) -> Work[OffsetAtTime | None]:
     """Return offset, timestamp and leader epoch for `timestamp`; None if there is no such record."""
     if timestamp < EARLIEST and version < FIRST_VERSION_WITH.get(timestamp, 1 << 15):
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
@@ -128,10 +131,12 @@ def _find(
         return end, UNKNOWN, partition.leader_epoch
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
         return log.start, UNKNOWN, partition.epoch_at(log.start)
-    if timestamp == MAX_TIMESTAMP:
-        found = log.max_timestamp(up_to=partition.high_watermark)
-        # as Kafka answers: not the newest one of those that may be read
-        return found if found is not None and found[0] < end else None
     if timestamp in (LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
         return None
-    return log.find_time(timestamp, up_to=end)
+    search: Awaited[OffsetAtTime | None] = Awaited()
+    if timestamp == MAX_TIMESTAMP:  # as Kafka answers: not the newest one of those that may be read
+        services.partitions.searches.find(partition, None, partition.high_watermark, search.resume)
+    else:
+        services.partitions.searches.find(partition, timestamp, end, search.resume)
+    found = yield from search
+    return found if found is not None and found[0] < end else None

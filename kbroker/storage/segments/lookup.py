@@ -1,109 +1,281 @@
-"""Finds offsets by time in a log, and the last batches of a segment. Reads headers, and the records of one batch."""
+"""Finds offsets by time in a log, and the last batches of a segment. Reads headers, and the records of one batch.
+
+A `Search` is a generator, so that its caller can pause it and keep it from waiting for the disk. If the log has lost or
+replaced segments after a pause, the search begins again.
+"""
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable, Generator
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
-from kbroker.errors import KafkaError, ProtocolError
-from kbroker.protocol.records import RecordBatch, decode_records
-from kbroker.seams import Disk
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.protocol import compression
+from kbroker.protocol.records import RecordBatch, read_varint
+from kbroker.protocol.walking import length_at, walk_records
+from kbroker.seams import Disk, File
 from kbroker.storage.segments import scan
-from kbroker.storage.segments.index import OFFSET_ENTRY_SIZE, OffsetIndex
+from kbroker.storage.segments.index import OFFSET_ENTRY_SIZE, TIME_ENTRY_SIZE, OffsetIndex
+from kbroker.storage.segments.segment import Segment, count_below
 
 if TYPE_CHECKING:
     from kbroker.storage.segments.index_cache import IndexCache
-    from kbroker.storage.segments.segment import Segment
+
+T = TypeVar("T")
 
 OffsetAtTime = tuple[int, int, int]  # offset, timestamp, leader epoch
+# Yields how many items of about 5 µs it has done, or work for a thread, which has to end before the next step.
+_Steps = Generator[int | Callable[[], None], None, T]
+Search = _Steps[OffsetAtTime | None]
+
+# Headers, and records, between two yields.
+HEADERS_PER_STEP = 200
+RECORDS_PER_STEP = 500
+# Bytes of records or of indexes that count as one item.
+ITEM_BYTES = 1024
+# A thread reads and decompresses a batch that is larger than this, before or after decompression.
+LOOP_BYTES_MAX = 256 * 1024
 
 
-def find_time(
-    segments: list[Segment], indexes: IndexCache, timestamp: int, up_to: int, start: int, wait: bool = True
-) -> OffsetAtTime | None:
-    """Find the first record from offset `start` to below `up_to` whose timestamp is at or after `timestamp`."""
+class _Context(Protocol):
+    @property
+    def indexes(self) -> IndexCache: ...
+
+
+class SearchedLog(Protocol):
+    """The part of a `PartitionLog` that a search uses."""
+
+    truncations: int
+
+    @property
+    def context(self) -> _Context: ...
+    @property
+    def segments(self) -> list[Segment]: ...
+    @property
+    def start(self) -> int: ...
+    @property
+    def written(self) -> int: ...
+
+    def damaged(self, error: scan.Damaged) -> KafkaError: ...
+    def unreadable(self, error: OSError) -> KafkaError: ...
+
+
+def at_once(search: Search) -> OffsetAtTime | None:
+    """Do a search without pauses and threads."""
+    while True:
+        try:
+            step = next(search)
+        except StopIteration as end:
+            found: OffsetAtTime | None = end.value
+            return found
+        if not isinstance(step, int):
+            step()
+
+
+def find(
+    log: SearchedLog,
+    timestamp: int | None,
+    up_to: int,
+    decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX,
+) -> Search:
+    """Find the first record below offset `up_to` that is at or after `timestamp`. KafkaError if the log cannot be read.
+
+    Without a timestamp, find the first record with the largest one.
+    """
+    while True:
+        start, truncations, segments, count = log.start, log.truncations, log.segments[:], len(log.segments)
+        searched, below = segments[count_below(segments, start) :], min(up_to, log.written)
+        if timestamp is None:
+            search = _newest(log, searched, below, decompressed_max)
+        else:
+            search = _first_since(log, searched, timestamp, below, decompressed_max)
+        try:
+            while start == log.start and truncations == log.truncations and segments == log.segments[:count]:
+                yield next(search)
+        except StopIteration as end:
+            found: OffsetAtTime | None = end.value
+            # the newest record may be a deleted one of a batch that is still there
+            return (start, *found[1:]) if found is not None and found[0] < start else found
+        except scan.Damaged as error:
+            raise log.damaged(error) from error
+        except OSError as error:
+            raise log.unreadable(error) from error
+
+
+def _first_since(
+    log: SearchedLog, segments: list[Segment], timestamp: int, up_to: int, bytes_max: int
+) -> Search:
+    start = log.start
     for segment in segments:
         if segment.base >= up_to:
             break
-        _know_timestamps(segment, segments, indexes)
+        if not segment.timestamps_known:
+            yield from _load(log, segment)
         if segment.max_timestamp < timestamp:
             continue
-        _load(segment, segments, indexes)
-        assert segment.index is not None
-        before = segment.times.floor(timestamp)
-        at = segment.index.floor(before) if before >= 0 else 0
-        for batch in scan.walk(segment.file, at, segment.file.size, wait=wait):
-            if batch.base >= up_to:
-                return None
-            if batch.max_timestamp >= timestamp and batch.last >= start:
-                found = _record_at(segment, batch, timestamp, start)
-                if found is not None:
-                    return found if found[0] < up_to else None
+        index = yield from _load(log, segment)
+        at = index.floor(max(segment.times.floor(timestamp), start - segment.base))
+        while batch := (yield from _next_batch(segment.file, at, up_to, timestamp)):
+            if batch.last >= start and (
+                found := (yield from _record_in(segment.file, batch, timestamp, start, bytes_max))
+            ):
+                return found if found[0] < up_to else None
+            at = batch.position + batch.size
+            yield 1
     return None
 
 
-def max_timestamp(segments: list[Segment], indexes: IndexCache, up_to: int) -> OffsetAtTime | None:
-    """Find the first record with the largest timestamp below offset `up_to`."""
+def _newest(log: SearchedLog, segments: list[Segment], up_to: int, bytes_max: int) -> Search:
     newest, offset, where = -1, -1, None
     for number, segment in enumerate(segments):
         if segment.base >= up_to:
             break
         if number + 1 < len(segments) and segments[number + 1].base <= up_to:
-            _know_timestamps(segment, segments, indexes)
+            if not segment.timestamps_known:
+                yield from _load(log, segment)
             timestamp, last = segment.max_timestamp, segment.max_timestamp_offset
         else:
-            _load(segment, segments, indexes)
-            timestamp, last = _newest_below(segment, up_to)
+            timestamp, last = yield from _newest_below(log, segment, up_to)
         if timestamp > newest:
             newest, offset, where = timestamp, last, segment
     if where is None:
         return None
-    _load(where, segments, indexes)
-    at = where.indexed_position(offset)
-    for batch in scan.walk(where.file, at, where.file.size):
+    at = (yield from _load(log, where)).floor(offset - where.base)
+    while batch := (yield from _next_batch(where.file, at, offset + 1, newest)):
         if batch.last == offset:
-            return _record_at(where, batch, newest, 0)
+            return (yield from _record_in(where.file, batch, newest, 0, bytes_max))
+        at = batch.position + batch.size
+        yield 1
     return None
 
 
-def _newest_below(segment: Segment, up_to: int) -> tuple[int, int]:
+def _newest_below(log: SearchedLog, segment: Segment, up_to: int) -> _Steps[tuple[int, int]]:
     """Return (largest timestamp, last offset of its batch) of the segment's batches below `up_to`."""
-    relative = up_to - segment.base
-    index = segment.index
-    assert index is not None
-    at, last_indexed = index.below(relative)
+    at, last_indexed = (yield from _load(log, segment)).below(up_to - segment.base)
     timestamp, offset = segment.times.last_up_to(last_indexed, segment.base)
-    for batch in scan.walk(segment.file, at, segment.file.size):
-        if batch.last >= up_to:
-            break
-        if batch.max_timestamp > timestamp and batch.records:
-            timestamp, offset = batch.max_timestamp, batch.last
+    while (batch := (yield from _next_batch(segment.file, at, up_to, timestamp + 1))) and batch.last < up_to:
+        timestamp, offset, at = batch.max_timestamp, batch.last, batch.position + batch.size
+        yield 1
     return timestamp, offset
 
 
-def _record_at(segment: Segment, batch: scan.BatchHeader, timestamp: int, start: int) -> OffsetAtTime | None:
-    """Find the first record in the batch, from offset `start` on, whose timestamp is at or after `timestamp`."""
-    view = scan.read_batch(segment.file, batch)
-    try:
-        for record in decode_records(RecordBatch(view)):
-            if record.timestamp >= timestamp and record.offset >= start:
-                return record.offset, record.timestamp, batch.epoch
-    except (ProtocolError, KafkaError) as error:
-        raise scan.Damaged(batch.position, f"its records cannot be read: {error}") from error
+def _load(log: SearchedLog, segment: Segment) -> _Steps[OffsetIndex]:
+    """Load the segment's indexes. They stay loaded until the next yield."""
+    if segment.index is None:
+        if (files := segment.uncached_indexes()) is not None:
+            yield partial(_quietly, files.load)
+        yield segment.size // (segment.interval + 1) * (OFFSET_ENTRY_SIZE + TIME_ENTRY_SIZE) // ITEM_BYTES + 5
+    if segment is log.segments[-1]:
+        segment.load()
+    else:
+        log.context.indexes.keep(segment)
+    assert segment.index is not None
+    return segment.index
+
+
+def _next_batch(file: File, at: int, up_to: int, timestamp: int) -> _Steps[scan.BatchHeader | None]:
+    """Find the next batch from file position `at` on that begins below `up_to` and has a record since `timestamp`."""
+    loaded_at = -1
+    while at < file.size:
+        try:
+            for count, batch in enumerate(scan.walk(file, at, file.size, wait=at == loaded_at), 1):
+                if batch.base >= up_to:
+                    return None
+                if batch.max_timestamp >= timestamp and batch.records:
+                    return batch
+                at += batch.size
+                if count == HEADERS_PER_STEP or batch.position == loaded_at:
+                    yield count
+                    break
+        except scan.NotCached as headers:
+            loaded_at = at  # the loop reads it next, cached or not, so that the log reports an error
+            yield partial(_quietly, headers.load)
     return None
 
 
-def _know_timestamps(segment: Segment, segments: list[Segment], indexes: IndexCache) -> None:
-    if not segment.timestamps_known:
-        _load(segment, segments, indexes)
+def _quietly(load: Callable[[], None]) -> None:
+    with suppress(OSError):  # the loop meets the error again, if the file is still in the log
+        load()
 
 
-def _load(segment: Segment, segments: list[Segment], indexes: IndexCache) -> None:
-    if segment is segments[-1]:
-        segment.load()
-    else:
-        indexes.keep(segment)
+def _record_in(file: File, header: scan.BatchHeader, timestamp: int, start: int, bytes_max: int) -> Search:
+    """Find the first record in the batch, from offset `start` on, whose timestamp is at or after `timestamp`."""
+    try:
+        batch, records = yield from _opened(file, header, bytes_max)
+        time_min = None if batch.is_log_append_time else timestamp - batch.base_timestamp
+        found = yield from _first_record(records, batch.count, time_min, start - batch.base_offset)
+    except (ProtocolError, KafkaError, IndexError, ValueError) as error:
+        raise scan.Damaged(header.position, f"its records cannot be read: {error}") from error
+    if found is None:
+        return None
+    time = batch.max_timestamp if batch.is_log_append_time else batch.base_timestamp + found[1]
+    return batch.base_offset + found[0], time, header.epoch
+
+
+def _opened(file: File, header: scan.BatchHeader, bytes_max: int) -> _Steps[tuple[RecordBatch, memoryview]]:
+    """Return a batch and its decompressed records. A thread does that unless it is small and in the page cache."""
+    if header.size <= LOOP_BYTES_MAX:
+        try:
+            opened = _open(file, header, LOOP_BYTES_MAX, wait=False)
+        except BlockingIOError:
+            pass
+        except KafkaError as error:
+            if error.code != ErrorCode.MESSAGE_TOO_LARGE:
+                raise
+        else:
+            yield len(opened[1]) // ITEM_BYTES
+            return opened
+    outcomes: list[tuple[RecordBatch, memoryview] | Exception] = []
+
+    def open_in_thread() -> None:
+        try:
+            outcomes.append(_open(file, header, bytes_max, wait=True))
+        except Exception as error:  # noqa: BLE001 - a door: it is raised on the loop, unless the log has changed
+            outcomes.append(error)
+
+    yield open_in_thread
+    if isinstance(outcome := outcomes.pop(), Exception):
+        raise outcome
+    return outcome
+
+
+def _open(
+    file: File, header: scan.BatchHeader, bytes_max: int, *, wait: bool
+) -> tuple[RecordBatch, memoryview]:
+    batch = RecordBatch(scan.read_batch(file, header, wait=wait))
+    if not batch.crc_ok:
+        raise scan.Damaged(header.position, "its CRC is wrong")
+    if batch.codec == compression.NONE:
+        return batch, batch.records
+    return batch, memoryview(compression.decompress(batch.codec, batch.records, bytes_max))
+
+
+def _first_record(
+    records: memoryview, count: int, time_min: int | None, offset_min: int
+) -> _Steps[tuple[int, int] | None]:
+    """Return the offset delta and the time delta of the first record that reaches both minima."""
+    position = 0
+    for done in range(0, count, RECORDS_PER_STEP):
+        some = min(RECORDS_PER_STEP, count - done)
+        if time_min is not None and time_min > 0:
+            after, newest = walk_records(records, position, some, time_min - 1)
+            if newest < time_min:
+                position = after
+                yield some // 10
+                continue
+        for _ in range(some):
+            length, fields = length_at(records, position)
+            time, at = read_varint(records, fields + 1)
+            if (time_min is None or time >= time_min) and (
+                offset := read_varint(records, at)[0]
+            ) >= offset_min:
+                return offset, time
+            position = fields + length
+        yield some // 2
+    return None
 
 
 def last_batches(disk: Disk, log_path: str, index_path: str) -> list[scan.BatchHeader]:

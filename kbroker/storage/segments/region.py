@@ -70,6 +70,8 @@ def find_region(
     while at < len(segments):
         segment = segments[at]
         at += 1
+        if not wait and segment.index is None and (uncached := segment.uncached_indexes()) is not None:
+            raise uncached
         if at == len(segments):
             end, limit = log_end, segment.file.size
             if limit > segment.size:  # a failed flush left bytes that nobody vouches for

@@ -5,12 +5,13 @@ from __future__ import annotations
 import errno
 import struct
 from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
 from typing import Any, NamedTuple
 
 from kbroker.observe import logs
 from kbroker.protocol.crc import crc32c, crc32c_from
 from kbroker.protocol.records import RecordBatch
-from kbroker.seams import File
+from kbroker.seams import Disk, File
 
 logger = logs.get_logger("storage")
 
@@ -85,6 +86,36 @@ class NotCached(Exception):
     def load(self) -> None:
         """Read the headers into the page cache. A thread calls this."""
         self._file.read_into(memoryview(bytearray(_HEADERS_CHUNK)), self._position)
+
+
+class IndexesNotCached(NotCached):
+    """The files from which a segment's indexes are loaded are not in the page cache."""
+
+    def __init__(self, file: File, size: int, disk: Disk, index_paths: tuple[str, ...]) -> None:
+        super().__init__(file, 0)
+        self._size = size
+        self._disk = disk
+        self._index_paths = index_paths
+
+    def load(self) -> None:
+        """Read the indexes, and the segment's first and last headers, into the page cache. A thread calls this."""
+        for path in self._index_paths:
+            with suppress(FileNotFoundError):
+                self._disk.read(path)
+        super().load()
+        NotCached(self._file, max(0, self._size - _HEADERS_CHUNK)).load()
+
+
+def is_end_cached(disk: Disk, path: str) -> bool:
+    """Tell whether the last byte of a file is in the page cache, or there is no such byte."""
+    try:
+        with closing(disk.open(path)) as file:
+            file.read_into(memoryview(bytearray(1)), max(0, file.size - 1), wait=False)
+    except BlockingIOError:
+        return False
+    except FileNotFoundError:
+        pass
+    return True
 
 
 def walk(
@@ -312,10 +343,10 @@ def check_written(file: File, at: int, end: int) -> None:
         raise OSError(errno.EIO, f"the disk has lost a write at byte {error.position}", file.path) from error
 
 
-def read_batch(file: File, batch: BatchHeader) -> memoryview:
-    """Read the whole batch."""
+def read_batch(file: File, batch: BatchHeader, *, wait: bool = True) -> memoryview:
+    """Read the whole batch. Without `wait`, raises BlockingIOError unless it is in the page cache."""
     view = memoryview(bytearray(batch.size))
-    return _at_least(batch.size, view[: file.read_into(view, batch.position)], batch.position)
+    return _at_least(batch.size, view[: file.read_into(view, batch.position, wait=wait)], batch.position)
 
 
 def _at_least(size: int, data: memoryview, at: int) -> memoryview:

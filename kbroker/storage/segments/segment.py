@@ -155,6 +155,15 @@ class Segment:
             except scan.Damaged:
                 self._load_from(OffsetIndex(), TimeIndex(), keep=True)
 
+    def uncached_indexes(self) -> scan.NotCached | None:
+        """Return what a thread should read first, if loading the indexes would wait for the disk."""
+        if self.index is not None or self.size <= self.interval:
+            return None
+        paths = self.paths[1:3]
+        if scan.is_end_cached(self._disk, paths[0]) and scan.is_end_cached(self._disk, paths[1]):
+            return None
+        return scan.IndexesNotCached(self.file, self.size, self._disk, paths)
+
     def read_end(self) -> int:
         """Load the indexes and return the offset behind the last batch. Raises Damaged."""
         if self.size <= self.interval:  # a segment within one index interval has no index entries

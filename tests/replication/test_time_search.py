@@ -1,0 +1,86 @@
+"""Searches by time share the loop and the threads, and end with the leadership."""
+
+import pytest
+
+from kbroker.errors import ErrorCode
+from kbroker.protocol import compression
+from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from kbroker.protocol.records import build_batch, record
+from kbroker.replication.partition import WRITTEN
+from kbroker.replication.time_search import SEARCHES_MAX
+from kbroker.server.handlers.list_offsets import handle_list_offsets
+from kbroker.storage.segments import lookup
+from tests.support.services import House
+
+PARTITIONS = 10
+LARGE = build_batch([record(bytes(300_000), timestamp=5)])
+
+
+@pytest.fixture
+def house(tmp_path):
+    house = House(tmp_path)
+    house.open_disk()
+    house.create("t", PARTITIONS)
+    return house
+
+
+def fill(house, batch):
+    partitions = [house.partitions.get("t", index) for index in range(PARTITIONS)]
+    for partition in partitions:
+        partition.append(memoryview(bytearray(batch)), WRITTEN)
+    house.broker.settle()
+    return partitions
+
+
+@pytest.mark.parametrize("timestamp", [9_999, -3])
+def test_list_offsets_passes_the_records_of_few_large_batches_in_one_turn(house, monkeypatch, timestamp):
+    fill(house, build_batch([record(b"x", timestamp=time) for time in range(10_000)], codec=compression.LZ4))
+    walk_records, walked = lookup.walk_records, [0]
+
+    def counting(records, position, count, newest):
+        walked[-1] += count
+        return walk_records(records, position, count, newest)
+
+    monkeypatch.setattr(lookup, "walk_records", counting)
+    asked = [ListOffsetsPartition(partition_index=index, timestamp=timestamp) for index in range(PARTITIONS)]
+    request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="t", partitions=asked)])
+
+    slot = house.begin(handle_list_offsets, house.call(11), request)
+    while slot.response is None and len(walked) < 1000:
+        walked.append(0)
+        house.step()
+
+    assert [9_999] * PARTITIONS == [each.offset for each in slot.response.topics[0].partitions]
+    assert max(walked) <= 20_000 < sum(walked)
+
+
+def test_only_some_searches_hold_a_large_batch_at_a_time(house):
+    outcomes = []
+    for partition in fill(house, LARGE):
+        house.partitions.searches.find(partition, 0, 1, lambda *outcome: outcomes.append(outcome))
+
+    assert SEARCHES_MAX == len(house.broker.threads.waiting)
+    for _ in range(5 * PARTITIONS):
+        house.step()
+    assert [((0, 5, 0), None)] * PARTITIONS == outcomes
+
+
+def test_searches_that_are_asked_for_in_one_turn_begin_one_after_the_other(house):
+    found = []
+    for partition in fill(house, build_batch([record(b"x", timestamp=5)])):
+        house.partitions.searches.find_in_turn(partition, 0, 1, lambda result, _: found.append(result))
+
+    assert 1 == len(found)
+    for _ in range(5 * PARTITIONS):
+        house.step()
+    assert [(0, 5, 0)] * PARTITIONS == found
+
+
+def test_a_search_ends_with_an_error_if_the_leader_epoch_has_changed_during_its_pause(house):
+    partition, errors = fill(house, LARGE)[0], []
+    house.partitions.searches.find(partition, 0, 1, lambda _, error: errors.append(error.code))
+
+    partition.lead(1, partition.leader_epoch + 2)
+    house.step()
+
+    assert [ErrorCode.NOT_LEADER_OR_FOLLOWER] == errors
