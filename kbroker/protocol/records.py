@@ -425,6 +425,13 @@ def with_records(
     return _seal(batch.base_offset, batch.epoch, _CRC_PART.pack(*fields, *producer, count) + body)
 
 
+def bare_header(batch: RecordBatch) -> bytes:
+    """Return a batch with only the offsets, the leader epoch and the max timestamp of this one: no producer, no marker."""
+    fields = (batch.attributes & LOG_APPEND_TIME, batch.last_offset_delta, NO_TIMESTAMP, batch.max_timestamp)
+    producer = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH, NO_SEQUENCE)
+    return _seal(batch.base_offset, batch.epoch, _CRC_PART.pack(*fields, *producer, 0))
+
+
 def _seal(base_offset: int, epoch: int, covered: bytes) -> bytes:
     """Return a whole batch, from its place in the log and the bytes that the CRC covers."""
     length = len(covered) + CRC_START - LOG_OVERHEAD

@@ -18,7 +18,14 @@ from operator import itemgetter
 import msgspec
 
 from kbroker.errors import KafkaError
-from kbroker.protocol.records import CONTROL, DELETE_HORIZON, HEADER_BYTES, TRANSACTIONAL, RecordBatch
+from kbroker.protocol.records import (
+    CONTROL,
+    DELETE_HORIZON,
+    HEADER_BYTES,
+    TRANSACTIONAL,
+    RecordBatch,
+    bare_header,
+)
 from kbroker.seams import Disk, File
 from kbroker.storage.compaction.records import (
     Malformed,
@@ -248,11 +255,11 @@ class _Round:
                 output.copy(batch)
             elif kept:
                 output.write(batch, kept)
-            elif self._must_stay(batch) or (begins_epoch and self._job.keeps_epochs):
-                if batch.is_emptied:
-                    output.copy(batch)
-                else:
-                    output.write(batch, empty_batch(batch))
+            elif self._has_producer_state(batch):
+                output.keep_header(batch, empty_batch(batch))
+            elif end == self._job.upper or (begins_epoch and self._job.keeps_epochs):
+                # Offsets go on from the round's last batch. With its producer, a header would keep a marker alive.
+                output.keep_header(batch, bare_header(batch))
             else:
                 output.drop(batch)
 
@@ -328,13 +335,8 @@ class _Round:
     def _horizon_ms(self) -> int:
         return self._job.now_ms + self._job.delete_retention_ms
 
-    def _must_stay(self, batch: RecordBatch) -> bool:
-        """Whether to keep an empty batch: as one of its producer's last, or as the last one below `upper`.
-
-        Offsets and sequence numbers go on from these.
-        """
-        if batch.next_offset == self._job.upper:
-            return True
+    def _has_producer_state(self, batch: RecordBatch) -> bool:
+        """Whether a batch is one of its producer's last: the producer's epoch and sequence numbers go on from these."""
         known = self._job.producers.get(batch.producer_id) if batch.producer_id >= 0 else None
         if known is None:
             return False
@@ -412,6 +414,13 @@ class _Output:
         self._index_batch(batch, len(fresh), newest)
         self._put(file, fresh)
 
+    def keep_header(self, batch: RecordBatch, header: bytes) -> None:
+        """Keep `header` of the batch, which an earlier round may have left already."""
+        if batch.view == header:
+            self.copy(batch)
+        else:
+            self.write(batch, header)
+
     def drop(self, batch: RecordBatch) -> None:
         """Leave the batch out."""
         self._differs()
@@ -470,7 +479,7 @@ class _Output:
         """Sync the segment with its indexes. Returns None when it equals the one it would replace."""
         if not self.size:  # no segment but the last may be empty
             assert self._dropped is not None
-            self.write(self._dropped, empty_batch(self._dropped))
+            self.write(self._dropped, bare_header(self._dropped))
         file = self._file
         if file is None:
             return None

@@ -15,7 +15,7 @@ from kbroker.storage.compaction import cleaner
 from kbroker.storage.compaction.cleaner import BYTES_PER_KEY, Finished, Stopped, Uncleanable, clean
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments.segment import INT32_MAX
-from tests.support.compacting import NOW_MS, batches, compact, job, naive, no_pace, records
+from tests.support.compacting import NOW_MS, batches, compact, job, made, naive, no_pace, records
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config
 
@@ -380,6 +380,29 @@ def test_a_marker_is_removed_delete_retention_ms_after_its_records(broker):
 
     compact(broker, log, job(log, first_dirty=3, now_ms=NOW_MS + 10, **rounds))
     assert [2] == [each.base_offset for each in batches(log)]
+
+
+@pytest.mark.parametrize("begins_with", ["records", "a marker"])
+def test_the_header_that_begins_a_leader_epoch_keeps_nothing_of_its_transaction(broker, begins_with):
+    log = log_of(broker)
+    if begins_with == "records":
+        transaction(log, 1, 0, keyed(b"a", b"1"))
+    end(log, 1, 1)
+    append(log, keyed(b"a", b"2"))
+    roll(broker, log)
+
+    for number in range(3):
+        compact(broker, log, job(log, producers={}, keeps_epochs=True, now_ms=NOW_MS + number * 1000))
+
+    header, last = batches(log)
+    assert (0, 0, True, -1, 0) == (
+        header.base_offset,
+        header.epoch,
+        header.is_emptied,
+        header.producer_id,
+        header.attributes,
+    )
+    assert (log.end, []) == (last.next_offset, made(broker, log, job(log, producers={}, keeps_epochs=True)))
 
 
 # -- how it is laid out
