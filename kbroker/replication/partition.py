@@ -495,6 +495,14 @@ class Partition:
             return None
         return log.read(offset, up_to=up_to, max_bytes=max_bytes, min_one=at_least_one, wait=wait)
 
+    def may_have_emptied(self, offset: int) -> bool:
+        """Tell whether a read at `offset` may meet batches that compaction has emptied, here or at an earlier leader."""
+        log = self.log
+        if not log.may_have_gaps:
+            return False
+        is_newest = self.is_leader and offset >= log.segments[-1].base
+        return not (is_newest and self.epoch_at(offset) == self.leader_epoch)
+
     @property
     def last_stable_offset(self) -> int:
         """The offset below which all transactions are decided; the high watermark if none is open."""

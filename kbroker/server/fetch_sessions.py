@@ -23,6 +23,7 @@ from kbroker.security.acls import Resource
 from kbroker.server.call import Access
 from kbroker.storage.segments.region import Region
 from kbroker.storage.segments.scan import NotCached
+from kbroker.storage.sifting import sift
 
 # Bytes that must be left in the response for a partition to be watched when it had nothing.
 ROOM_MIN: Final = 1
@@ -64,6 +65,7 @@ class SessionPartition:
     __slots__ = (
         "epoch",
         "index",
+        "is_behind",
         "last_fetched_epoch",
         "max_bytes",
         "offset",
@@ -87,6 +89,9 @@ class SessionPartition:
         self.sent_watermark = -2  # as in the last response; -2: in none yet
         self.sent_start = -2
         self.watched = False
+        self.is_behind = (
+            False  # in a compacted log, the last read has left records that more waiting would not add
+        )
 
     def update(self, asked: FetchPartition) -> None:
         """Take the offset, the size limit and the epochs from a request."""
@@ -163,15 +168,20 @@ class SessionPartition:
             if rack and (elsewhere := self._nearer_replica(partition, rack)) is not None:
                 return elsewhere
             decided = self.session.decided_only
-            region = partition.read(
-                self.offset, min(room, self.max_bytes), at_least_one=at_least_one, decided=decided, wait=wait
-            )
+            room = min(room, self.max_bytes)
+            region = partition.read(self.offset, room, at_least_one=at_least_one, decided=decided, wait=wait)
+            records: Region | bytes = b"" if region is None else region
+            self.is_behind = False
+            if region is not None and partition.may_have_emptied(self.offset):
+                end = partition.last_stable_offset if decided else partition.high_watermark
+                sifted = sift(log, region, up_to=end, max_bytes=room, min_one=at_least_one, wait=wait)
+                records, region = (b"", None) if sifted is None else (sifted.records, sifted.source)
+                self.is_behind = sifted is not None and sifted.has_more
             aborted = None
             if decided:
                 aborted = NO_ABORTED if region is None else _aborted_in(partition, self.offset, region)
         except KafkaError as error:
             return _error_of(self.index, error.code)
-        records = b"" if region is None else region
         return _answer_of(
             self.index, partition.high_watermark, partition.last_stable_offset, log.start, aborted, records
         )
@@ -226,12 +236,13 @@ def _error_of(index: int, error: ErrorCode) -> PartitionData:
 class ReadResult:
     """The records, errors and offsets that were read from a session's ready partitions."""
 
-    __slots__ = ("answers", "failed", "not_cached", "size")
+    __slots__ = ("answers", "failed", "is_behind", "not_cached", "size")
 
     def __init__(self) -> None:
         self.answers: list[tuple[SessionPartition, PartitionData]] = []
         self.size = 0  # bytes of records
         self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
+        self.is_behind = False  # a partition has more records than one read gives: answer without waiting
         # If there are any, the result is not complete.
         self.not_cached: dict[SessionPartition, NotCached] = {}
 
@@ -350,9 +361,10 @@ class FetchSession:
                 found.not_cached[entry] = headers.with_traceback(None)
                 continue
             records = data.records
-            size = records.size if type(records) is Region else 0
+            size = records.size if type(records) is Region else len(records or b"")
             if size:
                 found.size += size
+                found.is_behind = found.is_behind or entry.is_behind
                 del ready[entry]  # to the end: the next read begins with the others
                 ready[entry] = None
                 found.answers.append((entry, data))

@@ -241,7 +241,7 @@ class PartitionLog:
             raise KafkaError(
                 ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp}: offset {base} comes after {self.end}"
             )
-        if base > self.end:
+        if base > self.end or not batch.count:
             try:
                 self.context.gaps.note(self.tp, self.config)
             except OSError as error:

@@ -175,7 +175,7 @@ class _Fetch:
 
     def is_enough(self, found: ReadResult) -> bool:
         """Tell whether the request is answered with this, and does not wait, or no longer."""
-        return found.size >= self._min_bytes or found.failed or self._wait_ms <= 0
+        return found.size >= self._min_bytes or found.failed or found.is_behind or self._wait_ms <= 0
 
     def _is_partial(self, found: ReadResult) -> bool:
         """Tell whether partitions are missing: a full answer names all of them, not only the ready ones."""
@@ -211,8 +211,9 @@ class _Fetch:
                 )
             topic.partitions.append(data)
             records = data.records
-            if type(records) is Region and entry.partition is not None:
-                entry.partition.traffic.fetched(records.size)
+            size = records.size if type(records) is Region else len(records or b"")
+            if size and entry.partition is not None:
+                entry.partition.traffic.fetched(size)
         self._session.mark_sent(answers)
 
     def _response(self, topics: Topics, found: ReadResult) -> FetchResponse:

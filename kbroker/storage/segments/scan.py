@@ -78,14 +78,15 @@ class Damaged(Exception):
 class NotCached(Exception):
     """Batch headers are not in the page cache, and the caller did not want to wait for the disk."""
 
-    def __init__(self, file: File, position: int) -> None:
+    def __init__(self, file: File, position: int, size: int = _HEADERS_CHUNK) -> None:
         super().__init__(file.path, position)
         self._file = file
         self._position = position
+        self._size = size
 
     def load(self) -> None:
         """Read the headers into the page cache. A thread calls this."""
-        self._file.read_into(memoryview(bytearray(_HEADERS_CHUNK)), self._position)
+        self._file.read_into(memoryview(bytearray(self._size)), self._position)
 
 
 class IndexesNotCached(NotCached):

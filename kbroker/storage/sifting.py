@@ -1,0 +1,117 @@
+"""Leave the emptied batches of a compacted log out of what a consumer is sent. Knows no partition and no session.
+
+Compaction keeps headers without records for replicas and for recovery. Clients break on some of them: aiokafka and
+kafka-python on an emptied marker, kafka-go on two emptied batches in a row.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from kbroker.protocol.records import HEADER_BYTES, LOG_OVERHEAD, RecordBatch, bare_header
+from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments.region import Region
+from kbroker.storage.segments.scan import NotCached
+
+# Batches around emptied ones are copied, so many bytes at most. A longer run without any goes out as a region.
+COPY_BYTES: Final = 128 * 1024
+# Read at once in the search for an emptied batch. Behind a larger batch only the next header is read.
+SEARCH_BYTES: Final = 16 * 1024
+# Reads in a row that find only emptied batches. Then the consumer gets a bare header, and asks again from behind it.
+SKIPS_MAX: Final = 16
+
+
+class Sifted(NamedTuple):
+    """Batches for a consumer."""
+
+    records: Region | bytes
+    source: Region  # the part of the log that they are from
+    has_more: bool  # the log goes on behind them, and a later read would not find more at once
+
+
+def sift(
+    log: PartitionLog, region: Region, *, up_to: int, max_bytes: int, min_one: bool, wait: bool
+) -> Sifted | None:
+    """Return the first batches with records from a region on; None if they do not fit. Arguments as for `log.read`.
+
+    Where only emptied batches lie below `up_to`, return a bare header, by which the consumer reaches the end.
+    """
+    try:
+        skips = 0
+        while True:
+            size = _size_before_emptied(region, wait)
+            if size == region.size:
+                return Sifted(region, region, region.file is not log.segments[-1].file)
+            if size >= COPY_BYTES:
+                before = Region(log, region.file, region.at, size)
+                return Sifted(before, before, True)
+            kept, last, size = _copy(region, wait)
+            source = Region(log, region.file, region.at, size)
+            if kept:
+                return Sifted(kept, source, True)
+            if last is None:  # the file is shorter than it was: sending reports that
+                return Sifted(region, region, True)
+            skips += 1
+            if last.next_offset >= up_to or skips == SKIPS_MAX:
+                return Sifted(bare_header(last), source, True)
+            found = log.read(last.next_offset, up_to=up_to, max_bytes=max_bytes, min_one=min_one, wait=wait)
+            if found is None:
+                return Sifted(bare_header(last), source, True) if min_one else None
+            region = found
+    except OSError as error:
+        raise log.unreadable(error) from error
+
+
+def _size_before_emptied(region: Region, wait: bool) -> int:
+    """Return the size of a region's batches before the first emptied one, or before a header that is not cached."""
+    data = b""  # the region from `begin` on
+    begin = at = size = 0
+    while at + HEADER_BYTES <= region.size:
+        if at + LOG_OVERHEAD > begin + len(data):
+            try:
+                data = _read(region, at, SEARCH_BYTES if size < SEARCH_BYTES // 4 else LOG_OVERHEAD, wait)
+            except NotCached:
+                if at >= COPY_BYTES:
+                    return at
+                raise
+            begin = at
+        size = _size_at(data, at - begin)
+        if size == HEADER_BYTES:
+            return at
+        if size < HEADER_BYTES:
+            break  # damage: the consumer's checks find it, as in any other log
+        at += size
+    return region.size
+
+
+def _copy(region: Region, wait: bool) -> tuple[bytes, RecordBatch | None, int]:
+    """Read a region's first batches. Return those with records, the last emptied one, and the size of them all."""
+    data = _read(region, 0, COPY_BYTES + HEADER_BYTES, wait)
+    view = memoryview(data)
+    parts: list[bytes] = []
+    last: RecordBatch | None = None
+    begin = at = 0
+    while HEADER_BYTES <= (size := _size_at(data, at)) <= len(data) - at:
+        if size == HEADER_BYTES and (batch := RecordBatch(view[at : at + size])).crc_ok:
+            parts.append(data[begin:at])
+            begin, last = at + size, batch
+        at += size
+    parts.append(data[begin:at])
+    return b"".join(parts), last, at
+
+
+def _size_at(data: bytes, at: int) -> int:
+    """Return the size of the batch that begins at `at`; 0 if its length is not in `data`."""
+    if at + LOG_OVERHEAD > len(data):
+        return 0
+    return LOG_OVERHEAD + (data[at + 8] << 24 | data[at + 9] << 16 | data[at + 10] << 8 | data[at + 11])
+
+
+def _read(region: Region, at: int, size: int, wait: bool) -> bytes:
+    view = memoryview(bytearray(min(size, region.size - at)))
+    try:
+        return bytes(view[: region.file.read_into(view, region.at + at, wait=wait)])
+    except BlockingIOError:
+        if wait:
+            raise
+        raise NotCached(region.file, region.at, min(region.size, COPY_BYTES + SEARCH_BYTES)) from None
