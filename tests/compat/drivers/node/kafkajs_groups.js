@@ -33,6 +33,7 @@ module.exports = (client, withAdmin, codeOf) => {
       groupId: ask.group,
       // a broker may restart
       retry: { retries: RETRIES, initialRetryTime: 100, maxRetryTime: 500, restartOnFailure: async () => true },
+      readUncommitted: ask.committed === false,
       sessionTimeout: ask.session_ms,
       heartbeatInterval: ask.heartbeat_ms,
       maxWaitTimeInMs: 300,
