@@ -52,6 +52,7 @@ class Delivery(NamedTuple):
 
     region: Region
     acquired: list[Acquired]
+    is_last_attempt: bool
 
 
 class SharePartition:
@@ -255,7 +256,12 @@ class SharePartition:
         if not acquired:
             self._later(self._wake, 0.0)  # there may be records behind the skipped ones
             return None
-        return Delivery(batches.region, acquired)
+        return Delivery(batches.region, acquired, offer.is_last_attempt)
+
+    @property
+    def offers_last_attempt(self) -> bool:
+        """Whether `acquire` would deliver a record for the last time."""
+        return self._window is not None and self._window.offers_last_attempt
 
     def waits_for(self, holder: Hashable) -> bool:
         """Tell whether new records wait for acknowledgements, of which a member owes some."""

@@ -50,6 +50,7 @@ class Offer(NamedTuple):
     first: int
     last: int
     bound: int
+    is_last_attempt: bool = False  # one record, which must be alone in its response
 
 
 class _Run:
@@ -128,6 +129,12 @@ class Window:
             last = self.end + min(left, room) - 1
         return Offer(first, last, self.end + room + OVERSHOOT_RECORDS_MAX - 1)
 
+    @property
+    def offers_last_attempt(self) -> bool:
+        """Whether the next offer is the last attempt of a record."""
+        offer = self.offer(1) if self._available else None
+        return offer is not None and offer.is_last_attempt
+
     def waits_for(self, holder: Hashable) -> bool:
         """Tell whether the window is full, and a member holds some of its records."""
         if self.end - self.start >= self.locks_max:
@@ -139,14 +146,15 @@ class Window:
     @property
     def _suspect_deliveries(self) -> int:
         """The number of failed deliveries from which on a record may be the one that crashes its consumers."""
-        return max(2, (self.delivery_limit + 1) // 2)
+        return min(max(2, (self.delivery_limit + 1) // 2), self.delivery_limit - 1)
 
     def _offer_few(self, run: _Run, records_max: int) -> Offer:
         """Offer suspect records in ever smaller sets, and alone at the last attempt: only the bad one is archived."""
         halvings = run.deliveries - self._suspect_deliveries + 1
-        size = 1 if run.deliveries + 1 >= self.delivery_limit else (run.last - run.first + 1) >> halvings
+        is_last_attempt = run.deliveries + 1 >= self.delivery_limit
+        size = 1 if is_last_attempt else (run.last - run.first + 1) >> halvings
         last = run.first + max(1, min(size, records_max)) - 1
-        return Offer(run.first, last, last)
+        return Offer(run.first, last, last, is_last_attempt)
 
     def acquire(self, holder: Hashable, first: int, last: int, deadline: float) -> list[Acquired]:
         """Lock the available records from `first` to `last` for a member, and count their delivery."""

@@ -99,6 +99,51 @@ def test_the_brokers_assignment_interval_changes_while_a_group_runs(serve):
     assert 5000 == queue.heartbeat("newcomer", topics=[queue.name]).heartbeat_interval_ms
 
 
+@pytest.mark.parametrize(("partitions", "limit"), [(1, 2), (12, 2), (12, 3), (12, 5), (3, 10)])
+def test_a_record_that_crashes_its_consumers_is_the_only_one_that_is_archived(serve, partitions, limit):
+    _, queue = serve(partitions=partitions, delivery_count_limit=limit)
+    anne, accepted, crashes = queue.worker(), set(), 0
+    for partition in range(partitions):
+        queue.produce(4, partition=partition)
+        anne.send_fetch(partition=partition, max_records=0)
+        anne.fetched()
+    good = {(partition, offset) for partition in range(partitions) for offset in range(4)} - {(0, 2)}
+
+    def poll():
+        nonlocal crashes
+        anne.send_fetch()
+        answers = [each for topic in anne.client.receive().responses for each in topic.partitions]
+        got = {
+            (answer.partition_index, offset): each.delivery_count
+            for answer in answers
+            for each in answer.acquired_records
+            for offset in range(each.first_offset, each.last_offset + 1)
+        }
+        assert limit not in got.values() or 1 == len(got)
+        kind = ACCEPT if got.keys() <= good else RELEASE
+        crashes += kind == RELEASE
+        accepted.update(got if kind == ACCEPT else ())
+        for partition, offset in got:
+            assert E.NONE == anne.acknowledge((offset, offset, kind), partition=partition)
+        return sum(queue.progress(partition)[1] for partition in range(partitions)) if not got else None
+
+    until(poll, lambda lag: lag == 0)
+
+    assert (good, limit) == (accepted, crashes)
+
+
+def test_a_last_attempt_does_not_wait_for_a_partition_that_always_has_records(serve):
+    _, queue = serve(partitions=2, delivery_count_limit=2)
+    anne = queue.worker()
+    queue.produce(1)
+    anne.take()
+    queue.produce(50, partition=1)
+    anne.take(partition=1, max_records=1, share_acquire_mode=1)
+    anne.acknowledge((0, 0, RELEASE))
+
+    assert [(0, 0, 2)] in [anne.fetch(max_records=2, share_acquire_mode=1) for _ in range(2)]
+
+
 def test_a_pruned_log_still_has_the_states_of_busy_and_of_idle_partitions(serve, monkeypatch):
     monkeypatch.setattr(state_shard, "PRUNE_RECORDS", 5)
     broker, queue = serve(kind=InsideBroker, partitions=2)

@@ -41,7 +41,7 @@ def handle_share_fetch(
 
     Applies the acknowledgements, then acquires about `max_records` from the session's partitions. The response waits
     for both. Only a partition's leader serves it. `batch_size` is a hint that is not used: acquired records that are
-    alike are one range.
+    alike are one range. A record's last attempt is alone in its response: a crash then archives no other record.
     v2 a strict limit of records (KIP-1206), renewing locks (KIP-1222)
     """
     try:
@@ -108,6 +108,10 @@ def _refusal(services: Services, request: ShareFetchRequest, error: KafkaError) 
     when = clock.monotonic() + min(request.max_wait_ms, WAIT_MS_MAX) * 0.001
     clock.call_at(when, partial(slot.fill, response))
     return slot
+
+
+def _count(delivery: Delivery) -> int:
+    return sum([each.last - each.first + 1 for each in delivery.acquired])
 
 
 class _ShareFetch:
@@ -235,6 +239,8 @@ class _ShareFetch:
             is_first = not self._deliveries
             if records <= 0 or (room <= 0 and not is_first):
                 break
+            if not is_first and entry.share is not None and entry.share.offers_last_attempt:
+                continue  # it keeps its place, so the next read begins with it
             del ready[entry]  # if it comes back, then to the end: the next read begins with the others
             try:
                 share = self._serving(entry)
@@ -250,7 +256,7 @@ class _ShareFetch:
             else:
                 if delivery is not None:
                     self._deliveries.append((share, delivery))
-                    records -= sum([each.last - each.first + 1 for each in delivery.acquired])
+                    records -= records if delivery.is_last_attempt else _count(delivery)
                     room -= delivery.region.size
                 elif is_first:  # else the room may have been too small
                     share.watch(entry)
