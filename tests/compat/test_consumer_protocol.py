@@ -96,6 +96,28 @@ def test_a_static_member_restarts_without_a_rebalance(
     assert (10, revoked) == (len(successor.look()), other.revoked)
 
 
+@pytest.mark.parametrize("client", ["confluent", "java"], indirect=True)
+def test_a_static_member_changes_its_protocol_in_both_directions_without_a_rebalance(
+    client: Client, helper: Client, at: Endpoint, topic: str
+) -> None:
+    static, other = Member(client, at, topic, topic, instance_id="one"), Member(client, at, topic, topic)
+    settled(helper, at, topic, PARTITIONS, [static, other])
+    read_all(helper, at, topic, 5, static, other)
+    other.look()
+    revoked = list(other.revoked)
+
+    for end, protocol in (10, "consumer"), (15, "classic"):
+        static.leave()
+        static = Member(client, at, topic, topic, instance_id="one", protocol=protocol)
+        eventually(partial(type_of, at, topic), protocol)
+        write(helper, at, topic, PARTITIONS, 5)
+        read_all(helper, at, topic, end, static, other)
+        settled(helper, at, topic, PARTITIONS, [static, other])
+
+        other.look()
+        assert (protocol, 10, revoked) == (protocol, len(static.look()), other.revoked)
+
+
 @each_consumer
 def test_a_member_reads_the_topics_that_its_pattern_matches(
     client: Client, helper: Client, at: Endpoint, topic: str

@@ -179,6 +179,42 @@ def test_a_static_member_changes_its_protocol_in_both_directions_and_keeps_its_p
     assert (E.NONE, "classic") == (joined.error, kind_of(house))
 
 
+def with_static_member(house):
+    """Return the other member of a stable classic group of two. The static member "i" has partitions 3 to 5."""
+    other = Classic(house).rejoin(assignment(ALL))
+    Consumer(house, "first", instance_id="i").join().beat(epoch=-2, instance_id="i")
+    other.rejoin()
+    Consumer(house, "second", instance_id="i").join().beat(epoch=-2, instance_id="i")
+    assert ([3, 4, 5], "classic") == (Classic(house, instance_id="i").rejoin().partitions, kind_of(house))
+    return other
+
+
+def test_a_static_member_that_changes_its_protocol_rebalances_nobody_else(house):
+    other = with_static_member(house)
+    other.house = house = house.again()
+    assert (E.NONE, 2) == (other.beat(), house.groups.group("g").members)
+
+    new = Consumer(house, "new", instance_id="i").join()
+    other.house = house = house.again()
+
+    assert ([3, 4, 5], E.NONE, "Stable") == (new.partitions, other.beat(), state_of(house))
+
+
+def test_an_upgrade_by_a_static_member_assigns_the_partitions_that_nobody_has(house):
+    Classic(house, instance_id="i").rejoin(assignment([0, 1]))
+
+    assert ALL == Consumer(house, "new", instance_id="i").join().partitions
+
+
+def test_a_downgrade_by_a_static_member_rebalances_a_group_that_has_not_reached_its_target(house):
+    Classic(house).rejoin(assignment(ALL))
+    Consumer(house, "new", instance_id="i").join().beat(epoch=-2, instance_id="i")
+
+    Classic(house, instance_id="i").join()
+
+    assert ("classic", "PreparingRebalance") == (kind_of(house), house.groups.group("g").state)
+
+
 @pytest.mark.parametrize(
     ("policy", "fields", "own", "why"),
     [

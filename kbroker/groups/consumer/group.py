@@ -82,16 +82,18 @@ class ConsumerGroup:
         state, roster = self._state, self._state.roster
         had_own_members = roster.classic < len(roster.members)
         answer = self._decide(event, now)
-        downgrade = None
+        downgrade = successor = None
         if had_own_members and 0 < roster.classic == len(roster.members):
-            downgrade = migration.downgrade(state, now)
+            if isinstance(event, Join) and event.instance_id is not None and state.name == "Stable":
+                successor = event
+            downgrade = migration.downgrade(state, successor, now)
         if downgrade is None and (answer is None or not answer.error):
             state.advance_epoch()
             self._follow_state()
         effects = state.take_effects()
         if downgrade is not None:
             effects += downgrade
-        if answer is not None:
+        if answer is not None and (downgrade is None or successor is None):
             effects.append(Reply(event.to, answer))
         return effects
 

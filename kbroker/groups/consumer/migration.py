@@ -9,6 +9,7 @@ from kbroker.coordination.record_building import size_of
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups import classic_kind, members
 from kbroker.groups.classic import CONSUMER_PROTOCOL_TYPE, ClassicGroup
+from kbroker.groups.classic import GroupState as ClassicState
 from kbroker.groups.consumer import classic_formats
 from kbroker.groups.consumer.member import ClassicProfile, Current, Member, Profile, held_from
 from kbroker.groups.consumer.records import StoredGroup
@@ -17,6 +18,7 @@ from kbroker.groups.events import (
     Become,
     Effect,
     GroupRecord,
+    Join,
     Leave,
     LeavingMember,
     Log,
@@ -27,6 +29,7 @@ from kbroker.groups.events import (
 from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.records import group_key, group_value
 from kbroker.groups.target import FIRST_EPOCH, Assignment
+from kbroker.groups.topic_catalog import TopicCatalog
 
 UPGRADES = ("upgrade", "bidirectional")
 DOWNGRADES = ("downgrade", "bidirectional")
@@ -72,7 +75,9 @@ def _refusal(classic: ClassicGroup, why: str) -> KafkaError:
 
 def _stored(classic: ClassicGroup, env: GroupEnvironment) -> StoredGroup:
     """Return the members that have been in a generation. The others hold nothing, and join again."""
-    stored = StoredGroup(max(classic.generation, FIRST_EPOCH))
+    epoch = max(classic.generation, FIRST_EPOCH)
+    found: dict[str, Member] = {}
+    targets: dict[str, Assignment] = {}
     old = [each for each in classic.each_member() if not each.is_new]
     assigned = {each.member_id: classic_formats.read_assignment(each.assignment, env.topics) for each in old}
     taken = _places(assigned.values())
@@ -82,11 +87,25 @@ def _stored(classic: ClassicGroup, env: GroupEnvironment) -> StoredGroup:
         held = dict(assigned[each.member_id])
         for topic_id, partition in _places([subscription.owned]) - taken:
             held[topic_id] = held.get(topic_id, frozenset()) | {partition}
-        epoch = stored.group_epoch
         current = Current(epoch, epoch, assigned=held_from(held, epoch))
-        stored.members[each.member_id] = Member(each.member_id, _profile(each, subscription), current)
-        stored.targets[each.member_id] = held
+        found[each.member_id] = Member(each.member_id, _profile(each, subscription), current)
+        targets[each.member_id] = held
+    is_stable = classic.state is ClassicState.STABLE
+    stored = StoredGroup(epoch, _hash_if_assigned(found.values(), targets, env.topics) if is_stable else 0)
+    stored.members.update(found)
+    stored.targets.update(targets)
     return stored
+
+
+def _hash_if_assigned(found: Iterable[Member], targets: dict[str, Assignment], topics: TopicCatalog) -> int:
+    """Return the hash of the subscribed topics if the members hold all their partitions: then the epoch stays.
+
+    Otherwise return 0, which calls for a new target. The classic leader may not have seen new partitions yet.
+    """
+    names = frozenset[str]().union(*{each.profile.topics for each in found})
+    shapes = [shape for shape in map(topics.get, names) if shape is not None]
+    existing = {(shape.id, index) for shape in shapes for index in range(shape.partitions)}
+    return topics.hash_of(names) if _places(targets.values()) == existing else 0
 
 
 def _places(assignments: Iterable[Assignment]) -> set[tuple[bytes, int]]:
@@ -105,23 +124,27 @@ def _profile(member: members.Member, subscription: classic_formats.Subscription)
     )
 
 
-def downgrade(state: GroupState, now: Now) -> list[Effect] | None:
-    """Return the effects that make a group of classic members a classic group, which rebalances; None if it stays."""
+def downgrade(state: GroupState, successor: Join | None, now: Now) -> list[Effect] | None:
+    """Return the effects that make a group of classic members a classic group; None if it stays.
+
+    The group rebalances, unless a `successor` has taken the place of a static member in a stable group. The classic
+    group answers that JoinGroup, as the one of a leader that has restarted.
+    """
     env, group_id = state.env, state.group_id
     allowed = env.settings.group_consumer_migration_policy.lower() in DOWNGRADES
-    record = _classic_record(state, now) if allowed else None
+    record = _classic_record(state, successor, now) if allowed else None
     if record is None or len(state.roster.members) > env.limits.size_max:
         return None
     records = [*state.tombstones(), (group_key(group_id), run_now(group_value(record)))]
     if size_of(records) > env.batch_bytes():
         return None
     classic = classic_kind.from_record(group_id, record, env, now)
-    effects = classic.handle(Leave(_ignore, (LeavingMember(DEPARTED, None),)), now)
+    effects = classic.handle(successor or Leave(_ignore, (LeavingMember(DEPARTED, None),)), now)
     line = Log("group downgraded to the classic protocol", {"members": classic.members})
     return [Save(records), Become(classic), line, *effects]
 
 
-def _classic_record(state: GroupState, now: Now) -> GroupRecord | None:
+def _classic_record(state: GroupState, successor: Join | None, now: Now) -> GroupRecord | None:
     written: list[MemberRecord] = []
     protocol = None
     for member_id, profile, current in state.roster.members.values():
@@ -142,8 +165,10 @@ def _classic_record(state: GroupState, now: Now) -> GroupRecord | None:
                 classic_formats.assignment_bytes(current.assigned, offered[protocol], state.env.topics),
             )
         )
-    written.append(written[0]._replace(member_id=DEPARTED, instance_id=None, assignment=b""))
-    leader = written[0].member_id
+    heir = None if successor is None else state.roster.holder_of(successor.instance_id)
+    if heir is None:
+        written.append(written[0]._replace(member_id=DEPARTED, instance_id=None, assignment=b""))
+    leader = written[0].member_id if heir is None else heir.id
     return GroupRecord(
         CONSUMER_PROTOCOL_TYPE, state.target.epoch, protocol, leader, now.wall_ms, tuple(written)
     )

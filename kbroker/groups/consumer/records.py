@@ -112,9 +112,10 @@ def _held_partitions(held: Held) -> list[m.HeldPartitions]:
 class StoredGroup:
     """The content of a group's records. A member that lacks some of its three has defaults in their place."""
 
-    def __init__(self, epoch: int = FIRST_EPOCH) -> None:
+    def __init__(self, epoch: int = FIRST_EPOCH, metadata_hash: int = 0) -> None:
         self.group_epoch = self.target_epoch = epoch
-        self.metadata_hash = self.assigned_ms = 0
+        self.metadata_hash = metadata_hash
+        self.assigned_ms = 0
         self.members: dict[str, Member] = {}
         self.targets: dict[str, Assignment] = {}
         self.patterns: dict[str, Matches] = {}
