@@ -622,7 +622,7 @@ class BrokerOptions:
     )  # fmt: skip
     group_share_assignment_interval_ms: int = option(
         "group.share.assignment.interval.ms", INT, 1000, at_least=0, dynamic=CLUSTER_WIDE,
-        doc="Least time between two assignments of a share group.",
+        doc="Least time between two assignments of a share group, and before its first.",
     )  # fmt: skip
     group_share_min_assignment_interval_ms: int = option(
         "group.share.min.assignment.interval.ms", INT, 0, at_least=0,

@@ -59,7 +59,7 @@ class Target:
         self.group_epoch = max(group_epoch, epoch)
         self.metadata_hash = metadata_hash  # of the subscribed topics at the group epoch
         self.epoch = epoch
-        self.assigned_ms = assigned_ms  # wall clock; 0: never
+        self.assigned_ms = assigned_ms  # wall clock, also of `postpone`; 0: never
         self.assignments = assignments or {}  # by member id
         self._topics = topics
         self._subscribers: Counter[str] = Counter()  # by topic name; no count is 0
@@ -100,6 +100,10 @@ class Target:
         """Return the time until the next target may be computed. A clock that was set back delays nothing."""
         passed_ms = now_ms - self.assigned_ms
         return interval_ms - passed_ms if 0 <= passed_ms < interval_ms else 0
+
+    def postpone(self, now_ms: int) -> None:
+        """Let the next target wait for a whole interval from now on."""
+        self.assigned_ms = now_ms
 
     def install(self, epoch: int, changed: Mapping[str, Assignment], now_ms: int) -> None:
         """Take the assignments that differ in the target for `epoch`."""

@@ -123,6 +123,9 @@ class ShareGroup:
         if before is not None and beat.epoch == LEAVE_EPOCH:
             self._remove(before, "it has left")
             return ShareHeartbeatResult(ErrorCode.NONE, None, beat.member_id, LEAVE_EPOCH)
+        if not self._members and not self.partitions:
+            # Members that start together share the first records. The first one would fetch from all partitions.
+            self._target.postpone(now.wall_ms)
         member = self._update_profile(before, beat)
         self._advance(changed=before is None or member.profile.topics != before.profile.topics)
         config, target = self._env.config_of(self.group_id), self._target
