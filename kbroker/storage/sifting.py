@@ -17,7 +17,8 @@ from kbroker.storage.segments.scan import NotCached
 COPY_BYTES: Final = 128 * 1024
 # Read at once in the search for an emptied batch. Behind a larger batch only the next header is read.
 SEARCH_BYTES: Final = 16 * 1024
-# Reads in a row that find only emptied batches. Then the consumer gets a bare header, and asks again from behind it.
+# Reads in a row that find only emptied batches. After them, or after COPY_BYTES of such batches (some milliseconds),
+# the consumer gets a bare header, and asks again from behind it.
 SKIPS_MAX: Final = 16
 
 
@@ -37,7 +38,7 @@ def sift(
     Where only emptied batches lie below `up_to`, return a bare header, by which the consumer reaches the end.
     """
     try:
-        skips = 0
+        skips = skipped = 0
         while True:
             size = _size_before_emptied(region, wait)
             if size == region.size:
@@ -51,8 +52,8 @@ def sift(
                 return Sifted(kept, source, True)
             if last is None:  # the file is shorter than it was: sending reports that
                 return Sifted(region, region, True)
-            skips += 1
-            if last.next_offset >= up_to or skips == SKIPS_MAX:
+            skips, skipped = skips + 1, skipped + size
+            if last.next_offset >= up_to or skips == SKIPS_MAX or skipped >= COPY_BYTES:
                 return Sifted(bare_header(last), source, True)
             found = log.read(last.next_offset, up_to=up_to, max_bytes=max_bytes, min_one=min_one, wait=wait)
             if found is None:

@@ -59,6 +59,14 @@ def test_a_consumer_reaches_the_end_behind_an_emptied_marker_by_a_header_that_is
     assert (3, 0, -1, True) == (last.next_offset, last.attributes, last.producer_id, last.crc_ok)
 
 
+def test_a_consumer_passes_thousands_of_emptied_batches_in_several_responses():
+    log = log_of(*[EMPTIED] * 2500, 10)
+
+    [header] = batches_in(sift(log, 0))
+
+    assert (0, [2500]) == (header.count, offsets_in(sift(log, header.next_offset)))
+
+
 def test_a_batch_that_does_not_fit_behind_emptied_ones_waits_for_the_next_response():
     assert sift(log_of(EMPTIED, 500), 0, max_bytes=200, min_one=False) is None
 
