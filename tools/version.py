@@ -2,8 +2,10 @@
 
 python -m tools.version            print it
 python -m tools.version 1.2.0      raise it in package, chart, docs and changelog, and record its formats
-python -m tools.version --amend    record the formats again: only before this version is released, or after a rename
+python -m tools.version --amend    record the formats again: only before this version is released, or with --renamed
 python -m tools.version --notes    print its section of the changelog
+
+A new format or feature level is refused without a new minor version.
 """
 
 # ruff: noqa: T201 -- a command line
@@ -47,12 +49,34 @@ def raise_to(version: str, root: Path = ROOT) -> None:
     before = current(root)
     if not re.fullmatch(_NUMBER, version) or _numbers(version) <= _numbers(before):
         raise SystemExit(f"{version} does not follow {before}: give a higher MAJOR.MINOR.PATCH")
+    _check_same_formats(version, before, root)
     record_formats(root)
     for file in MENTIONS:
         path = root / file
         path.write_text(_mention(file).sub(rf"\g<1>{version}", path.read_text()))
     changelog = root / CHANGELOG
     changelog.write_text(changelog.read_text().replace("\n## ", f"\n## {version}\n\n## ", 1))
+
+
+def amend(root: Path = ROOT, *, renamed: bool = False) -> None:
+    """Record the formats of the current version again. `renamed`: only their names have changed."""
+    version = current(root)
+    if not renamed:
+        _check_same_formats(version, (root / CHANGELOG).read_text().split("\n## ")[2].split()[0], root)
+    record_formats(root)
+
+
+def _check_same_formats(version: str, before: str, root: Path) -> None:
+    """Refuse new formats in a version that has the major and minor number of the one before."""
+    from tools import formats
+
+    major, minor, _ = _numbers(version)
+    changed = set(formats.declared()).symmetric_difference(recorded_formats(root))
+    if changed and _numbers(before)[:2] == [major, minor]:
+        raise SystemExit(
+            f"{version} cannot change a format or the feature level: give {major}.{minor + 1}.0, or "
+            "run --amend --renamed first if only names have changed:\n" + "\n".join(sorted(changed))
+        )
 
 
 def record_formats(root: Path = ROOT) -> None:
@@ -86,11 +110,12 @@ def main() -> None:
     choice.add_argument("version", nargs="?")
     choice.add_argument("--amend", action="store_true")
     choice.add_argument("--notes", action="store_true")
+    parser.add_argument("--renamed", action="store_true")
     arguments = parser.parse_args()
     if arguments.version:
         raise_to(arguments.version)
     elif arguments.amend:
-        record_formats()
+        amend(renamed=arguments.renamed)
     print(newest_changes()[1] if arguments.notes else current())
 
 

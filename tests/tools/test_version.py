@@ -61,6 +61,34 @@ def test_a_changed_format_is_noticed_and_recorded_with_the_next_version(
     assert {line} == set(version.recorded_formats(clone)) - set(before)
 
 
+def test_a_new_format_or_level_is_refused_without_a_new_minor_version(clone, monkeypatch):
+    version.raise_to("99.0.0", clone)
+    version.raise_to("99.0.1", clone)
+    before = version.recorded_formats(clone)
+    monkeypatch.setattr("kbroker.cluster.features.LEVEL", 99)
+
+    for change in lambda: version.raise_to("99.0.2", clone), lambda: version.amend(clone):
+        with pytest.raises(SystemExit, match=r"(?s)give 99\.1\.0.*LEVEL = 99"):
+            change()
+
+    assert ("99.0.1", before) == (version.current(clone), version.recorded_formats(clone))
+    version.raise_to("99.1.0", clone)
+    assert formats.declared() == version.recorded_formats(clone)
+
+
+@pytest.mark.parametrize("versions, renamed", [(["99.1.0"], False), (["99.1.0", "99.1.1"], True)])
+def test_the_formats_are_amended_in_a_new_minor_version_or_after_a_rename(
+    versions, renamed, clone, monkeypatch
+):
+    for each in versions:
+        version.raise_to(each, clone)
+    monkeypatch.setattr("kbroker.cluster.features.LEVEL", 99)
+
+    version.amend(clone, renamed=renamed)
+
+    assert "cluster features.LEVEL = 99" in version.recorded_formats(clone)
+
+
 def test_one_command_raises_the_version_everywhere(clone):
     version.raise_to("99.0.0", clone)
 
