@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import shutil
+import subprocess
 import tarfile
 
 import pytest
@@ -12,6 +14,7 @@ from kbroker.model import uuid_of
 from kbroker.node import startup
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import StartError
+from tests.released.served import COMMAND, Served
 from tests.support.acls import AUTHORIZER
 from tests.support.inside import Broker
 from tests.support.peers import free_ports
@@ -22,6 +25,7 @@ OPEN = AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}
 CONFIRMED = {"kbroker.adopt.without.acls": "true"}
 METADATA = "__cluster_metadata-0"
 SNAPSHOT, FIRST, SECOND = f"{1:020}-{1:010}.checkpoint", f"{0:020}.log", f"{2:020}.log"
+DENY, ALLOW, BROKER, GROUP = 2, 3, 4, 32
 TOPICS = ["plain", IDEMPOTENT]
 
 
@@ -32,6 +36,26 @@ def text(value):
 def only_hr_reads(topic, acl_id, version=0):
     resource = b"\x02" + text(topic) + b"\x03"
     return bytes([1, 18, version, *[acl_id] * 16]) + resource + text("User:hr") + text("*") + b"\x03\x03\x00"
+
+
+def everybody(permission, host, acl_id):
+    rule = text("User:*") + text(host) + bytes([2, permission, 0])
+    return bytes([1, 18, 0, *[acl_id] * 16]) + b"\x02" + text(IDEMPOTENT) + b"\x03" + rule
+
+
+def metadata_version(level):
+    return b"\x01\x0c\x00" + text("metadata.version") + bytes([0, level, 0])
+
+
+def config(kind, resource, name, value):
+    return (
+        bytes([1, 4, 0, kind]) + text(resource) + text(name) + (text(value) if value else b"\x00") + b"\x00"
+    )
+
+
+def append(directory, *values):
+    with (directory / METADATA / SECOND).open("ab") as segment:
+        segment.write(b"".join(batch(*each) for each in enumerate(values, 3)))
 
 
 def removal(acl_id):
@@ -93,6 +117,51 @@ def test_a_client_that_kafka_denied_stays_denied_also_when_kafkas_metadata_is_re
     assert ["plain"] == denied(directory, OPEN)
     shutil.rmtree(directory / METADATA)
     assert ["plain"] == denied(directory, OPEN)
+
+
+@pytest.mark.parametrize("kafka", [30, 33])
+def test_a_denial_of_a_network_holds_after_the_takeover(directory, kafka):
+    append(directory, metadata_version(kafka), everybody(ALLOW, "*", 4), everybody(DENY, "127.0.0.0/8", 5))
+
+    assert TOPICS == denied(directory, OPEN)
+
+
+def test_a_permission_for_a_network_is_taken_over_only_from_a_kafka_that_matched_it(directory, tmp_path):
+    newer = shutil.copytree(directory, tmp_path / "newer")
+    append(directory, metadata_version(31), everybody(ALLOW, "127.0.0.0/8", 4))
+    append(newer, metadata_version(32), everybody(ALLOW, "127.0.0.0/8", 4))
+
+    with pytest.raises(StartError, match=r"ALLOW User:\* from 127.0.0.0/8 .* would let those clients in"):
+        denied(directory, AUTHORIZER)
+    assert ["plain"] == denied(newer, AUTHORIZER) == denied(directory, AUTHORIZER | CONFIRMED)
+
+
+def test_a_denial_whose_network_only_kafka_may_understand_stops_the_takeover(directory):
+    append(directory, metadata_version(33), everybody(DENY, "127.1/8", 4))
+
+    with pytest.raises(StartError, match="would deny nothing"):
+        denied(directory, AUTHORIZER)
+
+
+def test_the_configs_of_groups_are_taken_over_or_named(directory):
+    append(
+        directory,
+        config(GROUP, "invoicing", "share.isolation.level", "read_committed"),
+        config(GROUP, "invoicing", "errors.deadletterqueue.topic.name", "dlq.invoicing"),
+        config(GROUP, "gone", "share.auto.offset.reset", "earliest"),
+        config(GROUP, "gone", "share.auto.offset.reset", None),
+        config(BROKER, "1", "log.retention.ms", "1"),
+    )
+
+    with Served(directory, "--set", "node.id=1", "--set", "kbroker.adopt.without.acls=true") as broker:
+        command = [*COMMAND, "export", "-b", broker.address]
+        exported = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=60).stdout)
+
+    assert [{"name": "invoicing", "configs": {"share.isolation.level": "read_committed"}}] == exported[
+        "groups"
+    ]
+    [lost] = [line for line in broker.log.read_text().splitlines() if "group not taken over" in line]
+    assert all(name in lost for name in ("invoicing", "errors.deadletterqueue.topic.name"))
 
 
 def test_the_acls_are_found_in_metadata_log_dir(directory, tmp_path):

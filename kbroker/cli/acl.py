@@ -7,13 +7,15 @@ import re
 import shlex
 import sys
 from collections.abc import Callable, Sequence
-from ipaddress import ip_address
+from ipaddress import ip_interface
 from typing import Any
 
 import click
 
 from kbroker.cli.common import Failure, Session, ask, refuse_dashes, remote
 from kbroker.cli.output import did_you_mean, printable, table
+from kbroker.config.addresses import plain_host
+from kbroker.security.acl_hosts import names_network, network_of, why_invalid
 from kbroker.security.acls import (
     ANY,
     CLUSTER_NAME,
@@ -61,19 +63,34 @@ def _operations(ctx: click.Context, param: click.Parameter, given: tuple[str, ..
     return found
 
 
-def _address(host: str) -> str:
-    """Return an address as Java writes it, so that the ACL also works in Apache Kafka."""
+def _host(host: str) -> str:
+    """Return a host as Apache Kafka needs it. Refuse one that would match nobody, or more clients than it seems to."""
+    if host == WILDCARD:
+        return host
     try:
-        address = ip_address(host)
+        found = ip_interface(host)
     except ValueError:
         raise click.UsageError(
-            f"--host {host!r}: ACLs name single IP addresses, no host names or networks"
+            f"--host {host!r}: give an IP address, a network such as 192.0.2.0/24, or '*'; names do not work"
         ) from None
-    return (
-        host
-        if address.version == 4
-        else ":".join(f"{int(address) >> at & 0xFFFF:x}" for at in range(112, -1, -16))
-    )
+    if not names_network(host):
+        return host if found.version == 4 else _as_java_writes(int(found))
+    if why := why_invalid(str(found.network)):
+        raise click.UsageError(why)
+    if int(found) != int(found.network.network_address):
+        raise click.UsageError(
+            f"--host {host!r}: write {found.network} for that whole network, or {found.ip} for one address"
+        )
+    return str(found.network)
+
+
+def _as_java_writes(ipv6: int) -> str:
+    return ":".join(f"{ipv6 >> at & 0xFFFF:x}" for at in range(112, -1, -16))
+
+
+def _meaning(host: str) -> object:
+    """Return a value that is equal for all spellings of a host."""
+    return network_of(host) or plain_host(host).partition("%")[0]
 
 
 def with_resources(command: Callable[..., None]) -> Callable[..., None]:
@@ -102,7 +119,7 @@ def with_resources(command: Callable[..., None]) -> Callable[..., None]:
 
 
 host_option = click.option(
-    "--host", "hosts", multiple=True, metavar="IP", help="Only from this address. Repeatable."
+    "--host", "hosts", multiple=True, metavar="IP[/N]", help="Only from this address or network. Repeatable."
 )
 
 
@@ -135,7 +152,7 @@ def _add_command(permission: Permission, help: str) -> None:
     ) -> None:
         from kbroker.client import acls
 
-        addresses = [host if host == WILDCARD else _address(host) for host in hosts or (WILDCARD,)]
+        addresses = [_host(host) for host in hosts or (WILDCARD,)]
         new = sorted(
             {
                 Acl(*named, user, host, operation, permission)
@@ -208,7 +225,11 @@ async def list_(session: Session, user: str | None, resources: list[Named]) -> N
     ]
     async with session.cluster() as cluster:
         found = await acls.describe(cluster, filters or [AclFilter()])
-    _show(session, [each for each in found if user is None or each.principal in (user, EVERYBODY)])
+        found = [each for each in found if user is None or each.principal in (user, EVERYBODY)]
+        ignored = await acls.ignored(cluster, found)
+    _show(session, found)
+    if ignored:
+        click.echo(f"warning: this cluster ignores ACLs for networks, until you {acls.UPGRADE}", err=True)
 
 
 @acl.command()
@@ -235,7 +256,7 @@ async def remove(
 
     permission = Permission.DENY if deny else Permission.ALLOW
     patterns: Sequence[tuple[int, str | None, int]] = resources or [(ANY, None, ANY)]
-    spellings = {*hosts, *(_address(host) for host in hosts if ":" in host)}
+    meant = set(map(_meaning, hosts))
     async with session.cluster() as cluster:
         found = await acls.describe(
             cluster, [AclFilter(*named, user, permission=permission) for named in patterns]
@@ -243,7 +264,8 @@ async def remove(
         found = [
             each
             for each in found
-            if (not operations or each.operation in operations) and (not hosts or each.host in spellings)
+            if (not operations or each.operation in operations)
+            and (not hosts or _meaning(each.host) in meant)
         ]
         if not found and not if_exists:
             raise Failure(

@@ -7,6 +7,8 @@ from typing import Any
 
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import raise_error
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages import OWN_FEATURE
 from kbroker.protocol.messages.security import (
     AclCreation,
     CreateAclsRequest,
@@ -14,7 +16,10 @@ from kbroker.protocol.messages.security import (
     DeleteAclsRequest,
     DescribeAclsRequest,
 )
+from kbroker.security.acl_hosts import KAFKA_MATCHES_FROM, network_of
 from kbroker.security.acls import Acl, AclFilter
+
+UPGRADE = "upgrade all brokers to kbroker 0.6.0 or Kafka 4.4 (metadata.version 4.4-IV1)"
 
 
 async def describe(cluster: Cluster, filters: Sequence[AclFilter]) -> list[Acl]:
@@ -39,8 +44,21 @@ async def describe(cluster: Cluster, filters: Sequence[AclFilter]) -> list[Acl]:
     return sorted(found)
 
 
+async def ignored(cluster: Cluster, acls: Sequence[Acl]) -> list[Acl]:
+    """Return those of the ACLs that name a network, if a broker of the cluster stores such ACLs and ignores them."""
+    networks = [acl for acl in acls if network_of(acl.host)]
+    if networks:
+        features = (await cluster.any()).features
+        if OWN_FEATURE in features or features.get("metadata.version", 0) >= KAFKA_MATCHES_FROM:
+            return []
+    return networks
+
+
 async def create(cluster: Cluster, acls: Sequence[Acl]) -> None:
-    """Create ACLs; KafkaError for the first that is refused."""
+    """Create ACLs; KafkaError for the first that is refused. None is created if the cluster would ignore one."""
+    for acl in await ignored(cluster, acls):
+        why = f"this cluster does not match networks such as {acl.host}: {UPGRADE}"
+        raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, why)
     creations = [
         AclCreation(
             resource_type=acl.resource,

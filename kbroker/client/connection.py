@@ -66,6 +66,7 @@ class Connection:
     ) -> None:
         self.address = address
         self.versions: dict[int, tuple[int, int]] = {}
+        self.features: dict[str, int] = {}  # the cluster's finalized levels when the connection was opened
         self._client_id = client_id
         self._reader, self._writer = reader, writer
         self._tls = writer.get_extra_info("sslcontext")
@@ -208,6 +209,7 @@ class Connection:
         if answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
             answer = await self._ask(ApiVersionsRequest(), 0, CONNECT_SECONDS_MAX)
         self.versions = {api.api_key: (api.min_version, api.max_version) for api in answer.api_keys}
+        self.features = {each.name: each.max_version_level for each in answer.finalized_features}
 
     async def log_in(self, sasl: Credentials) -> None:
         """Authenticate by SASL. LoginRefused says why not."""

@@ -360,6 +360,14 @@ class EnableShareGroups(msgspec.Struct, frozen=True, array_like=True, tag="share
     """
 
 
+class EnableNetworkAcls(msgspec.Struct, frozen=True, array_like=True, tag="network acls"):
+    """Let permissions for networks match, and keep older versions out. Result: None.
+
+    An older broker ignores a denial for a network. It could apply `UseLevel` and serve on, if it runs alone or has
+    registered in the same moment. This command stops it.
+    """
+
+
 class UseLevel(msgspec.Struct, frozen=True, array_like=True, tag="level"):
     """Keep versions out that do not know a feature level. Result: None.
 
@@ -384,6 +392,7 @@ Command = (
     | RaiseTombstoneBounds
     | EnableTransactions
     | EnableShareGroups
+    | EnableNetworkAcls
     | UseLevel
     | AdoptTopics
     | AlterInSync

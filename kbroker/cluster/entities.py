@@ -174,6 +174,7 @@ class Change:
         "brokers_changed",
         "configs_changed",
         "intents_changed",
+        "level_changed",
         "partitions_changed",
         "quotas_changed",
         "shards_changed",
@@ -191,6 +192,7 @@ class Change:
         self.quotas_changed = False
         self.shards_changed = False  # a coordinators' topic that was there has come into use
         self.intents_changed = False
+        self.level_changed = False  # a higher feature level has come into use
         self.acls_added: list[Acl] = []
         self.acls_removed: list[Acl] = []
 
@@ -206,6 +208,7 @@ class Change:
             or self.quotas_changed
             or self.shards_changed
             or self.intents_changed
+            or self.level_changed
             or self.acls_added
             or self.acls_removed
         )

@@ -23,8 +23,9 @@ TRANSACTIONS = 6  # transaction coordinators, markers, and calls between brokers
 MOVES = 7  # the controller balances, empties brokers, and rebuilds the replicas of gone ones
 CONSUMER_GROUPS = 8  # groups of the consumer protocol (KIP-848) and their records
 SHARE_GROUPS = 9  # share groups (KIP-932), their records and their calls between brokers
+NETWORK_ACLS = 10  # ACLs whose host is a network match (KIP-1276)
 
-LEVEL = SHARE_GROUPS  # the highest that this version knows
+LEVEL = NETWORK_ACLS  # the highest that this version knows
 
 
 class FirstUse(NamedTuple):
@@ -40,6 +41,7 @@ FIRST_USES = {
     TRANSACTIONS: FirstUse(TRANSACTIONS_TOPIC, c.EnableTransactions()),
     CONSUMER_GROUPS: FirstUse(None, c.UseLevel(CONSUMER_GROUPS)),
     SHARE_GROUPS: FirstUse(SHARE_STATE_TOPIC, c.EnableShareGroups()),
+    NETWORK_ACLS: FirstUse(None, c.EnableNetworkAcls()),
 }
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.
@@ -53,6 +55,7 @@ _LEVELS: dict[type, int] = {
     c.RaiseTombstoneBounds: REPAIR,
     c.EnableTransactions: TRANSACTIONS,
     c.EnableShareGroups: SHARE_GROUPS,
+    c.EnableNetworkAcls: NETWORK_ACLS,  # not AlterAcls with a network: older versions stored those
     **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
 }
 

@@ -9,10 +9,13 @@ import msgspec
 from kbroker.cluster import commands as c
 from kbroker.cluster.condition import Condition
 from kbroker.cluster.entities import Broker, Intents, PartitionState
+from kbroker.cluster.features import NETWORK_ACLS
 from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
 VERSION = 1
+# The same fields. Versions of kbroker that ignore denials for networks refuse it; alone they ignore `level_in_use`.
+VERSION_WITH_NETWORK_ACLS = 2
 
 # leader, leader epoch, version, replicas; the in-sync set only where it is not all replicas
 Row = tuple[int, int, int, tuple[int, ...], tuple[int, ...] | None]
@@ -48,6 +51,11 @@ _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
 _decoder = msgspec.msgpack.Decoder(Snapshot)
 
 
+def version_for(level_in_use: int) -> int:
+    """Return the version of a new snapshot."""
+    return VERSION_WITH_NETWORK_ACLS if level_in_use >= NETWORK_ACLS else VERSION
+
+
 def encode(saved: Snapshot) -> bytes:
     """Return a snapshot's bytes."""
     return _encoder.encode(saved)
@@ -56,7 +64,7 @@ def encode(saved: Snapshot) -> bytes:
 def decode(data: bytes | memoryview) -> Snapshot:
     """Return the snapshot of `encode`; msgspec.ValidationError or DecodeError on other bytes."""
     saved = _decoder.decode(data)
-    if saved.version != VERSION:
+    if saved.version not in (VERSION, VERSION_WITH_NETWORK_ACLS):
         raise msgspec.ValidationError(f"a snapshot of version {saved.version}")
     return saved
 

@@ -139,7 +139,9 @@ class ClusterState:
         """Apply a command and return its result, which the command's docstring describes, and what it changed."""
         change = Change()
         result = _APPLY[type(command)](self, command, change)
-        self.level_in_use = max(self.level_in_use, features.level_of(command))
+        if (level := features.level_of(command)) > self.level_in_use:
+            change.level_changed = level > features.CLUSTER
+            self.level_in_use = level
         return result, change
 
     # One function a command ------------------------------------------------------------------------------------
@@ -445,7 +447,7 @@ class ClusterState:
         self.next_producer_id += command.count
         return first
 
-    def _use_level(self, command: c.UseLevel, change: Change) -> None:
+    def _use_level(self, command: c.UseLevel | c.EnableNetworkAcls, change: Change) -> None:
         """Do nothing more: `apply` notes the level of every command."""
 
     def _enable_transactions(self, command: c.EnableTransactions, change: Change) -> KafkaError | None:
@@ -473,7 +475,7 @@ class ClusterState:
         """Return the whole state as bytes; equal states give equal bytes."""
         return snapshot.encode(
             Snapshot(
-                snapshot.VERSION,
+                snapshot.version_for(self.level_in_use),
                 self.cluster_id,
                 sorted(self.brokers.values(), key=lambda broker: broker.id),
                 [
@@ -551,6 +553,7 @@ class ClusterState:
             if count:
                 change.shards_changed |= name not in self.shard_counts
                 self.shard_counts[name] = count
+        change.level_changed = saved.level_in_use > max(self.level_in_use, features.CLUSTER)
         self.level_in_use = saved.level_in_use
         return change
 
@@ -602,6 +605,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.RaiseEpochs: ClusterState._raise_epochs,
     c.RaiseTombstoneBounds: ClusterState._raise_tombstone_bounds,
     c.UseLevel: ClusterState._use_level,
+    c.EnableNetworkAcls: ClusterState._use_level,
     c.EnableTransactions: ClusterState._enable_transactions,
     c.EnableShareGroups: ClusterState._enable_share_groups,
     c.AdoptTopics: ClusterState._adopt_topics,

@@ -59,7 +59,7 @@ class Changes:
                 services.settings.apply_dynamic(name, services.cluster.state.config(kind, name))
         if change.quotas_changed:
             self._follow_quotas()
-        if change.acls_added or change.acls_removed:
+        if change.acls_added or change.acls_removed or change.level_changed:
             self._follow_acls(change.acls_added, change.acls_removed)
         services.groups.shards.resign_moved(change)
         services.transactions.shards.resign_moved(change)

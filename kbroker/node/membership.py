@@ -228,11 +228,7 @@ class Membership:
     async def _join(self, opened: Opened) -> None:
         """Catch up with the cluster's log and register, fenced. Waits for a majority for as long as it takes."""
         await self._insist(self.log.barrier)
-        if self.log.state.level_in_use > features.LEVEL:
-            raise StartError(
-                f"the cluster uses feature level {self.log.state.level_in_use}, and this version of kbroker knows "
-                f"{features.LEVEL}: start the version that the other brokers run"
-            )
+        startup.check_level(self.log.state)
         if self._is_restored(opened):
             logger.warning(
                 "log directory is an older copy: it counts as a new one", directory=self._settings.log_dir

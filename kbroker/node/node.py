@@ -25,9 +25,10 @@ from kbroker.net.buffers import OWN_LIMIT_MIN, Budget, Buffers
 from kbroker.node import startup, waiting
 from kbroker.node.changes import Changes
 from kbroker.node.monitoring import Monitoring
+from kbroker.node.network_acls import NetworkAcls
 from kbroker.node.standalone import Standalone
 from kbroker.node.startup import Storage
-from kbroker.node.takeover import acls
+from kbroker.node.takeover import metadata
 from kbroker.observe.health import Health
 from kbroker.replication.cleaner import Cleaner
 from kbroker.replication.log_maintenance import LogMaintenance
@@ -217,7 +218,7 @@ class Node:
                 storage = await startup.open_storage(
                     self.directory,
                     self.membership.open_log,
-                    partial(acls.checked, self.settings, self._disk),
+                    partial(metadata.checked, self.settings, self._disk),
                     settings=self.settings,
                     disk=self._disk,
                 )
@@ -244,6 +245,9 @@ class Node:
             self._after_flush.callback(authenticator.stop)
             await authenticator.start()  # may fail or take seconds: no partition is led here yet
             self.connections.authenticate_with(authenticator)
+        network_acls = NetworkAcls(services)
+        self._before_flush.callback(network_acls.stop)
+        await network_acls.start()
         await self.membership.unfence(services)
         services.groups.start()
         services.transactions.start()

@@ -8,7 +8,7 @@ from kbroker.cluster.local import LocalLog
 from kbroker.config import Settings
 from kbroker.node import startup, waiting
 from kbroker.node.changes import Changes
-from kbroker.node.takeover import acls
+from kbroker.node.takeover import metadata
 from kbroker.observe import logs
 from kbroker.server.listeners import Listeners
 from kbroker.server.services import Services
@@ -56,9 +56,10 @@ class Standalone:
 
     async def recover(self, services: Services, opened: Opened, changes: Changes) -> None:
         """Recover the logs, and register."""
+        startup.check_level(services.cluster.state)
         # Without a registration, folders are Kafka's, also where a start that was cut short has adopted their topics.
         if not services.cluster.state.brokers:
-            await acls.take_over(services, opened.partitions)
+            await metadata.take_over(services, opened.partitions)
             if opened.partitions:
                 from kbroker.node.takeover.steps import take_over
 

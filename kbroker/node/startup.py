@@ -13,6 +13,7 @@ from uuid import UUID
 from kbroker.cluster import features
 from kbroker.cluster.commands import EpochFloor, RegisterBroker
 from kbroker.cluster.log import ReplicatedLog
+from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.cooperative import breathe
 from kbroker.errors import ErrorCode, KafkaError, StartError
@@ -215,6 +216,15 @@ def epoch_floors(services: Services) -> list[EpochFloor]:
         and topics[partition.topic_id].partitions[partition.tp.partition].leader
         in (NO_BROKER, services.node_id)
     ]
+
+
+def check_level(state: ClusterState) -> None:
+    """Raise StartError if a later version has begun to use a feature that this one lacks."""
+    if state.level_in_use > features.LEVEL:
+        raise StartError(
+            f"the cluster uses feature level {state.level_in_use}, and this version of kbroker knows "
+            f"{features.LEVEL}: start the version that its brokers ran last"
+        )
 
 
 async def register(services: Services, bound: Iterable[Endpoint]) -> None:

@@ -1,15 +1,19 @@
 """`AclIndex`: decides what a principal may do, as Kafka's StandardAuthorizer does. Knows no requests and no cluster.
 
-A decision takes one look-up for each length that prefixes have, however many ACLs there are.
+A decision takes one look-up for each length that prefixes of names and of networks have, however many ACLs there are.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
+from typing import TypeVar
 
 from kbroker.config.addresses import plain
+from kbroker.security.acl_hosts import Network, address_of, names_network, network_of
 from kbroker.security.acls import EVERY_OPERATION, EVERYBODY, WILDCARD, Acl, Operation, Pattern, Permission
+
+T = TypeVar("T")
 
 # An ALLOW of the key allows the value too. A DENY implies nothing.
 _IMPLIED = {
@@ -26,7 +30,8 @@ _ALLOWS: dict[int, int] = {each: _DENIES[each] | 1 << _IMPLIED.get(each, each) f
 # Ends a name that stands for all those with a prefix that no other ACL names.
 _UNNAMED = "\0"
 
-_Rules = dict[tuple[str, str], list[Acl]]  # of one pattern, by principal and host
+_Client = tuple[str, str | Network]  # principal and host
+_Rules = dict[_Client, list[Acl]]  # of one pattern
 
 
 class AclIndex:
@@ -39,6 +44,13 @@ class AclIndex:
         self._prefixed: dict[tuple[int, str], _Rules] = {}
         self._prefix_lengths: defaultdict[int, Counter[int]] = defaultdict(Counter)  # by resource type
         self._of_principal: dict[str, set[Acl]] = {}
+        self._networks: Counter[Network] = Counter()  # counts ACLs
+        self._network_lengths: defaultdict[int, Counter[int]] = defaultdict(Counter)  # by bits of an address
+        self._networks_allow = True
+
+    def let_networks_allow(self, allow: bool) -> None:
+        """Choose whether an ACL for a network can allow. It can always deny."""
+        self._networks_allow = allow
 
     def add(self, acl: Acl) -> None:
         """Add an ACL, unless it is there."""
@@ -49,6 +61,9 @@ class AclIndex:
         self._patterns(acl).setdefault((acl.resource, acl.name), {}).setdefault(_client(acl), []).append(acl)
         if acl.pattern == Pattern.PREFIXED:
             self._prefix_lengths[acl.resource][len(acl.name)] += 1
+        if network := network_of(acl.host):
+            self._networks[network] += 1
+            self._network_lengths[network.bits][network.length] += 1
 
     def remove(self, acl: Acl) -> None:
         """Remove an ACL, if it is there."""
@@ -65,30 +80,25 @@ class AclIndex:
         if not rules:
             del self._patterns(acl)[acl.resource, acl.name]
         if acl.pattern == Pattern.PREFIXED:
-            self._prefix_lengths[acl.resource] -= Counter([len(acl.name)])
+            _count_down(self._prefix_lengths[acl.resource], len(acl.name))
+        if network := network_of(acl.host):
+            _count_down(self._networks, network)
+            _count_down(self._network_lengths[network.bits], network.length)
 
     def operations(self, principal: str, ip: str, resource: int, name: str) -> int:
         """Return the set of operations that a principal at this address may do with a resource."""
         if principal in self._super_users:
             return EVERY_OPERATION
-        found = [self._literal.get((resource, name)), self._literal.get((resource, WILDCARD))]
-        lengths, size = self._prefix_lengths[resource], len(name)
-        found += [self._prefixed.get((resource, name[:length])) for length in lengths if length <= size]
-        allowed = denied = 0
-        for rules in filter(None, found):
-            for client in (principal, WILDCARD), (principal, ip), (EVERYBODY, WILDCARD), (EVERYBODY, ip):
-                for acl in rules.get(client, ()):
-                    if acl.permission == Permission.ALLOW:
-                        allowed |= _ALLOWS[acl.operation]
-                    else:
-                        denied |= _DENIES[acl.operation]
-        return allowed & ~denied if any(found) else self._default
+        return self._operations(self._clients(principal, ip), resource, name)
 
     def allows_some(self, principal: str, ip: str, operation: int, resource: int) -> bool:
         """Tell whether the operation is allowed on any resource of a type, existing or not (KIP-679)."""
+        if principal in self._super_users:
+            return True
+        clients = self._clients(principal, ip)
 
         def allows(name: str) -> bool:
-            return bool(self.operations(principal, ip, resource, name) >> operation & 1)
+            return bool(self._operations(clients, resource, name) >> operation & 1)
 
         return allows(_UNNAMED) or any(
             allows(acl.name + _UNNAMED if acl.pattern == Pattern.PREFIXED else acl.name)
@@ -97,12 +107,48 @@ class AclIndex:
             if acl.resource == resource and _ALLOWS[acl.operation] >> operation & 1
         )
 
+    def _clients(self, principal: str, ip: str) -> list[_Client]:
+        """Return the principals and hosts by which ACLs may name a client."""
+        clients: list[_Client] = [
+            (principal, WILDCARD),
+            (principal, ip),
+            (EVERYBODY, WILDCARD),
+            (EVERYBODY, ip),
+        ]
+        if self._networks and (address := address_of(ip)):
+            for network in map(address.widened, self._network_lengths[address.bits]):
+                if network in self._networks:
+                    clients += (principal, network), (EVERYBODY, network)
+        return clients
+
+    def _operations(self, clients: list[_Client], resource: int, name: str) -> int:
+        found = [self._literal.get((resource, name)), self._literal.get((resource, WILDCARD))]
+        lengths, size = self._prefix_lengths[resource], len(name)
+        found += [self._prefixed.get((resource, name[:length])) for length in lengths if length <= size]
+        allowed = denied = 0
+        for rules in filter(None, found):
+            for client in clients:
+                for acl in rules.get(client, ()):
+                    if acl.permission != Permission.ALLOW:
+                        denied |= _DENIES[acl.operation]
+                    elif self._networks_allow or not names_network(acl.host):
+                        allowed |= _ALLOWS[acl.operation]
+        return allowed & ~denied if any(found) else self._default
+
     def _patterns(self, acl: Acl) -> dict[tuple[int, str], _Rules]:
         return self._prefixed if acl.pattern == Pattern.PREFIXED else self._literal
 
 
-def _client(acl: Acl) -> tuple[str, str]:
+def _count_down(counts: Counter[T], key: T) -> None:
+    counts[key] -= 1
+    if not counts[key]:
+        del counts[key]
+
+
+def _client(acl: Acl) -> _Client:
     """Return principal and host. Java writes ::1 as 0:0:0:0:0:0:0:1: an IPv6 address gets the spelling of sockets."""
+    if names_network(acl.host):
+        return acl.principal, network_of(acl.host) or acl.host
     try:
         return acl.principal, plain(acl.host) if ":" in acl.host else acl.host
     except ValueError:

@@ -101,6 +101,11 @@ class Acl(NamedTuple):
             "resource": self.name,
         }
 
+    def in_a_line(self) -> str:
+        """Name the ACL in a message."""
+        words = "ACL {permission} {principal} from {host} {operation} on {pattern} {resource_type} {resource}"
+        return words.format_map(self.in_words())
+
 
 class AclFilter(NamedTuple):
     """A choice of ACLs. ANY and None stand for all values."""

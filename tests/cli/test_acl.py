@@ -82,7 +82,10 @@ def test_removing_what_a_user_may_do_keeps_the_denials(acl):
         ("dora read --topic shop.*", "--prefixed"),
         ("dora read --topic * --prefixed", "without --prefixed"),
         ("dora read --topic a,b", "an option of its own"),
-        ("dora read --topic t --host 127.0.0.0/8", "single IP addresses"),
+        ("dora read --topic t --host localhost", "names do not work"),
+        ("dora read --topic t --host 10.0.0.0/33", "a network such as"),
+        ("dora read --topic t --host 10.1.2.3/8", "write 10.0.0.0/8 for that whole network"),
+        ("dora read --topic t --host ::ffff:10.0.0.0/104", "without ::ffff:"),
         ("dora\r read --topic t", "invisible"),
     ],
 )

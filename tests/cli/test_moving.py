@@ -57,20 +57,21 @@ def test_a_dry_run_prints_the_changes_and_makes_none(cli, imported):
     assert [
         "create ACL DENY User:guest from * ALL on LITERAL TOPIC orders",
         "create ACL ALLOW User:* from * READ on LITERAL TOPIC orders",
+        "alter group invoicing: share.isolation.level=read_committed",
         "create topic orders: partitions=2 replication_factor=1 retention.ms=86400000",
         "set quota of client-id <default>, user anne: producer_byte_rate=1048576",
     ] == imported(EXAMPLE, "--dry-run", "-o", "json").json["changes"]
     assert EMPTY == cli("export").json
 
 
-@pytest.mark.parametrize("made", range(4))
+@pytest.mark.parametrize("made", range(5))
 def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_next(
     cli, imported, monkeypatch, made
 ):
     ask, changes = Connection.ask, []
 
     async def failing(connection, request, **options):
-        if type(request).__name__.startswith(("Create", "Alter")) and not getattr(
+        if type(request).__name__.startswith(("Create", "Alter", "IncrementalAlter")) and not getattr(
             request, "validate_only", False
         ):
             if len(changes) == made:
@@ -83,9 +84,11 @@ def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_ne
         assert "the import is incomplete" in imported(EXAMPLE, code=1).err
 
     held = cli("export").json
-    names = {acl["permission"] for acl in held["acls"]} | {topic["name"] for topic in held["topics"]}
-    assert set(["DENY", "ALLOW", "orders"][:made]) == names
-    assert 4 - made == len(imported(EXAMPLE, "-o", "json").json["changes"])
+    names = {acl["permission"] for acl in held["acls"]} | {
+        each["name"] for each in held["topics"] + held.get("groups", [])
+    }
+    assert set(["DENY", "ALLOW", "invoicing", "orders"][:made]) == names
+    assert 5 - made == len(imported(EXAMPLE, "-o", "json").json["changes"])
 
 
 @pytest.mark.parametrize(
@@ -116,7 +119,9 @@ def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_ne
         ("User:guest", "guest", "write User:guest"),
         ("User:guest", "Group:guests", "would deny nothing"),
         ("User:guest", "User:guest ", "would deny nothing"),
-        ('guest", "host": "*"', 'guest", "host": "10.0.0.0/8"', "would deny nothing"),
+        ('guest", "host": "*"', 'guest", "host": "localhost"', "would deny nothing"),
+        ('guest", "host": "*"', 'guest", "host": "10.0.0.0/33"', "is no network"),
+        ('"host": "*"', '"host": ""', "write * for all hosts"),
         ('"resource": "orders"', '"resource": "orders*"', "would deny nothing"),
         ("TOPIC", "CLUSTER", "write kafka-cluster"),
         ("producer_byte_rate", "producer_rate", "user anne is refused"),

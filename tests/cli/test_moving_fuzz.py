@@ -3,7 +3,7 @@
 import random
 
 from kbroker.cli.moving.definitions import WrongDefinition, decode, encode
-from kbroker.node.takeover.metadata_log import read_acls
+from kbroker.node.takeover.metadata_log import read_metadata
 from kbroker.storage.files.disk import RealDisk
 from tests.cli.test_moving import EXAMPLE
 from tests.security.test_fuzz import ROUNDS, SEED, mutated
@@ -26,9 +26,9 @@ def test_a_damaged_metadata_log_gives_its_acl_or_a_fault(tmp_path):
 
     def read(content):
         (tmp_path / FIRST).write_bytes(content)
-        return read_acls(disk, str(tmp_path), {})
+        return read_metadata(disk, str(tmp_path), {})
 
     for _ in range(ROUNDS):
-        acls, fault = read(mutated(chance, batch(0, value)))
-        assert fault or [allow("READ", "TOPIC", "plain", user="hr")] == acls
+        found = read(mutated(chance, batch(0, value)))
+        assert found.fault or [allow("READ", "TOPIC", "plain", user="hr")] == found.acls
         assert len(read(batch(0, mutated(chance, value))).acls) <= 1

@@ -50,6 +50,7 @@ EXAMPLES = [
     c.AllocateProducerIds(1, 1000),
     c.EnableTransactions(),
     c.EnableShareGroups(),
+    c.EnableNetworkAcls(),
     c.UseLevel(8),
     c.RaiseEpochs([c.EpochFloor(ID, 3, 9)]),
     c.RaiseTombstoneBounds([c.TombstoneBound(ID, 3, 9, 100)]),

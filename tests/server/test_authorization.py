@@ -10,6 +10,7 @@ from kbroker.errors import ErrorCode, StartError
 from kbroker.protocol.messages import configs, groups, quotas, security
 from kbroker.protocol.messages.fetch import FetchRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.security.acls import ANY, MATCH, Pattern
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.authorization import authorizer
@@ -89,6 +90,25 @@ def test_a_producer_on_the_fast_path_is_denied_at_once(stage, change):
     stage.anne.send(produce_request("t", three(), acks=0), 9)
     assert stage.anne.closed()
     assert 6 == len(stored(stage.admin, "t"))
+
+
+def test_a_denied_network_ends_the_fast_path_and_gets_no_producer_id(stage):
+    new_id = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=0)
+    set_acls(stage.admin, allow("WRITE", "TOPIC", "t", host="127.0.0.0/8"))
+    for request, version in [(new_id, 4), *[(produce_request("t", three()), 9)] * 2]:
+        assert [] == errors(stage.anne.ask(request, version))
+
+    stage.admin.ask(creating(deny("WRITE", "TOPIC", "*", host="127.0.0.0/31")), 3)
+
+    assert [DENIED] == errors(stage.anne.ask(produce_request("t", three()), 9))
+    assert [ErrorCode.CLUSTER_AUTHORIZATION_FAILED] == errors(stage.anne.ask(new_id, 4))
+
+
+def test_a_malformed_network_and_an_empty_host_are_refused_as_in_kafka_4_4(stage):
+    acls = [deny("READ", "TOPIC", "t", host=host) for host in ("10.0.0.0/33", "", "localhost", "::/0")]
+
+    assert [42, 42, 0, 0] == error_codes(stage.admin.ask(creating(*acls), 3))
+    assert set(acls[2:]) == listed(stage.admin)
 
 
 def test_each_topic_of_a_produce_is_decided_by_itself(stage):

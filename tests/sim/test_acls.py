@@ -2,9 +2,10 @@
 
 import pytest
 
-from kbroker.cluster.commands import AlterAcls
+from kbroker.cluster import snapshot
+from kbroker.cluster.commands import AlterAcls, EnableNetworkAcls, UseLevel
 from kbroker.cluster.state import ClusterState
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.protocol.messages.topics import CreatePartitionsRequest, CreatePartitionsTopic
 from tests.sim.cluster import SimCluster
 from tests.support.acls import AUTHORIZER, allow, creating, deleting
@@ -40,6 +41,25 @@ def test_a_snapshot_tells_which_acls_it_adds_and_removes():
 
     assert ([new], [old]) == (change.acls_added, change.acls_removed)
     assert ahead.snapshot() == behind.snapshot()
+
+
+def test_a_snapshot_with_networks_in_use_has_a_version_that_older_brokers_refuse():
+    behind, ahead = ClusterState(), ClusterState()
+    ahead.apply(EnableNetworkAcls())
+
+    assert [1, 2] == [snapshot.decode(each.snapshot()).version for each in (behind, ahead)]
+    assert behind.install(ahead.snapshot()).level_changed
+
+
+def test_a_single_broker_refuses_a_directory_that_uses_a_later_level():
+    with SimCluster(1) as sim:
+        sim.start()
+        sim[0].node.cluster.propose(UseLevel(99), lambda *_: None)
+        sim.run(1)
+        sim.stop(sim[0])
+
+        with pytest.raises(StartError, match="uses feature level 99"):
+            sim.start()
 
 
 @pytest.mark.parametrize("size, options, warnings", [(3, AUTHORIZER, 1), (3, {}, 0), (1, AUTHORIZER, 0)])

@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
 
+from kbroker.cli.diagnosis.acls import check_acls
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 from kbroker.cli.diagnosis.partitions import check_health
 from kbroker.cli.diagnosis.probe import AddressSource, Probe, probe
@@ -147,6 +148,8 @@ async def _examine_cluster(
                 f"{address} advertises a loopback address, and works from here alone",
                 "set advertised.listeners to a name that clients on other machines can use",
             )
+    for finding in await check_acls(cluster):
+        yield finding
     yield await _coordinator(cluster)
     async for finding in _round_trip(cluster, topic, token):
         yield finding

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from kbroker.cli.moving.definitions import Quota, Topic, WrongDefinition
+from kbroker.cli.moving.definitions import Group, Quota, Topic, WrongDefinition
 from kbroker.cli.moving.plan import Plan
 from kbroker.cli.moving.reading import BATCH_MAX, batches
 from kbroker.client import acls, admin
@@ -21,12 +21,13 @@ PARTITIONS_MAX = 5_000
 _FIXES = {
     ErrorCode.INVALID_CONFIG: "correct the entry, or give --skip-config NAME",
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "log in as a super user",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "log in as a super user",
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "log in as a super user",
 }
 
 
 async def validate(cluster: Cluster, plan: Plan) -> None:
-    """Let the cluster check topics and quotas. WrongDefinition for the first that it refuses."""
+    """Let the cluster check groups, topics and quotas. WrongDefinition for the first that it refuses."""
     try:
         await cluster.retry(lambda: _send(cluster, plan, validate_only=True))
     except KafkaError as error:
@@ -46,11 +47,14 @@ async def apply(cluster: Cluster, plan: Plan) -> None:
 
 async def _send(cluster: Cluster, plan: Plan, *, validate_only: bool) -> None:
     controller = await cluster.controller()
+    for groups in batches(plan.groups):
+        for result in (await controller.ask(_configuration(admin.GROUP, groups, validate_only))).responses:
+            _check(f"group {result.resource_name}", result)
     for batch in _by_partitions(plan.created):
         for result in (await controller.ask(_creation(batch, validate_only), oldest=1)).topics:
             _check(f"topic {result.name}", result)
     for batch in batches(plan.configured):
-        for result in (await controller.ask(_configuration(batch, validate_only))).responses:
+        for result in (await controller.ask(_configuration(admin.TOPIC, batch, validate_only))).responses:
             _check(f"topic {result.resource_name}", result)
     for batch in _by_partitions(plan.grown):
         for result in (await controller.ask(_growth(batch, validate_only))).results:
@@ -93,17 +97,17 @@ def _creation(batch: Sequence[Topic], validate_only: bool) -> Message:
     return topics.CreateTopicsRequest(topics=new, timeout_ms=admin.TIMEOUT_MS, validate_only=validate_only)
 
 
-def _configuration(batch: Sequence[Topic], validate_only: bool) -> Message:
+def _configuration(kind: int, batch: Sequence[Topic | Group], validate_only: bool) -> Message:
     resources = [
         configs.IncrementalAlterConfigsResource(
-            resource_type=admin.TOPIC,
-            resource_name=topic.name,
+            resource_type=kind,
+            resource_name=entry.name,
             configs=[
                 configs.IncrementalAlterableConfig(name=name, config_operation=admin.SET, value=value)
-                for name, value in topic.configs.items()
+                for name, value in entry.configs.items()
             ],
         )
-        for topic in batch
+        for entry in batch
     ]
     return configs.IncrementalAlterConfigsRequest(resources=resources, validate_only=validate_only)
 

@@ -15,6 +15,7 @@ from kbroker.cli.moving.plan import MIN_ISR, Choices, Plan, pairs, plan_import
 from kbroker.cli.moving.reading import SectionRefused, read_cluster
 from kbroker.cli.output import printable
 from kbroker.cli.setup import files
+from kbroker.client import acls
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.errors import KafkaError
@@ -36,8 +37,8 @@ _without = click.option(
 async def export(session: Session, file: Path | None, force: bool, without: tuple[str, ...]) -> None:
     """Write a cluster's topics, ACLs and quotas to a file.
 
-    FILE [default: stdout] is JSON for `kbroker import`. It has the configs that were set on topics and the names of SCRAM
-    users, but no passwords, records or offsets. Log in as a super user: a cluster hides topics from other users.
+    FILE [default: stdout] is JSON for `kbroker import`. It has the configs that were set on topics and groups, and the
+    names of SCRAM users, but no passwords, records or offsets. Log in as a super user: a cluster hides topics from others.
     """
     sections = [each for each in SECTIONS if each not in without]
     async with session.cluster() as cluster:
@@ -45,6 +46,7 @@ async def export(session: Session, file: Path | None, force: bool, without: tupl
             reading = await read_cluster(cluster, sections)
         except SectionRefused as error:
             raise _refused(error) from None
+        ignored = await acls.ignored(cluster, reading.definitions.acls)
     content = encode(reading.definitions).encode()
     if file is None or file == Path("-"):
         click.echo(content, nl=False)
@@ -54,6 +56,10 @@ async def export(session: Session, file: Path | None, force: bool, without: tupl
         session.done(printable(f"wrote {file}: {pairs(counts)}"), {"file": str(file), **counts})
     if reading.lacks_authorizer:
         _warn("the cluster has no authorizer, so the file has no ACLs")
+    if reading.missing_groups:
+        _warn(f"the file may lack configs of groups: {reading.missing_groups}")
+    for acl in ignored:
+        _warn(f"the cluster ignores the {acl.in_a_line()}, which has effect once it is imported")
     # Kafka 4 reports this one as set on every cluster, and a majority is the better default.
     if inherited := {name: value for name, value in reading.inherited.items() if name != MIN_ISR}:
         _warn(f"topics inherit {pairs(inherited)} from their brokers: give the new brokers the same defaults")
@@ -62,7 +68,9 @@ async def export(session: Session, file: Path | None, force: bool, without: tupl
 @click.command("import")
 @click.argument("file", type=GivenPath(dir_okay=False, allow_dash=True))
 @click.option("--dry-run", is_flag=True, help="Check the file and print the changes, without making them.")
-@click.option("--alter-existing", is_flag=True, help="Set configs and add partitions of topics that exist.")
+@click.option(
+    "--alter-existing", is_flag=True, help="Change topics that exist, and replace configs of groups."
+)
 @click.option(
     "--allow-low-min-isr", is_flag=True, help=f"Accept a {MIN_ISR} below a majority of the replicas."
 )
@@ -77,15 +85,15 @@ async def export(session: Session, file: Path | None, force: bool, without: tupl
     "--skip-config",
     multiple=True,
     metavar="NAME",
-    help="Leave out this topic config, or 'PREFIX*'. Repeatable.",
+    help="Leave out this config of topics or groups, or 'PREFIX*'. Repeatable.",
 )
 @_without
 @remote
 async def import_(session: Session, file: str, dry_run: bool, without: tuple[str, ...], **flags: Any) -> None:
     """Apply a file of `kbroker export` to a cluster.
 
-    The whole FILE (-: stdin) is checked first. Then come denying ACLs, allowing ACLs, topics and quotas, in this order.
-    Nothing is deleted, and the command can be repeated.
+    The whole FILE (-: stdin) is checked first. Then come denying ACLs, allowing ACLs, configs of groups, topics and
+    quotas, in this order. Nothing is deleted, and the command can be repeated.
     """
     try:
         whole = decode(_read(file))
@@ -133,12 +141,14 @@ def _read(file: str) -> bytes:
 async def _present(cluster: Cluster, wanted: Definitions) -> Definitions:
     """Read as much of the cluster as the file concerns."""
     sections = [each for each in SECTIONS if getattr(wanted, each)]
-    reading = await read_cluster(cluster, sections, {topic.name for topic in wanted.topics})
+    reading = await read_cluster(cluster, sections, wanted)
     if reading.lacks_authorizer:
         raise WrongDefinition(
             "it has ACLs, which this cluster would not enforce: set authorizer.class.name on every broker, "
             "or give --without acls to open the topics to every client"
         )
+    for acl in await acls.ignored(cluster, wanted.acls):
+        raise WrongDefinition(f"this cluster would ignore the {acl.in_a_line()}: {acls.UPGRADE}")
     return reading.definitions
 
 

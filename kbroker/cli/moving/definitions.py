@@ -1,4 +1,4 @@
-"""`Definitions`: a cluster's topics, ACLs, quotas and user names, and their JSON file. Pure."""
+"""`Definitions`: a cluster's topics, ACLs, quotas, user names and configs of groups, and their JSON file. Pure."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from kbroker.cli.output import did_you_mean, json_text
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.text import decode_text
 from kbroker.protocol.wire import STRING_BYTES_MAX
+from kbroker.security.acl_hosts import why_invalid
 from kbroker.security.acls import CLUSTER_NAME, Acl, Operation, Pattern, Permission, Resource
 
 T = TypeVar("T")
@@ -55,6 +56,16 @@ class Quota(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return f"quota of {', '.join(names)}"
 
 
+class Group(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The configs that were set for a group id, whether the group exists or not."""
+
+    name: _Name
+    configs: dict[str, str]
+
+    def __str__(self) -> str:
+        return f"group {self.name}"
+
+
 class _AclEntry(msgspec.Struct, forbid_unknown_fields=True):
     """An ACL as `kbroker acl list -o json` prints it."""
 
@@ -75,17 +86,14 @@ class Definitions:
     acls: list[Acl] = field(default_factory=list)
     quotas: list[Quota] = field(default_factory=list)
     users: list[str] = field(default_factory=list)  # of SCRAM; no broker gives out their credentials
-
-
-def acl_text(acl: Acl) -> str:
-    """Name an ACL in a message."""
-    words = "ACL {permission} {principal} from {host} {operation} on {pattern} {resource_type} {resource}"
-    return words.format_map(acl.in_words())
+    groups: list[Group] = field(default_factory=list)
 
 
 def encode(definitions: Definitions) -> str:
     """Return the file's text: one entry a line, for grep and diff."""
     sections = msgspec.to_builtins(definitions) | {"acls": [acl.in_words() for acl in definitions.acls]}
+    if not definitions.groups:
+        del sections["groups"]  # versions before 0.6.0 refuse a file with this section
     parts = [f'  "format": {FORMAT}']
     for name, entries in sections.items():
         lines = ",\n".join(f"    {json.dumps(entry, ensure_ascii=False)}" for entry in entries)
@@ -113,9 +121,10 @@ def decode(data: bytes) -> Definitions:
     _check_distinct(topics, lambda topic: topic.name.replace(".", "_"))  # Kafka takes such names for one
     _check_distinct(quotas, lambda quota: quota.key)
     acls = list(dict.fromkeys(_entries(document, "acls", _acl)))
-    return Definitions(
-        topics, acls, quotas, _entries(document, "users", lambda name: msgspec.convert(name, str))
-    )
+    users = _entries(document, "users", lambda name: msgspec.convert(name, str))
+    groups = _entries(document, "groups", lambda entry: msgspec.convert(_with_quoted_configs(entry), Group))
+    _check_distinct(groups, lambda group: group.name)
+    return Definitions(topics, acls, quotas, users, groups)
 
 
 def _parse(data: bytes) -> Any:
@@ -168,13 +177,17 @@ def _entries(document: dict[str, Any], section: str, read: Callable[[Any], T]) -
     return entries
 
 
-def _topic(entry: Any) -> Topic:
+def _with_quoted_configs(entry: Any) -> Any:
+    """Turn an entry's configs into texts: people leave out the quotes around numbers and booleans."""
     if isinstance(entry, dict) and isinstance(configs := entry.get("configs"), dict):
-        # People leave out the quotes around numbers and booleans.
         configs.update(
             {name: json.dumps(value) for name, value in configs.items() if isinstance(value, int | float)}
         )
-    topic = msgspec.convert(entry, Topic, strict=False)
+    return entry
+
+
+def _topic(entry: Any) -> Topic:
+    topic = msgspec.convert(_with_quoted_configs(entry), Topic, strict=False)
     if topic.name in INTERNAL_TOPICS:
         raise WrongDefinition("the brokers create this topic themselves: remove the entry")
     return topic
@@ -190,6 +203,8 @@ def _acl(entry: Any) -> Acl:
         raise WrongDefinition(f"the principal has no type: write User:{acl.principal}")
     if acl.resource == Resource.CLUSTER and acl.name != CLUSTER_NAME:
         raise WrongDefinition(f"the cluster has one name in ACLs: write {CLUSTER_NAME}")
+    if why := why_invalid(acl.host):
+        raise WrongDefinition(why)
     return acl
 
 

@@ -10,9 +10,11 @@ from ipaddress import ip_address
 
 from msgspec.structs import replace
 
-from kbroker.cli.moving.definitions import Definitions, Quota, Topic, WrongDefinition, acl_text
-from kbroker.config.options import BadValue
+from kbroker.cli.moving.definitions import Definitions, Group, Quota, Topic, WrongDefinition
+from kbroker.config.groups import GROUP_OPTIONS
+from kbroker.config.options import BadValue, Option
 from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.security.acl_hosts import network_of
 from kbroker.security.acls import WILDCARD, Acl, Pattern, Permission, Resource
 
 MIN_ISR = "min.insync.replicas"
@@ -34,6 +36,8 @@ class Plan:
 
     denials: list[Acl] = field(default_factory=list)
     permissions: list[Acl] = field(default_factory=list)
+    # With the configs that differ. Before topics: a share group chooses its first offset once for each partition.
+    groups: list[Group] = field(default_factory=list)
     created: list[Topic] = field(default_factory=list)
     configured: list[Topic] = field(default_factory=list)  # with the configs that differ
     grown: list[Topic] = field(default_factory=list)
@@ -43,7 +47,9 @@ class Plan:
     def changes(self) -> Iterator[str]:
         """Yield one line for each change."""
         for acl in self.denials + self.permissions:
-            yield f"create {acl_text(acl)}"
+            yield f"create {acl.in_a_line()}"
+        for group in self.groups:
+            yield f"alter {group}: {pairs(group.configs)}"
         for topic in self.created:
             size = {"partitions": topic.partitions, "replication_factor": topic.replication_factor}
             yield f"create {topic}: {pairs({**size, **topic.configs})}"
@@ -62,6 +68,9 @@ def plan_import(wanted: Definitions, present: Definitions, choices: Choices, *, 
     for acl in wanted.acls:
         if acl not in acls:
             _add_acl(plan, acl)
+    groups = {group.name: group.configs for group in present.groups}
+    for group in wanted.groups:
+        _alter_group(plan, group, groups.get(group.name, {}), choices)
     topics = {topic.name: topic for topic in present.topics}
     for topic in (_chosen(each, choices) for each in wanted.topics):
         if topic.name in topics:
@@ -85,9 +94,9 @@ def _add_acl(plan: Plan, acl: Acl) -> None:
     if why := _why_without_effect(acl):
         if denies:
             raise WrongDefinition(
-                f"{acl_text(acl)} would deny nothing, since {why}: correct or remove the entry"
+                f"{acl.in_a_line()} would deny nothing, since {why}: correct or remove the entry"
             )
-        plan.warnings.append(f"{acl_text(acl)} allows nothing, since {why}")
+        plan.warnings.append(f"{acl.in_a_line()} allows nothing, since {why}")
     (plan.denials if denies else plan.permissions).append(acl)
 
 
@@ -98,20 +107,36 @@ def _why_without_effect(acl: Acl) -> str | None:
     names_all = (acl.name, acl.pattern) == (WILDCARD, Pattern.LITERAL)
     if acl.resource == Resource.TOPIC and not names_all and not re.fullmatch(r"[A-Za-z0-9._-]+", acl.name):
         return f"no topic has {acl.name!r} in its name"
-    if acl.host != WILDCARD:
+    if acl.host != WILDCARD and network_of(acl.host) is None:
         try:
             ip_address(acl.host)
         except ValueError:
-            return f"its host {acl.host!r} is neither * nor one IP address"
+            return f"its host {acl.host!r} is not *, an IP address or a network"
     return None
 
 
-def _chosen(topic: Topic, choices: Choices) -> Topic:
-    configs = {
+def _unskipped(configs: Mapping[str, str], choices: Choices) -> dict[str, str]:
+    return {
         name: value
-        for name, value in topic.configs.items()
+        for name, value in configs.items()
         if not any(fnmatchcase(name, pattern) for pattern in choices.skip_config)
     }
+
+
+def _alter_group(plan: Plan, group: Group, present: Mapping[str, str], choices: Choices) -> None:
+    wanted = _unskipped(group.configs, choices)
+    configs = _lacking(wanted, present, GROUP_OPTIONS)
+    replaced = {name: present[name] for name in configs if name in present}
+    if replaced and not choices.alter_existing:
+        raise WrongDefinition(f"{group} has {pairs(replaced)}: give --alter-existing to change it")
+    if configs:
+        plan.groups.append(Group(group.name, configs))
+    if kept := {name: value for name, value in present.items() if name not in wanted}:
+        plan.warnings.append(f"{group} differs from the file: it keeps {pairs(kept)}")
+
+
+def _chosen(topic: Topic, choices: Choices) -> Topic:
+    configs = _unskipped(topic.configs, choices)
     return replace(
         topic, configs=configs, replication_factor=choices.replication_factor or topic.replication_factor
     )
@@ -134,7 +159,7 @@ def _create_topic(plan: Plan, topic: Topic, choices: Choices, brokers: int) -> N
 
 
 def _alter_topic(plan: Plan, topic: Topic, present: Topic, choices: Choices) -> None:
-    configs = {name: value for name, value in topic.configs.items() if not _has(present, name, value)}
+    configs = _lacking(topic.configs, present.configs, TOPIC_OPTIONS)
     grows = topic.partitions > present.partitions
     if (configs or grows) and not choices.alter_existing:
         lacking = pairs(configs) or f"partitions={topic.partitions}"
@@ -155,13 +180,18 @@ def _alter_topic(plan: Plan, topic: Topic, present: Topic, choices: Choices) -> 
         plan.warnings.append(f"{topic} differs from the file: it keeps {pairs(kept)}")
 
 
-def _has(topic: Topic, name: str, value: str) -> bool:
-    """Tell whether a config is set to this value, in any spelling: brokers describe `TRUE` as `true`."""
-    try:
-        parse = TOPIC_OPTIONS[name].parse
-        return bool(parse(value) == parse(topic.configs[name]))
-    except (KeyError, BadValue):
-        return value == topic.configs.get(name)
+def _lacking(
+    wanted: Mapping[str, str], present: Mapping[str, str], options: Mapping[str, Option]
+) -> dict[str, str]:
+    """Return the configs that are not set to their value, in any spelling: brokers describe `TRUE` as `true`."""
+
+    def is_set(name: str) -> bool:
+        try:
+            return bool(options[name].parse(wanted[name]) == options[name].parse(present[name]))
+        except (KeyError, BadValue):
+            return wanted[name] == present.get(name)
+
+    return {name: value for name, value in wanted.items() if not is_set(name)}
 
 
 def _check_min_isr(plan: Plan, topic: Topic, choices: Choices) -> None:

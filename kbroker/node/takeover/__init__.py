@@ -2,5 +2,5 @@
 
 - `steps` does it, at the first start of a single broker
 - `topics` derives the topics from the folders; `emptied_start` keeps a start offset that recovery would lose
-- `acls` keeps the directory as protected as it was, with what `metadata_log` reads from Kafka's own log
+- `metadata` takes over the ACLs and the configs of groups, which `metadata_log` reads from Kafka's own log
 """

@@ -1,18 +1,21 @@
-"""Reads the ACLs from Apache Kafka's metadata log: its newest snapshot, then the segments. Writes nothing."""
+"""Reads ACLs and groups' configs from Apache Kafka's metadata log: its newest snapshot, then the segments."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import closing
-from typing import NamedTuple
+from dataclasses import dataclass, field
 from uuid import UUID
 
+from kbroker.config import ResourceType
 from kbroker.errors import KafkaError, ProtocolError
 from kbroker.model import TopicPartition
 from kbroker.protocol.codec import decode
 from kbroker.protocol.messages.metadata_records import (
     AccessControlEntryRecord,
+    ConfigRecord,
+    FeatureLevelRecord,
     RemoveAccessControlEntryRecord,
     TopicRecord,
 )
@@ -24,52 +27,76 @@ from kbroker.storage.segments import scan
 # A record's value begins with three varints, each of one byte so far: this frame, the record's type, its version.
 _FRAME = 1
 _BODY_AT = 3
-_TOPIC, _ACL, _REMOVE_ACL, _ABORT_TRANSACTION = 2, 18, 19, 25
+_TOPIC, _CONFIG, _FEATURE_LEVEL, _ACL, _REMOVE_ACL, _ABORT_TRANSACTION = 2, 4, 12, 18, 19, 25
+_READ = (_TOPIC, _CONFIG, _FEATURE_LEVEL, _ACL, _REMOVE_ACL)
 _SNAPSHOT_FOOTER = b"\x00\x00\x00\x04"  # the key of that control record
 
 _SNAPSHOT = re.compile(r"\d{20}-\d{10}\.checkpoint")
 _SEGMENT = re.compile(r"\d{20}\.log")
 
 
-class KafkaAcls(NamedTuple):
-    """The ACLs that were found. With a `fault` there may be others, and these may have been deleted."""
+@dataclass(slots=True)
+class KafkaMetadata:
+    """The entries that were found. With a `fault` there may be others, and these may have been deleted."""
 
-    acls: list[Acl]
-    fault: str | None
+    acls_by_id: dict[bytes, Acl] = field(default_factory=dict)
+    group_configs: dict[tuple[str, str], str] = field(default_factory=dict)  # by group and name
+    metadata_version: int = 0
+    fault: str | None = None
+
+    @property
+    def acls(self) -> list[Acl]:
+        """The distinct ACLs, sorted."""
+        return sorted(set(self.acls_by_id.values()))
 
 
-def read_acls(disk: Disk, folder: str, partitions: Mapping[TopicPartition, UUID]) -> KafkaAcls:
+def read_metadata(disk: Disk, folder: str, partitions: Mapping[TopicPartition, UUID]) -> KafkaMetadata:
     """Read the metadata log in `folder`. It must know the topics of `partitions`, or it is not the current one."""
-    acls: dict[bytes, Acl] = {}
+    found = KafkaMetadata()
     unknown = {topic_id.bytes: tp.topic for tp, topic_id in partitions.items()}
     try:
         for batch in _log(disk, folder):
             for record in () if batch.is_control else decode_records(batch):
-                _replay(record.value or b"", acls, unknown)
+                _replay(record.value or b"", found, unknown)
     except OSError as error:
-        fault = error.strerror or str(error)
+        found.fault = error.strerror or str(error)
     except (ValueError, ProtocolError, KafkaError) as error:
-        fault = str(error)
+        found.fault = str(error)
     else:
-        fault = f"it does not know the topic {min(unknown.values())}" if unknown else ""
-    return KafkaAcls(sorted(set(acls.values())), fault or None)
+        found.fault = f"it does not know the topic {min(unknown.values())}" if unknown else None
+    return found
 
 
-def _replay(value: bytes, acls: dict[bytes, Acl], unknown_topics: dict[bytes, str]) -> None:
-    if len(value) < _BODY_AT or value[0] != _FRAME or (value[1] in (_TOPIC, _ACL, _REMOVE_ACL) and value[2]):
+def _replay(value: bytes, found: KafkaMetadata, unknown_topics: dict[bytes, str]) -> None:
+    if len(value) < _BODY_AT or value[0] != _FRAME or (value[1] in _READ and value[2]):
         raise ValueError("it holds a record of an unknown version")
     kind = value[1]
     if kind == _TOPIC:
         unknown_topics.pop(decode(TopicRecord, 0, value, _BODY_AT).topic_id, None)
+    elif kind == _CONFIG:
+        _replay_config(decode(ConfigRecord, 0, value, _BODY_AT), found.group_configs)
+    elif kind == _FEATURE_LEVEL:
+        feature = decode(FeatureLevelRecord, 0, value, _BODY_AT)
+        if feature.name == "metadata.version":
+            found.metadata_version = feature.feature_level
     elif kind == _ACL:
         entry = decode(AccessControlEntryRecord, 0, value, _BODY_AT)
         resource = Resource(entry.resource_type), entry.resource_name, Pattern(entry.pattern_type)
         effect = Operation(entry.operation), Permission(entry.permission_type)
-        acls[entry.id] = Acl(*resource, entry.principal, entry.host, *effect)
+        found.acls_by_id[entry.id] = Acl(*resource, entry.principal, entry.host, *effect)
     elif kind == _REMOVE_ACL:
-        acls.pop(decode(RemoveAccessControlEntryRecord, 0, value, _BODY_AT).id, None)
+        found.acls_by_id.pop(decode(RemoveAccessControlEntryRecord, 0, value, _BODY_AT).id, None)
     elif kind == _ABORT_TRANSACTION:
         raise ValueError("it holds an aborted migration from ZooKeeper")
+
+
+def _replay_config(config: ConfigRecord, group_configs: dict[tuple[str, str], str]) -> None:
+    if config.resource_type != ResourceType.GROUP:
+        return
+    if config.value is None:
+        group_configs.pop((config.resource_name, config.name), None)
+    else:
+        group_configs[config.resource_name, config.name] = config.value
 
 
 def _log(disk: Disk, folder: str) -> Iterator[RecordBatch]:

@@ -1,6 +1,6 @@
 """Derive topics from the folders of a log directory that Apache Kafka wrote, for a cluster that knows none. Pure.
 
-Their configs stay in Kafka's own metadata log, from which only `metadata_log` reads.
+Their configs stay behind in Kafka's own metadata log.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ from kbroker.protocol.wire import Message
 # Keys from here on are kbroker's own, for its command line. Other vendors of brokers use lower ones.
 OWN_KEYS_FROM = 27500
 OWN_SOFTWARE = "kbroker-cli"  # the name of the command line in ApiVersions
+OWN_FEATURE = "kbroker.acl.version"  # shown to the command line alone; 1: ACLs for networks match
 
 # api key: (family, name of the API)
 APIS: dict[int, tuple[str, str]] = {

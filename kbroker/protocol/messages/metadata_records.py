@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.protocol.wire import Message, int8, string, uuid
+from kbroker.protocol.wire import Message, int8, int16, string, uuid
 
 
 class TopicRecord(Message, valid="0", flexible=0):
@@ -10,6 +10,22 @@ class TopicRecord(Message, valid="0", flexible=0):
 
     name: str = string()
     topic_id: bytes = uuid()
+
+
+class ConfigRecord(Message, valid="0", flexible=0):
+    """A config that was set, or deleted by a null value."""
+
+    resource_type: int = int8()
+    resource_name: str = string()
+    name: str = string()
+    value: str | None = string(nullable="0+")
+
+
+class FeatureLevelRecord(Message, valid="0", flexible=0):
+    """A feature's new level."""
+
+    name: str = string()
+    feature_level: int = int16()
 
 
 class AccessControlEntryRecord(Message, valid="0", flexible=0):

@@ -8,6 +8,7 @@ from sys import getsizeof
 from typing import Any
 from uuid import UUID
 
+from kbroker.cluster.features import NETWORK_ACLS
 from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.errors import ErrorCode
@@ -48,8 +49,9 @@ class Authorizer:
         self._remembered_bytes = 0
 
     def follow(self, added: Iterable[Acl], removed: Iterable[Acl]) -> None:
-        """Take a change of the ACLs. It counts from the next check on, also for requests under way."""
+        """Take a change of the ACLs or the feature level. It counts from the next check on, in requests under way too."""
         if self._enforces:
+            self.index.let_networks_allow(self._state.level_in_use >= NETWORK_ACLS)
             for acl in removed:
                 self.index.remove(acl)
             for acl in added:

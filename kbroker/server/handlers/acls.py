@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 
 from kbroker.cluster.commands import AlterAcls
+from kbroker.cluster.features import NETWORK_ACLS
 from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.security import (
@@ -25,6 +26,7 @@ from kbroker.protocol.messages.security import (
     DescribeAclsResource,
     DescribeAclsResponse,
 )
+from kbroker.security.acl_hosts import names_network, why_invalid
 from kbroker.security.acl_messages import acl_of, filter_of
 from kbroker.security.acls import (
     ANY,
@@ -38,6 +40,7 @@ from kbroker.security.acls import (
     Resource,
 )
 from kbroker.server.call import Call
+from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason
 from kbroker.server.services import Services
@@ -83,7 +86,8 @@ def handle_create_acls(
 ) -> Work[CreateAclsResponse]:
     """CreateAcls: v1-3.
 
-    The valid ACLs take effect together. One that exists is no error.
+    The valid ACLs take effect together. One that exists is no error. A host may be a network (KIP-1276): the whole
+    request gets UNSUPPORTED_VERSION while an older broker is registered.
     v2 flexible · v3 user resources (KIP-373)
     """
     refusal = _refusal(services, len(request.creations))
@@ -94,13 +98,29 @@ def handle_create_acls(
         if errors[-1] is None:
             valid.append(acl)
         yield 1
-    failure = (yield from outcome_of(services, AlterAcls(added=valid))) if valid else None
+    failure = yield from _allow_networks(services, valid)
+    if valid and failure is None:
+        failure = yield from outcome_of(services, AlterAcls(added=valid))
     response = CreateAclsResponse()
     for index, error in enumerate(errors):
         code, message = _code_and_message(error or failure, index)
         response.results.append(AclCreationResult(error_code=code, error_message=message))
         yield 1
     return response
+
+
+def _allow_networks(services: Services, acls: list[Acl]) -> Work[KafkaError | None]:
+    """Keep older brokers out before an ACL names a network. Return the error for all of `acls` if that fails.
+
+    The others are refused too: a permission must not be stored without the denial that narrows it.
+    """
+    try:
+        if any(names_network(acl.host) for acl in acls):
+            yield from use_level(services, NETWORK_ACLS)
+    except KafkaError as error:
+        code = error.code if error.code is ErrorCode.UNSUPPORTED_VERSION else ErrorCode.NOT_CONTROLLER
+        return KafkaError(code, f"An ACL of the request names a network. {error.message}")
+    return None
 
 
 def handle_delete_acls(
@@ -203,6 +223,8 @@ def _invalid_text(acl: Acl) -> KafkaError | None:
         return _invalid(f"The only valid name for the CLUSTER resource is {CLUSTER_NAME}")
     if ":" not in acl.principal:
         return _invalid("A principal has a type and a name, as in User:anne.")
+    if why := why_invalid(acl.host):
+        return _invalid(f"Invalid ACL: {why}.")
     return None
 
 

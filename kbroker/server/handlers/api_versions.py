@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from kbroker.cluster import features
 from kbroker.errors import ErrorCode
-from kbroker.protocol.messages import OWN_SOFTWARE
+from kbroker.protocol.messages import OWN_FEATURE, OWN_SOFTWARE
 from kbroker.protocol.messages.api_versions import (
     ApiVersion,
     ApiVersionsRequest,
@@ -61,7 +61,11 @@ def handle_api_versions(
             for name, (level, _) in FOLLOWING_BROKERS.items()
         ]
     levels = finalized_levels(services)
-    of_table = _WITH_OWN if request.client_software_name == OWN_SOFTWARE else _OF_TABLE
+    of_table = _OF_TABLE
+    if request.client_software_name == OWN_SOFTWARE:
+        of_table = _WITH_OWN
+        if services.cluster.state.feature_level >= features.NETWORK_ACLS:
+            levels[OWN_FEATURE] = 1
     return ApiVersionsResponse(
         api_keys=of_table if ranges is None else _sent(ranges),
         supported_features=supported,

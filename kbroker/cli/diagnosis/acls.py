@@ -1,0 +1,32 @@
+"""Finds the ACLs for networks that a cluster stores and ignores."""
+
+from __future__ import annotations
+
+from kbroker.cli.diagnosis.findings import Finding, warning
+from kbroker.client import acls
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import TooOld
+from kbroker.errors import KafkaError
+from kbroker.security.acls import AclFilter, Permission
+
+_CONSEQUENCES = {
+    Permission.DENY: ("denies nothing", acls.UPGRADE),
+    Permission.ALLOW: (
+        "allows nothing yet, and will let clients in after an upgrade",
+        "if that is not wanted: kbroker acl remove USER --host NETWORK",
+    ),
+}
+
+
+async def check_acls(cluster: Cluster) -> list[Finding]:
+    """Return one warning for such denials and one for such permissions; none where the ACLs cannot be listed."""
+    try:
+        ignored = await acls.ignored(cluster, await acls.describe(cluster, [AclFilter()]))
+    except (KafkaError, TooOld):
+        return []
+    findings = []
+    for permission, (effect, cure) in _CONSEQUENCES.items():
+        if found := [acl for acl in ignored if acl.permission == permission]:
+            more = f" (kbroker acl list shows {len(found) - 1} more)" if found[1:] else ""
+            findings.append(warning("ACLs", f"{found[0].in_a_line()} {effect}{more}", cure))
+    return findings

@@ -1,0 +1,136 @@
+"""Takes over the ACLs and the configs of groups from a log directory of Apache Kafka.
+
+The directory stays as protected as it was, or the start is refused. A config that is left behind is named in the log.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+from uuid import UUID
+
+from kbroker.cluster.commands import AlterAcls, AlterConfigs, ConfigChange, EnableNetworkAcls
+from kbroker.config import ResourceType, Settings
+from kbroker.config.alter import SET, ConfigOp
+from kbroker.errors import StartError
+from kbroker.model import CLUSTER_METADATA_TOPIC, TopicPartition
+from kbroker.observe import logs
+from kbroker.seams import Disk
+from kbroker.security.acl_hosts import KAFKA_MATCHES_FROM, names_network, network_of
+from kbroker.security.acls import Acl, Permission
+from kbroker.server.services import Services
+
+if TYPE_CHECKING:
+    from kbroker.node.takeover.metadata_log import KafkaMetadata
+
+logger = logs.get_logger("security")
+
+_OVERRIDE = "or set kbroker.adopt.without.acls=true to serve every client"
+
+
+async def take_over(services: Services, partitions: Mapping[TopicPartition, UUID]) -> None:
+    """Store Kafka's ACLs and configs of groups in a cluster state that no broker has registered in yet."""
+    found = checked(services.settings, services.directory.disk, partitions)
+    if found is None:
+        return
+    if found.fault:
+        logger.warning(
+            "ACLs of Apache Kafka not taken over, nor the configs of groups",
+            why=f"{_folder(services.settings)}: {found.fault}",
+            cure="if it had any, apply the file of `kbroker export` with `kbroker import`",
+        )
+        return
+    if acls := found.acls:
+        if any(network_of(acl.host) for acl in acls):
+            await services.propose(EnableNetworkAcls())  # no other broker is registered
+        await services.propose(AlterAcls(added=acls))
+        logger.info("ACLs of Apache Kafka taken over", acls=len(acls))
+    if changes := _group_configs(found.group_configs):
+        await services.propose(AlterConfigs(changes))
+        logger.info("configs of groups taken over", groups=len(changes))
+
+
+def checked(
+    settings: Settings, disk: Disk, partitions: Mapping[TopicPartition, UUID]
+) -> KafkaMetadata | None:
+    """Return Kafka's metadata, if there is any to take. StartError if a client would be let in that Kafka kept out."""
+    folder = _folder(settings)
+    if not partitions and not disk.exists(folder):
+        return None  # a new directory
+    if partitions and settings.cluster:
+        return None  # such a broker forms no cluster, and one that it joins has its own ACLs
+
+    from kbroker.node.takeover.metadata_log import read_metadata
+
+    found = read_metadata(disk, folder, partitions)
+    if not settings.kbroker_adopt_without_acls:
+        _refuse_if_more_open(settings, folder, found.acls, found.fault)
+        if not (found.fault or settings.cluster):
+            _refuse_if_networks_differ(folder, found)
+    if settings.cluster:
+        for group, name in found.group_configs:
+            _name_lost(group, name, "a cluster takes over none", "start this broker once alone, or import it")
+    return found
+
+
+def _folder(settings: Settings) -> str:
+    parent = settings.static.get("metadata.log.dir")
+    return f"{os.path.abspath(parent) if parent else settings.log_dir}/{CLUSTER_METADATA_TOPIC}-0"
+
+
+def _group_configs(configs: Mapping[tuple[str, str], str]) -> list[ConfigChange]:
+    """Return the changes that set these configs, and log those that no group can have here."""
+    from kbroker.config.groups import GROUP_OPTIONS
+
+    ops: dict[str, list[ConfigOp]] = {}
+    for (group, name), value in sorted(configs.items()):
+        why = GROUP_OPTIONS[name].refusal(value) if name in GROUP_OPTIONS else "kbroker has no such config"
+        if why is None:
+            ops.setdefault(group, []).append(ConfigOp(name, SET, value))
+        else:
+            _name_lost(group, name, why, "check that the group's applications can do without it")
+    return [ConfigChange(ResourceType.GROUP, group, own) for group, own in ops.items()]
+
+
+def _name_lost(group: str, name: str, why: str, cure: str) -> None:
+    logs.get_logger("groups").warning(
+        "config of a group not taken over", group=group, config=name, why=why, cure=cure
+    )
+
+
+def _refuse_if_networks_differ(folder: str, found: KafkaMetadata) -> None:
+    """Refuse a permission that Kafka may have ignored, and a denial that only Kafka may have understood."""
+    matched = found.metadata_version >= KAFKA_MATCHES_FROM
+    for acl in found.acls:
+        allows, readable = acl.permission == Permission.ALLOW, network_of(acl.host) is not None
+        if allows and readable and not matched:
+            fault = "Kafka before 4.4 ignores such a permission, and this broker would let those clients in"
+        elif not allows and names_network(acl.host) and not readable and matched:
+            fault = "Its host is no network, so this broker would deny nothing"
+        else:
+            continue
+        raise StartError(
+            f"{folder} holds the {acl.in_a_line()}. {fault}: remove it "
+            "in Kafka, or set kbroker.adopt.without.acls=true to take it over as it is"
+        )
+
+
+def _refuse_if_more_open(settings: Settings, folder: str, acls: list[Acl], fault: str | None) -> None:
+    if not settings.authorizer_class_name:
+        if acls:
+            raise StartError(
+                f"{folder} holds ACLs of Apache Kafka, which this broker would not enforce: "
+                f"set authorizer.class.name as Kafka had it, {_OVERRIDE}"
+            )
+    elif settings.allow_everyone_if_no_acl_found:
+        if fault:
+            raise StartError(
+                f"the ACLs of Apache Kafka cannot be read from {folder} ({fault}), so all topics would be open: set "
+                f"allow.everyone.if.no.acl.found=false until `kbroker import` has brought the ACLs back, {_OVERRIDE}"
+            )
+        if acls and settings.cluster:
+            raise StartError(
+                f"{folder} holds ACLs of Apache Kafka, which a cluster does not take over: "
+                f"start this broker once alone, {_OVERRIDE}"
+            )

@@ -1,0 +1,76 @@
+"""The host of an ACL: `*`, one IP address, or a network (KIP-1276). Reads networks in the spellings that Kafka accepts."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from ipaddress import IPv6Address
+from typing import NamedTuple
+
+IPV4_BITS, IPV6_BITS = 32, 128
+KAFKA_MATCHES_FROM = 32  # the `metadata.version` of Kafka 4.4 that brought networks
+
+_IPV4 = re.compile(r"(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})", re.ASCII)
+_LENGTHS = {IPV4_BITS: re.compile(r"[0-9]{1,2}"), IPV6_BITS: re.compile(r"[-+]?\d{1,64}")}
+_LEADING_ZEROS = re.compile(r"(?<![0-9a-fA-F])0+(?=[0-9a-fA-F])")
+
+
+class Network(NamedTuple):
+    """The addresses of `bits` bits whose first `length` bits are `prefix`."""
+
+    bits: int
+    length: int
+    prefix: int
+
+    def widened(self, length: int) -> Network:
+        """Return the network of a shorter prefix that holds this one."""
+        return Network(self.bits, length, self.prefix >> self.length - length)
+
+
+def names_network(host: str) -> bool:
+    """Tell whether a host is meant as a network. It may be malformed."""
+    return "/" in host
+
+
+def network_of(host: str) -> Network | None:
+    """Return the network that a host names; None for any other host, and for a malformed network.
+
+    Bits behind the prefix are ignored. Leading zeros are decimal.
+    """
+    text, _, length = host.partition("/")
+    address = address_of(text) if length else None
+    if address is None or not _LENGTHS[address.bits].fullmatch(length):
+        return None
+    return address.widened(int(length)) if 0 <= int(length) <= address.bits else None
+
+
+def why_invalid(host: str) -> str | None:
+    """Return why Kafka refuses a new ACL with this host."""
+    if not host:
+        return "the host is empty: write * for all hosts"
+    if names_network(host) and network_of(host) is None:
+        return (
+            f"the host {host[:100]!r} is no network: write one like 192.0.2.0/24 or 2001:db8::/32, "
+            "and IPv4 addresses without ::ffff:"
+        )
+    return None
+
+
+@lru_cache(maxsize=1024)  # each decision asks for its client's address
+def _address_of(text: str) -> Network | None:
+    if found := _IPV4.fullmatch(text):
+        parts = [int(part) for part in found.groups()]
+        return Network(IPV4_BITS, IPV4_BITS, int.from_bytes(parts)) if max(parts) <= 255 else None
+    if text.startswith("[") and text.endswith("]"):
+        text = text[1:-1]
+    try:
+        address = IPv6Address(_LEADING_ZEROS.sub("", text))
+    except ValueError:
+        return None
+    # A client with an IPv4 address counts as such on any socket, so a mapped address would never match.
+    return None if address.ipv4_mapped else Network(IPV6_BITS, IPV6_BITS, int(address))
+
+
+def address_of(text: str) -> Network | None:
+    """Return the network of one address; None if the text is no address. A zone is ignored."""
+    return _address_of(text) if len(text) <= 255 else None
