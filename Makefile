@@ -153,6 +153,7 @@ fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, pa
 		$(PYTEST) tests/security/test_fuzz.py tests/peers/test_hello.py tests/peers/test_calls.py tests/groups/test_patterns.py \
 		tests/client/test_decoding.py tests/console/test_shown_is_found.py tests/cli/records/test_json_lines.py \
 		tests/security/test_acl_hosts.py tests/cli/test_moving_fuzz.py \
+		tests/schemas/test_avro_data.py tests/schemas/test_protobuf_data.py \
 		--timeout 0 --show-capture=no $(PYTEST_ARGS)
 
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)

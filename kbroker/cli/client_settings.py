@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from kbroker.bootstrap import PROTOCOLS, Servers, parse_servers
 from kbroker.client.connection import CLIENT_ID, Address
 from kbroker.client.errors import ClientError
+from kbroker.client.options import EFFECTIVE, REGISTRY_FAMILIES, is_known, meant_by
 from kbroker.client.settings import ClientSettings
 
 if TYPE_CHECKING:
@@ -84,6 +85,9 @@ def reach(
         typed=typed,
         sasl=_credentials(properties, sasl_user, sasl_mechanism, password) if has_sasl else None,
         notice=_notice(servers, properties, file) if by_variable else "",
+        registry_options={
+            name: value for name, value in properties.items() if name.startswith(REGISTRY_FAMILIES)
+        },
     )
 
 
@@ -145,8 +149,6 @@ def _check_names(properties: Mapping[str, str], file: Path, *, addressed: bool) 
 
     A mistyped security.protocol would mean plain text, a mistyped bootstrap.servers this machine.
     """
-    from kbroker.client.options import EFFECTIVE, meant_by
-
     for name, value in properties.items():
         meant = meant_by(name)
         if meant is not None and meant not in properties and not (addressed and meant == BOOTSTRAP):
@@ -180,8 +182,6 @@ def _check_means_no_cluster(properties: Mapping[str, str], file: Path) -> None:
 
     A file of other options of Kafka's clients, for TLS say, goes with the default address.
     """
-    from kbroker.client.options import is_known
-
     cure = f"write {BOOTSTRAP}=HOST:PORT into it, or give -b HOST:PORT"
     if BOOTSTRAP in properties:
         raise ClientError(f"{file}: {BOOTSTRAP} is empty: {cure}")

@@ -46,6 +46,14 @@ FIXES = {
     Cause.BROKER_NOT_AUTHENTICATED: "check that this is the right broker",
     Cause.PARTITION_MISSING: "kbroker topic alter {} --partitions N adds partitions",
     Cause.OTHER_ASSIGNOR: "choose another --group",
+    Cause.REGISTRY_MISSING: "give its address as --schema-registry URL, or in $KBROKER_SCHEMA_REGISTRY",
+    Cause.REGISTRY_UNREACHABLE: "start it, or give its address as --schema-registry URL",
+    Cause.REGISTRY_CERTIFICATE_REFUSED: (
+        "check the name in its address, and give its authority as --ca FILE or as schema.registry.ssl.truststore.location"
+    ),
+    Cause.REGISTRY_LOGIN_REFUSED: (
+        "give USER:PASSWORD in $KBROKER_SCHEMA_REGISTRY_LOGIN, or as basic.auth.user.info in a file for --command-config"
+    ),
 }
 _FIXES_OF_CODES = {
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "an administrator grants it by kbroker acl allow USER OPERATION --topic NAME",

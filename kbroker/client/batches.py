@@ -251,6 +251,27 @@ def values_of(body: bytes, count: int) -> list[bytes | None]:
     return found
 
 
+def has_two_zeros_in_a_part(body: bytes) -> bool:
+    """Tell whether a key, value or header may have two zeros in a row: more such pairs than begin the records."""
+    pairs, at = body.count(b"\0\0"), 0
+    try:
+        while pairs:
+            size = body[at]
+            if size < 0x80:
+                at += 1
+            elif body[at + 1] < 0x80:
+                size, at = size & 0x7F | body[at + 1] << 7, at + 2
+            else:
+                length, at = read_varint(body, at)
+                size = max(length, 0) << 1
+            if not (body[at] or body[at + 1]):  # no attributes, and the batch's first time
+                pairs -= 1
+            at += size >> 1
+    except (IndexError, ValueError):  # the end, or damage
+        return True
+    return False
+
+
 def records_of(batch: RecordBatch, body: bytes) -> list[ConsumedRecord]:
     """The records whole. KafkaError when the bytes do not add up."""
     append_time = batch.max_timestamp if batch.is_log_append_time else None

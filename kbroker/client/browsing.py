@@ -10,9 +10,11 @@ from collections import deque
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from functools import partial
 from typing import NamedTuple, Protocol
 
 from kbroker.client.batches import ConsumedRecord, body_of, records_of
+from kbroker.client.decoding.frames import NotFetched, with_schemas
 from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Kind, LogReader, Stretch
@@ -177,7 +179,9 @@ class Browser:
         async with aclosing(self._stretches(partition, offsets, SEARCH_SPAN)) as stretches:
             async for stretch in stretches:
                 pause_at = time.monotonic() + TURN_SECONDS
-                for _, entry, _ in self._judged(partition, stretch):
+                for _, entry, is_judged in self._judged(partition, stretch):
+                    if entry and not is_judged:
+                        entry, _ = await self._judged_with_schemas(entry)
                     if entry:
                         yield entry
                     if time.monotonic() >= pause_at:
@@ -202,10 +206,12 @@ class Browser:
                 for record, entry, is_judged in self._judged(lane.partition, stretch):
                     # Counted from the first record: a batch that is slow to unpack must not end each turn at once.
                     overdue = overdue or time.monotonic() + TURN_SECONDS_MAX
+                    if entry and not is_judged:
+                        entry, is_judged = await self._judged_with_schemas(entry)
                     if not is_judged:
                         lane.unjudged.append(record.offset)
                     elif entry:
-                        lane.waiting.append(entry.cut(self._decoder))
+                        lane.waiting.append(await with_schemas(partial(entry.cut, self._decoder)))
                         size += entry.key_bytes + entry.value_bytes
                     is_full = len(lane.waiting) == count or size >= PAGE_BYTES_MAX // READS_MAX
                     if is_full or time.monotonic() >= overdue:
@@ -232,7 +238,10 @@ class Browser:
     def _judged(
         self, partition: int, stretch: Stretch
     ) -> Iterator[tuple[ConsumedRecord, Entry | None, bool]]:
-        """Yield each record, its entry if it is wanted, and whether the filter could judge it."""
+        """Yield each record, its entry if it is wanted, and whether the filter could judge it.
+
+        An entry that is not judged lacks a schema: `_judged_with_schemas` decides on it.
+        """
         wanted = self._wanted
         for batch, kind in stretch.batches:
             if kind in (Kind.MARKER, Kind.ABORTED) and not self._as_stored:
@@ -241,13 +250,21 @@ class Browser:
             is_damage = bool(note) and kind != Kind.MARKER
             header = None
             for record in records:
-                is_wanted = wanted is None or is_damage or wanted.matches(partition, record)
+                try:
+                    is_wanted = is_judged = wanted is None or is_damage or wanted.matches(partition, record)
+                except NotFetched:
+                    is_wanted, is_judged = True, False
                 if is_wanted:
                     header = header or _header_of(batch)
                     sizes = len(record.key or b""), len(record.value or b""), len(record.headers)
-                    yield record, Entry(partition, record, kind, header, *sizes, note), True
+                    yield record, Entry(partition, record, kind, header, *sizes, note), bool(is_judged)
                 else:
                     yield record, None, is_wanted is not None
+
+    async def _judged_with_schemas(self, entry: Entry) -> tuple[Entry | None, bool]:
+        assert self._wanted is not None
+        is_wanted = await with_schemas(partial(self._wanted.matches, entry.partition, entry.record))
+        return entry if is_wanted else None, is_wanted is not None
 
     def _records(
         self, batch: RecordBatch, kind: Kind, offsets: range

@@ -35,6 +35,10 @@ class Cause(Enum):
     BROKER_NOT_AUTHENTICATED = auto()
     PARTITION_MISSING = auto()  # detail: the topic
     OTHER_ASSIGNOR = auto()
+    REGISTRY_MISSING = auto()
+    REGISTRY_UNREACHABLE = auto()
+    REGISTRY_CERTIFICATE_REFUSED = auto()
+    REGISTRY_LOGIN_REFUSED = auto()
 
 
 class ClientError(Exception):
@@ -79,6 +83,26 @@ class BadLine(ClientError):
     def __init__(self, line: int, words: str, cause: Cause | None = None, detail: str = "") -> None:
         super().__init__(f"line {line} {words}", cause, detail)
         self.line = line
+
+
+class RegistryDown(ClientError):
+    """No address answers as a schema registry, or the login is refused. Any other request would end the same way."""
+
+
+class RegistryRefusal(ClientError):
+    """A schema registry has answered with an error. `code` begins with the HTTP status."""
+
+    def __init__(self, message: str, status: int, code: int) -> None:
+        super().__init__(message)
+        self.status, self.code = status, code
+
+
+class NotEncodable(ClientError):
+    """A key or value does not fit its schema. `words` is the end of a sentence about its record."""
+
+    def __init__(self, part: str, schema: str, reason: str) -> None:
+        super().__init__(f"the {part} does not fit the schema {schema}: {reason}")
+        self.words = f"has a {part} that does not fit the schema {schema}: {reason}"
 
 
 class TopicError(KafkaError):

@@ -30,7 +30,8 @@ transactional.id value.deserializer value.serializer
 EFFECTIVE = frozenset(_EFFECTIVE.split())
 WITHOUT_EFFECT = frozenset(_OTHERS.split())
 # Families with more names than these: librdkafka has some of its own.
-_FAMILIES = ("sasl.", "ssl.", "security.", "https.")
+REGISTRY_FAMILIES = ("schema.registry.", "basic.auth.", "bearer.auth.")
+_FAMILIES = ("sasl.", "ssl.", "security.", "https.", *REGISTRY_FAMILIES)
 
 # How alike a name must be to one that has an effect, to be taken for a mistyped one. No option of librdkafka's is:
 # the nearest, ssl.key.location, has 0.86.

@@ -42,7 +42,11 @@ class ByText:
 
     def may_match(self, body: bytes) -> bool:
         """Tell whether a record in these bytes may show the text."""
-        return not self._decoder.goes_by_marks or self._needle.may_be_in_batch(body)
+        return (
+            not self._decoder.goes_by_marks
+            or self._needle.may_be_in_batch(body)
+            or self._decoder.may_use_schemas_in(body)
+        )
 
     def matches(self, partition: int, record: ConsumedRecord) -> bool | None:
         """Tell whether a part of the record shows the text; None if not, and a part could not be decoded."""
@@ -50,7 +54,11 @@ class ByText:
         stored = [record.key or b"", record.value or b""]
         for name, data in record.headers:
             stored += (name.encode(), data or b"")
-        if decoder.goes_by_marks and not needle.may_be_in_parts(stored):
+        if (
+            decoder.goes_by_marks
+            and not needle.may_be_in_parts(stored)
+            and not decoder.may_use_schemas_for(record)
+        ):
             return False
         is_judged = True
         for part in self._parts_of(record):
@@ -108,7 +116,7 @@ class ByShownKey:
         text = visible(key.text)
         if key.form is Form.JSON and folded(text).strip() == self._folded:
             return _compact(text) == _compact(self._text)  # capitals count
-        return text == self._text
+        return text == self._text or (bool(key.schema_name) and text == f'"{self._text}"')  # Avro's "string"
 
     def usual_partitions(self, count: int) -> set[int]:
         """Return the partitions that producers choose for the key; all if its bytes are not known."""

@@ -31,6 +31,8 @@ class ClientSettings:
     typed: Mapping[str, str] = field(default_factory=dict)
     notice: str = ""  # what the user may not expect of the addresses
     sasl: Credentials | None = None
+    # The properties of a schema registry, which only the subcommands that use one read.
+    registry_options: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     def context(self) -> ssl.SSLContext | None:
         """The TLS context, or None for plain text. ClientError where the files do not make one."""

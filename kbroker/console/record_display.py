@@ -9,8 +9,8 @@ from typing import NamedTuple
 from markupsafe import Markup
 
 from kbroker.client.batches import ConsumedRecord
-from kbroker.client.decoding.automatic import FRAME_BYTES
 from kbroker.client.decoding.decoded import Decoded, Form, hex_dump, letters_in, visible
+from kbroker.client.decoding.frames import FRAME_BYTES
 from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
 
 # A record's own page shows so much of a key or value. A download has all.
@@ -50,13 +50,14 @@ def shown(decoded: Decoded | None) -> Shown:
     """Return the line and the block of a key, value or header."""
     if decoded is None:
         return Shown("null", "", "")
-    form, data, steps, reason, is_cut = decoded
+    form, data, steps, reason, is_cut, _ = decoded
     if not data:
-        return Shown("empty", "", "", steps=steps)
+        return Shown("empty", "", "", steps=steps, reason=reason)
     if form is Form.HEX:
         line, block = data[: LINE_LENGTH_MAX // 3].hex(" "), hex_dump(data)
         if decoded.is_framed:  # the strings of Avro and Protobuf tell records apart
-            line = _line_of(letters_in(data[FRAME_BYTES:]))
+            is_in_header = not decoded.schema_id.isdecimal()
+            line = _line_of(letters_in(data if is_in_header else data[FRAME_BYTES:]))
     else:
         text = visible(decoded.text)
         line, block = _line_of(text), (form is Form.JSON and _indented(text)) or text

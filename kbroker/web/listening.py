@@ -4,23 +4,15 @@ from __future__ import annotations
 
 import errno
 import socket
-from ipaddress import ip_address
 
 from kbroker.client.errors import ClientError
+from kbroker.client.hosts import is_loopback as is_loopback
 
 LOOPBACK = "127.0.0.1"
 
 
 class PortTaken(ClientError):
     """Another program listens on the port."""
-
-
-def is_loopback(host: str) -> bool:
-    """Tell whether a name or an address means this machine alone, without asking a name service."""
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def listen(host: str, port: int, server: str) -> socket.socket:

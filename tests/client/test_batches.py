@@ -103,3 +103,17 @@ def test_bytes_that_are_no_records_raise_only_the_expected_error(body, count):
     for read in (lambda: batches.values_of(body, count), lambda: batches.records_of(batch, body)):
         with contextlib.suppress(KafkaError):
             assert count == len(read())
+
+
+PARTS = st.none() | st.lists(st.sampled_from([b"\0", b"a", b"a" * 70, b"a" * 9000]), max_size=3).map(b"".join)
+
+
+@given(st.lists(st.tuples(st.sampled_from([0, 0, 1, 500]), PARTS, PARTS), min_size=1, max_size=4))
+def test_two_zeros_in_a_key_or_value_are_never_overlooked(parts):
+    body = batches.encode_records([Record(-1, *each) for each in parts], 0)
+    data = [each for _, *both in parts for each in both if each is not None]
+
+    if any(b"\0\0" in each for each in data):
+        assert batches.has_two_zeros_in_a_part(body)
+    elif all(each and 0 not in each for each in data):
+        assert not batches.has_two_zeros_in_a_part(body)

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbroker.client.batches import ConsumedRecord
+from kbroker.client.batches import ConsumedRecord, encode_records
 from kbroker.client.decoding.decoded import Decoded, Form
 from kbroker.client.decoding.formats import UNPACKED_BYTES_MAX
 from kbroker.client.decoding.internal_topics import TOPICS
@@ -161,7 +161,7 @@ def test_the_decoder_of_a_schema_id_gets_the_content_of_its_frames_and_is_search
     framed, wanted = record(FRAME + b"\x2a"), ByText('"age": 42', decoder)
 
     assert Decoded(Form.JSON, b'{"age": 42}', ("schema 4711",)) == decoder.value(framed)
-    assert wanted.may_match(framed.value)
+    assert wanted.may_match(encode_records([framed], 0))
     assert wanted.matches(0, framed)
 
 

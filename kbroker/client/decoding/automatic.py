@@ -6,17 +6,15 @@ A format that is added here needs its mark in `client/text_search.py`, which ski
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from contextlib import suppress
 
-from kbroker.client.decoding import formats
-from kbroker.client.decoding.decoded import SCHEMA_STEP, Decoded, Decoder, Form, Undecodable
+from kbroker.client.decoding import formats, frames
+from kbroker.client.decoding.decoded import SCHEMA_STEP, Decoded, Form, Undecodable
+from kbroker.client.decoding.frames import FRAME_BYTES, Schemas
 
 GZIP_MARK = b"\x1f\x8b\x08"
 # A map of up to 255 entries whose first name is a string.
 MSGPACK_MARK = re.compile(rb"(?:[\x81-\x8f]|\xde\x00[\x10-\xff])[\xa1-\xbf\xd9]")
-# Confluent's frame: a zero, and the schema id in four bytes.
-FRAME_BYTES = 5
 # So many bytes are searched for control characters. Later ones get escapes when they are shown.
 SNIFFED_BYTES = 64 << 10
 
@@ -26,9 +24,6 @@ _OPENS_JSON = re.compile(rb"(?:\xef\xbb\xbf)?\s*[\[{]")
 _OPENS_ENVELOPE = re.compile(rb'\s*\{\s*"(?:schema|payload)"')
 # Five characters at least: fewer could be an integer.
 _ASCII_IN_UTF_16 = re.compile(rb"(?:[\t\n\r -~]\x00){5,}+|(?:\x00[\t\n\r -~]){5,}+")
-
-# By schema id. A client of a registry fills it between two reads; a decoder itself never waits.
-Schemas = Mapping[int, Decoder]
 
 
 def automatic(data: bytes, schemas: Schemas) -> Decoded:
@@ -58,16 +53,21 @@ def as_utf_16(data: bytes) -> Decoded:
 
 def as_framed(data: bytes, schemas: Schemas) -> Decoded:
     """Take Confluent's frame off. Content that is not JSON needs the decoder of its schema."""
-    if len(data) < FRAME_BYTES or data[0]:
-        raise Undecodable("it does not begin with a zero and a schema id")
-    schema_id, content = int.from_bytes(data[1:FRAME_BYTES]), data[FRAME_BYTES:]
-    step = f"{SCHEMA_STEP}{schema_id}"
-    if schema_id in schemas:
-        return schemas[schema_id](content).inside(step)
+    return by_schema(*frames.split(data), data, schemas)
+
+
+def by_schema(id: frames.SchemaId, content: bytes, stored: bytes, schemas: Schemas) -> Decoded:
+    """Decode the content behind a schema id. If that fails, the result is the `stored` bytes with the reason."""
+    step, reason = f"{SCHEMA_STEP}{id}", ""
+    if decoder := schemas.get(id):
+        try:
+            return decoder(content).inside(step)
+        except Undecodable as error:
+            reason = str(error)
     if content[:1] in (b"{", b"[", b'"'):
         with suppress(Undecodable):
             return formats.as_json(content).inside(step)
-    return Decoded(Form.HEX, data, (step,))
+    return Decoded(Form.HEX, stored, (step,), reason)
 
 
 def is_text(data: bytes) -> bool:
@@ -92,11 +92,14 @@ def _unpacked(data: bytes, schemas: Schemas) -> Decoded:
         return formats.as_msgpack(data)
     if data.startswith(formats.UTF_16_MARKS) or _ASCII_IN_UTF_16.fullmatch(data):
         return as_utf_16(data)
-    if len(data) > FRAME_BYTES and data[:2] == b"\0\0" and any(data[2:FRAME_BYTES]):
-        if len(data) != 8:
-            return as_framed(data, schemas)
+    if len(data) >= FRAME_BYTES and data[:2] == b"\0\0" and any(data[2:FRAME_BYTES]):
+        framed = as_framed(data, schemas)
+        if len(data) not in (FRAME_BYTES, 8) or (framed.form is Form.JSON and schemas):
+            return framed
+        if len(data) == FRAME_BYTES:
+            return Decoded(Form.HEX, data, reason=framed.reason)
         reason = f"it is the integer {int.from_bytes(data)}, or has the schema id {int.from_bytes(data[:FRAME_BYTES])}"
-        return Decoded(Form.HEX, data, reason=reason)
+        return Decoded(Form.HEX, data, reason=f"{reason}; {framed.reason}" if framed.reason else reason)
     return formats.as_hex(data)
 
 

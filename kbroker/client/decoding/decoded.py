@@ -39,6 +39,7 @@ class Decoded(NamedTuple):
     steps: tuple[str, ...] = ()  # the formats that were taken off, the outermost first
     reason: str = ""  # why decoding has not gone further
     is_cut: bool = False
+    schema_name: str = ""  # of the schema that has decoded it, as `--value-schema` takes it
 
     @property
     def text(self) -> str:
@@ -52,6 +53,12 @@ class Decoded(NamedTuple):
     def is_framed(self) -> bool:
         """Whether the innermost format that was taken off is Confluent's frame."""
         return bool(self.steps) and self.steps[-1].startswith(SCHEMA_STEP)
+
+    @property
+    def schema_id(self) -> str:
+        """The id or GUID in Confluent's frame; an empty string without one."""
+        ids = (step.removeprefix(SCHEMA_STEP) for step in self.steps if step.startswith(SCHEMA_STEP))
+        return next(ids, "")
 
     def inside(self, step: str) -> Decoded:
         """Return the result as the content of an outer format."""

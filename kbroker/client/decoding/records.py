@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import NamedTuple
 
-from kbroker.client.batches import ConsumedRecord
-from kbroker.client.decoding import automatic, formats, internal_topics
+from kbroker.client.batches import ConsumedRecord, has_two_zeros_in_a_part
+from kbroker.client.decoding import automatic, formats, frames, internal_topics
 from kbroker.client.decoding.decoded import Decoded, Decoder, Form, Undecodable
 from kbroker.client.decoding.names import AUTO
 
@@ -20,7 +20,10 @@ class DecodedRecord(NamedTuple):
 
 
 class RecordDecoder:
-    """Decodes the parts of records. `key_as` and `value_as` are names in `FORMATS`."""
+    """Decodes the parts of records. `key_as` and `value_as` are names in `FORMATS`.
+
+    With `schemas`, each method that decodes a key or value may raise `frames.NotFetched`.
+    """
 
     def __init__(
         self,
@@ -28,16 +31,13 @@ class RecordDecoder:
         *,
         key_as: str = AUTO,
         value_as: str = AUTO,
-        schemas: automatic.Schemas | None = None,
+        schemas: frames.Schemas | None = None,
     ) -> None:
         self.key_as, self.value_as = key_as, value_as
         self._topic, self._is_internal = topic, topic in internal_topics.TOPICS
-        # True: all text that is not in the stored bytes comes of a format with a mark of `automatic`.
-        self.goes_by_marks = (
-            {key_as, value_as} <= {AUTO, "text", "json", "connect"}
-            and not self._is_internal
-            and schemas is None
-        )
+        # True: all text that is not in the stored bytes comes of a format with a mark of `automatic`, or of a frame.
+        self.goes_by_marks = {key_as, value_as} <= {AUTO, "text", "json", "connect"} and not self._is_internal
+        self.schemas = schemas
         decoders = _decoders({} if schemas is None else schemas)
         self._key, self._value = decoders[key_as], decoders[value_as]
         self._header = self._value if value_as in ("text", "hex") else automatic.automatic_header
@@ -46,17 +46,33 @@ class RecordDecoder:
 
     def key(self, record: ConsumedRecord) -> Decoded | None:
         """Decode the key."""
+        if self.schemas and record.headers and (found := self._by_header(record, "key", self.key_as)):
+            return found
         return _attempt(self._key, record.key)
 
     def value(self, record: ConsumedRecord) -> Decoded | None:
         """Decode the value."""
         if self._is_internal and self.value_as == AUTO:
             return _attempt(partial(internal_topics.value_of, self._topic, record.key), record.value)
+        if self.schemas and record.headers and (found := self._by_header(record, "value", self.value_as)):
+            return found
         return _attempt(self._value, record.value)
 
     def header(self, data: bytes | None) -> Decoded | None:
         """Decode the value of a header: as text or hex if the record's value is read so, else automatically."""
         return _attempt(self._header, data)
+
+    def may_use_schemas_in(self, body: bytes) -> bool:
+        """Tell whether the automatic choice may take a schema for a record in a batch's body."""
+        return bool(self.schemas) and (frames.HEADER_MARK in body or has_two_zeros_in_a_part(body))
+
+    def may_use_schemas_for(self, record: ConsumedRecord) -> bool:
+        """Tell whether the automatic choice may take a schema for a record."""
+        return bool(self.schemas) and (
+            (record.value or b"").startswith(b"\0")
+            or (record.key or b"").startswith(b"\0")
+            or any(name in frames.HEADERS.values() for name, _ in record.headers)
+        )
 
     def beginnings(
         self, record: ConsumedRecord, size_bytes: int, headers: int, header_bytes: int
@@ -71,8 +87,16 @@ class RecordDecoder:
             ],
         )
 
+    def _by_header(self, record: ConsumedRecord, part: str, format: str) -> Decoded | None:
+        """Decode a key or value whose frame is in a header; None if it has no such header."""
+        data = getattr(record, part)
+        if self.schemas is None or data is None or format not in (AUTO, "confluent"):
+            return None
+        found = frames.in_header(record, part)
+        return found and automatic.by_schema(found[0], found[1] + data, data, self.schemas)
 
-def _decoders(schemas: automatic.Schemas) -> dict[str, Decoder]:
+
+def _decoders(schemas: frames.Schemas) -> dict[str, Decoder]:
     return {
         AUTO: partial(automatic.automatic, schemas=schemas),
         "json": formats.as_json,

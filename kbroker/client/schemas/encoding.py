@@ -1,0 +1,96 @@
+"""`Encoder`: JSON to a key or value of one schema, with the schema's id in a frame or its GUID in a header."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+from kbroker.client.batches import ConsumedRecord
+from kbroker.client.decoding import frames
+from kbroker.client.errors import ClientError, NotEncodable
+from kbroker.client.schemas.catalog import Catalog, Known
+from kbroker.client.schemas.names import schema_name
+from kbroker.config.text import decode_text
+from kbroker.protocol.records import Record
+from kbroker.schemas import PROTOBUF
+from kbroker.schemas.data import BadData
+
+AnyRecord = TypeVar("AnyRecord", Record, ConsumedRecord)
+
+# CPU time for one key or value, and more for each MiB of it: a schema's patterns and alternatives can take any time.
+SECONDS, SECONDS_PER_MIB = 2.0, 2.0
+
+
+class _TimeIsOver(BaseException):
+    """The end of the time for encoding. No library catches it."""
+
+
+class Encoder:
+    """Encodes the `part`, "key" or "value", of records. `name` is the schema's, as it was typed."""
+
+    def __init__(self, part: str, name: str, known: Known, id: frames.SchemaId, message: str) -> None:
+        self.part, self._name, self._known, self._id, self._message = part, name, known, id, message
+
+    @classmethod
+    async def open(cls, catalog: Catalog, part: str, text: str) -> Encoder:
+        """Fetch the schema that `text` names."""
+        name = schema_name(text)
+        known = await catalog.compile(await catalog.registry.find(name))
+        stored, id = known.stored, known.stored.id if name.id is None else name.id
+        if id is None:
+            raise ClientError(f"the schema registry does not tell the id of {text}: give the id")
+        if name.message and stored.type != PROTOBUF:
+            raise ClientError(
+                f"{text} is no Protobuf schema, so it has no messages: leave #{name.message} out"
+            )
+        if stored.rules and (stored.rules.get("domainRules") or stored.rules.get("encodingRules")):
+            raise ClientError(
+                f"the schema {text} has rules, such as encryption, which kbroker does not run: use your own serializer"
+            )
+        return cls(part, text.strip(), known, id, name.message)
+
+    def encoded(self, record: AnyRecord) -> AnyRecord:
+        """Return the record with this part encoded. A null stays one, and the header of an earlier schema goes."""
+        data, header_name = getattr(record, self.part), frames.HEADERS[self.part]
+        if data is None:
+            return record
+        seconds = SECONDS + SECONDS_PER_MIB * (len(data) >> 20)
+        try:
+            with _limited(seconds):
+                content, indexes = self._known.codec.encode(decode_text(data), self._message)
+        except BadData as error:
+            raise NotEncodable(self.part, self._name, str(error)) from None
+        except ValueError as error:
+            raise NotEncodable(self.part, self._name, f"it is {error}") from None
+        except _TimeIsOver:
+            raise NotEncodable(self.part, self._name, f"checking it takes more than {seconds:g} s") from None
+        headers = tuple(each for each in record.headers if each[0] != header_name)
+        if isinstance(self._id, int):
+            content = frames.frame_of(self._id) + indexes + content
+        else:
+            headers += ((header_name, frames.frame_of(self._id) + indexes),)
+        if self.part == "key":
+            return record._replace(key=content, headers=headers)
+        return record._replace(value=content, headers=headers)
+
+
+@contextmanager
+def _limited(seconds: float) -> Iterator[None]:
+    """Raise _TimeIsOver after so much CPU time. Only a signal ends a match of `re`, and only in the main thread."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    def end(*_: object) -> None:
+        raise _TimeIsOver
+
+    before = signal.signal(signal.SIGVTALRM, end)
+    signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, before)

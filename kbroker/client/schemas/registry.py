@@ -1,0 +1,308 @@
+"""`Registry`: the routes of Confluent's REST API that kbroker's tools use. Keeps connections, and no answers."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import ssl
+from base64 import b64encode
+from collections.abc import Sequence
+from typing import Any, NamedTuple, TypeVar
+from urllib.parse import quote
+from uuid import UUID
+
+import msgspec
+
+from kbroker import __version__
+from kbroker.client.errors import Cause, RegistryDown, RegistryRefusal
+from kbroker.client.hosts import is_loopback
+from kbroker.client.sasl import Credentials
+from kbroker.client.schemas.http import BadResponse, Http, Response
+from kbroker.client.schemas.names import SchemaName
+from kbroker.client.schemas.settings import Endpoint, Login, RegistrySettings
+from kbroker.client.tasks import all_of
+from kbroker.client.trust import why_not_accepted
+from kbroker.schemas.model import AVRO, Reference
+
+T = TypeVar("T")
+
+# One address gets this time for a request. A registration may wait for a comparison and for a leader.
+READ_SECONDS, WRITE_SECONDS = 5.0, 30.0
+REQUESTS_MAX = 8  # at the same time, for a list
+MESSAGE_CHARACTERS_MAX = 2000
+NO_SUBJECT, NO_VERSION = 40401, 40402
+
+_MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
+# kbroker's registry checks logins at the broker, and says so. No other one gets the broker's password unasked.
+_OUR_REALM = b'realm="kbroker"'
+
+
+class Stored(msgspec.Struct, frozen=True, rename={"schema_type": "schemaType", "rules": "ruleSet"}):
+    """A schema in a registry. The routes of ids do not name a subject and a version."""
+
+    schema: str
+    schema_type: str | None = None
+    references: tuple[Reference, ...] | None = None
+    subject: str | None = None
+    version: int | None = None
+    id: int | None = None
+    guid: str | None = None
+    rules: dict[str, Any] | None = None
+
+    @property
+    def type(self) -> str:
+        """AVRO, PROTOBUF or JSON."""
+        return self.schema_type or AVRO
+
+
+class Use(msgspec.Struct, frozen=True):
+    """A version of a subject that has a certain schema."""
+
+    subject: str
+    version: int
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """The result of a check of compatibility."""
+
+    is_compatible: bool
+    messages: list[str] | None = None
+
+
+class NewSchema(NamedTuple):
+    """A schema that is registered or checked."""
+
+    text: str
+    schema_type: str
+    references: Sequence[Reference] = ()
+
+
+class _Id(msgspec.Struct):
+    id: int
+
+
+class _Level(msgspec.Struct):
+    compatibilityLevel: str | None = None
+
+
+class _Error(msgspec.Struct):
+    error_code: int
+    message: str = ""
+
+
+class Registry:
+    """A registry's client. `sasl` is the login at the brokers, which kbroker's own registry takes too."""
+
+    def __init__(self, settings: RegistrySettings, sasl: Credentials | None = None) -> None:
+        self.settings = settings
+        self._addresses = [Http(endpoint, settings.tls) for endpoint in settings.endpoints]
+        self._sasl_login = (
+            (sasl.user, sasl.password) if sasl and sasl.password and not settings.token else None
+        )
+        self._login = settings.login or (self._sasl_login if settings.inherits_login else None)
+        self._ours: set[Endpoint] = set()  # those that have asked for the login at the brokers
+
+    def close(self) -> None:
+        """Close the idle connections. A later request opens new ones."""
+        for address in self._addresses:
+            address.close()
+
+    async def subjects(self) -> list[str]:
+        """Return the subjects that the caller may see, sorted."""
+        return sorted(await self._call("GET", "/subjects", list[str]))
+
+    async def versions(self, subject: str) -> list[int]:
+        """Return the numbers of a subject's versions, in their order."""
+        return sorted(
+            await self._call("GET", f"/subjects/{_segment(subject)}/versions", list[int], subject=subject)
+        )
+
+    async def version(self, subject: str, version: int | None = None, *, deleted: bool = False) -> Stored:
+        """Return a version of a subject, or its latest."""
+        path = f"/subjects/{_segment(subject)}/versions/{version or 'latest'}{'?deleted=true' * deleted}"
+        return await self._call("GET", path, Stored, subject=subject)
+
+    async def several(self, wanted: Sequence[tuple[str, int | None]]) -> list[Stored | None]:
+        """Return versions of subjects. None stands for one that is gone, or that the caller may not read."""
+        found: list[Stored | None] = [None] * len(wanted)
+        waiting = enumerate(wanted)
+
+        async def work() -> None:
+            for index, (subject, version) in waiting:
+                try:
+                    # A list needs no texts, and thousands of them would fill the memory.
+                    found[index] = msgspec.structs.replace(await self.version(subject, version), schema="")
+                except RegistryRefusal as error:
+                    if error.status not in (403, 404):
+                        raise
+
+        await all_of(work() for _ in range(REQUESTS_MAX))
+        return found
+
+    async def by_id(self, id: int | UUID) -> Stored:
+        """Return the schema of an id or a GUID."""
+        try:
+            stored = await self._call(
+                "GET", f"/schemas/{'ids' if isinstance(id, int) else 'guids'}/{id}", Stored
+            )
+        except RegistryRefusal as error:
+            if error.status != 404:
+                raise
+            words = f"the schema registry at {self.settings} has no schema {id}"
+            raise RegistryRefusal(words, error.status, error.code) from None
+        return msgspec.structs.replace(stored, id=id) if isinstance(id, int) else stored
+
+    async def find(self, name: SchemaName) -> Stored:
+        """Return the schema of any name."""
+        return await (self.version(name.subject, name.version) if name.id is None else self.by_id(name.id))
+
+    async def uses_of(self, id: int | UUID) -> list[Use]:
+        """Return the versions that have the schema of an id or a GUID."""
+        if isinstance(id, UUID):
+            ids = await self._call("GET", f"/schemas/guids/{id}/ids", list[_Id])
+            return await self.uses_of(ids[0].id) if ids else []
+        return await self._call("GET", f"/schemas/ids/{id}/versions", list[Use])
+
+    async def level(self, subject: str) -> str | None:
+        """Return the compatibility level that holds for a subject; None if the registry does not tell."""
+        for path in (f"/config/{_segment(subject)}?defaultToGlobal=true", "/config"):
+            try:
+                return (await self._call("GET", path, _Level)).compatibilityLevel
+            except RegistryRefusal as error:
+                if error.status != 404:
+                    break
+        return None
+
+    async def register(self, subject: str, schema: NewSchema, *, normalize: bool) -> tuple[int, int | None]:
+        """Add a version, unless the subject has this schema. Return its id and its version."""
+        path, query = f"/subjects/{_segment(subject)}", "?normalize=true" * normalize
+        id = (await self._call("POST", f"{path}/versions{query}", _Id, schema)).id
+        try:
+            return id, (await self._call("POST", path + query, Stored, schema)).version
+        except RegistryRefusal:  # it is registered, whatever the look-up says
+            return id, None
+
+    async def check(self, subject: str, schema: NewSchema, *, normalize: bool) -> Verdict:
+        """Tell whether a schema would be accepted as a subject's next version."""
+        path = f"/compatibility/subjects/{_segment(subject)}/versions?verbose=true{'&normalize=true' * normalize}"
+        return await self._call("POST", path, Verdict, schema, subject=subject)
+
+    async def _call(
+        self, method: str, path: str, kind: type[T], schema: NewSchema | None = None, *, subject: str = ""
+    ) -> T:
+        body = b"" if schema is None else _body_of(schema)
+        failures = []
+        for address in list(self._addresses):
+            try:
+                response = await self._ask(address, method, path, body)
+                result = _result_of(
+                    response, kind, address.endpoint, subject, has_login=self._has_login(address)
+                )
+            except RegistryDown as error:
+                failures.append(error)
+                continue
+            self._addresses.sort(key=lambda each: each is not address)  # the one that answers is asked first
+            return result
+        raise failures[0]
+
+    async def _ask(self, address: Http, method: str, path: str, body: bytes) -> Response:
+        endpoint, seconds = address.endpoint, WRITE_SECONDS if body else READ_SECONDS
+        where = f"the schema registry at {endpoint}"
+        try:
+            async with asyncio.timeout(seconds):
+                headers = self._headers(endpoint, has_body=bool(body))
+                response = await address.send(method, path, headers, body)
+                if "Authorization" not in headers and self._sasl_login and _asks_as_ours(endpoint, response):
+                    self._ours.add(endpoint)
+                    response = await address.send(
+                        method, path, self._headers(endpoint, has_body=bool(body)), body
+                    )
+                return response
+        except TimeoutError:
+            raise RegistryDown(
+                f"{where} did not answer within {seconds:g} s; is it hung, or behind a firewall?"
+            ) from None
+        except ssl.SSLCertVerificationError as error:
+            raise RegistryDown(
+                why_not_accepted(where, error)[0], Cause.REGISTRY_CERTIFICATE_REFUSED
+            ) from None
+        except ssl.SSLError as error:
+            raise RegistryDown(
+                f"TLS with {where} has failed ({error.reason}); if it has no TLS, begin its address with http://"
+            ) from None
+        except BadResponse as error:
+            advice = (
+                "does it want a client certificate?"
+                if endpoint.is_https
+                else "check its port, and whether it needs https://"
+            )
+            raise RegistryDown(f"{where} {error}; {advice}") from None
+        except OSError as error:
+            why = (
+                os.strerror(error.errno)
+                if error.errno and error.errno > 0
+                else error.strerror or "no connection"
+            )
+            raise RegistryDown(f"{where} cannot be reached ({why})", Cause.REGISTRY_UNREACHABLE) from None
+
+    def _has_login(self, address: Http) -> bool:
+        return bool(self._login or self.settings.token or address.endpoint in self._ours)
+
+    def _headers(self, endpoint: Endpoint, *, has_body: bool) -> dict[str, str]:
+        headers = {"Accept": f"{_MEDIA_TYPE}, application/json", "User-Agent": f"kbroker/{__version__}"}
+        if has_body:
+            headers["Content-Type"] = _MEDIA_TYPE
+        login: Login | None = self._login or (self._sasl_login if endpoint in self._ours else None)
+        if login is not None:
+            secret = ":".join(login).encode(errors="surrogateescape")
+            headers["Authorization"] = f"Basic {b64encode(secret).decode()}"
+        elif self.settings.token:
+            headers["Authorization"] = f"Bearer {self.settings.token}"
+        return headers
+
+
+def _asks_as_ours(endpoint: Endpoint, response: Response) -> bool:
+    is_private = endpoint.is_https or is_loopback(endpoint.host)
+    return (
+        response.status == 401 and is_private and _OUR_REALM in response.headers.get(b"www-authenticate", b"")
+    )
+
+
+def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: str, *, has_login: bool) -> T:
+    where, status = f"the schema registry at {endpoint}", response.status
+    if status == 401:
+        words = "refuses the login" if has_login else "needs a login"
+        raise RegistryDown(f"{where} {words}", Cause.REGISTRY_LOGIN_REFUSED)
+    try:
+        if status == 200:
+            return msgspec.json.decode(response.body, type=kind)
+        error = msgspec.json.decode(response.body, type=_Error)
+    except (msgspec.DecodeError, UnicodeError, RecursionError):
+        if status == 403:
+            raise RegistryRefusal(f"{where} does not allow this (HTTP status 403)", 403, 403) from None
+        words = f"{endpoint} does not answer as a schema registry (HTTP status {status})"
+        raise RegistryDown(f"{words}; check the scheme, the port and the path of its address") from None
+    message = error.message[:MESSAGE_CHARACTERS_MAX].rstrip(".")
+    if status >= 500:
+        raise RegistryDown(f"{where} has failed: {message} (error {error.error_code})")
+    if error.error_code == NO_SUBJECT and subject:
+        message = f"there is no subject {subject!r}: `kbroker schema list` shows all"
+    elif error.error_code == NO_VERSION and subject:
+        message = f"the subject {subject!r} has no such version: `kbroker schema versions` shows all"
+    raise RegistryRefusal(
+        message or f"{where} refuses this (error {error.error_code})", status, error.error_code
+    )
+
+
+def _body_of(schema: NewSchema) -> bytes:
+    fields = {
+        "schema": schema.text,
+        "schemaType": schema.schema_type,
+        "references": msgspec.to_builtins(schema.references),
+    }
+    return json.dumps(fields).encode()
+
+
+def _segment(subject: str) -> str:
+    return quote(subject, safe="", errors="replace")

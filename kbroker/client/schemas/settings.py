@@ -1,0 +1,125 @@
+"""`RegistrySettings`: the addresses, TLS options and login of a schema registry. No message has a password."""
+
+from __future__ import annotations
+
+import re
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+from urllib.parse import quote, unquote, urlsplit
+
+from kbroker.client.errors import ClientError
+from kbroker.client.settings import ClientSettings
+
+DEFAULT_PORT = 8081
+URL, PREFIX = "schema.registry.url", "schema.registry."
+USER_INFO, SOURCE, TOKEN = "basic.auth.user.info", "basic.auth.credentials.source", "bearer.auth.token"
+
+Login = tuple[str, str]  # a user and a password
+
+
+class Endpoint(NamedTuple):
+    """One address of a registry."""
+
+    is_https: bool
+    host: str
+    port: int
+    path: str  # before each route: Apicurio and gateways have one
+
+    @property
+    def authority(self) -> str:
+        """The value of the Host header."""
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return host if self.port == (443 if self.is_https else 80) else f"{host}:{self.port}"
+
+    def __str__(self) -> str:
+        return f"{'https' if self.is_https else 'http'}://{self.authority}{self.path}"
+
+
+@dataclass(frozen=True, slots=True)
+class RegistrySettings:
+    """The way to a registry. Its endpoints are instances of one registry, which are tried in their order."""
+
+    endpoints: tuple[Endpoint, ...]
+    login: Login | None = field(default=None, repr=False)
+    token: str = field(default="", repr=False)
+    inherits_login: bool = False  # the SASL login goes to any registry, not only to kbroker's
+    tls: ssl.SSLContext | None = None
+
+    def __str__(self) -> str:
+        return ",".join(map(str, self.endpoints))
+
+
+def registry_settings(
+    settings: ClientSettings, url: str | None, *, by: str, user_info: str = ""
+) -> RegistrySettings | None:
+    """Return the registry at `url`, which the option `by` gave, else that of the properties; None without both."""
+    options = settings.registry_options
+    if url is None:
+        url, by = options.get(URL), URL
+    if url is None:
+        return None
+    parsed = [_endpoint_of(each.strip(), by) for each in url.split(",")]
+    endpoints = tuple(endpoint for endpoint, _ in parsed)
+
+    def option(name: str) -> str:
+        return options.get(PREFIX + name, options.get(name, "")).strip()
+
+    inherits = option(SOURCE).upper() == "SASL_INHERIT"
+    if not re.fullmatch(r"[!-~]*", option(TOKEN)):
+        raise ClientError(f"{TOKEN} has a space or a character beyond ASCII: give the token alone")
+    login = next((login for _, login in parsed if login), None)
+    login = login or _login_of(user_info or ("" if inherits else option(USER_INFO)))
+    tls = _context(settings) if any(each.is_https for each in endpoints) else None
+    return RegistrySettings(endpoints, login, option(TOKEN), inherits, tls)
+
+
+def _endpoint_of(text: str, by: str) -> tuple[Endpoint, Login | None]:
+    if not text:
+        raise ClientError(
+            f"{by} is empty: give an address such as http://localhost:{DEFAULT_PORT}, or leave it out"
+        )
+    has_scheme = "://" in text
+    try:
+        parts = urlsplit(text if has_scheme else f"http://{text}")
+        host, port = (parts.hostname or "").encode("idna").decode(), parts.port
+        is_address = parts.scheme in ("http", "https") and not (
+            parts.query or parts.fragment or "@" in parts.path
+        )
+    except ValueError:
+        is_address = False
+    if not is_address or port == 0 or not re.fullmatch(r"[\w.:-]+", host):
+        shown = "it" if "@" in text or "?" in text or "=" in text else repr(text[:100])
+        raise ClientError(
+            f"{by}: {shown} is not of the form http://HOST:PORT or https://HOST; "
+            "a login in it stands as USER:PASSWORD@ before the host, with %-escapes"
+        )
+    is_https = parts.scheme == "https"
+    port = port or (443 if is_https else 80 if has_scheme else DEFAULT_PORT)
+    login = None if parts.username is None else (unquote(parts.username), unquote(parts.password or ""))
+    return Endpoint(is_https, host, port, quote(parts.path.rstrip("/"), "/%", errors="replace")), login
+
+
+def _login_of(user_info: str) -> Login | None:
+    user, colon, password = user_info.partition(":")
+    if user_info and not colon:
+        raise ClientError("the login for the schema registry has no colon: write it as USER:PASSWORD")
+    return (user, password) if user_info else None
+
+
+def _context(settings: ClientSettings) -> ssl.SSLContext | None:
+    """Return the context of schema.registry.ssl.*. Without these: that of the brokers, with the system's authorities."""
+    own: Mapping[str, str] = {
+        name.removeprefix(PREFIX): value
+        for name, value in settings.registry_options.items()
+        if name.startswith(f"{PREFIX}ssl.")
+    }
+    check_host = own.get("ssl.endpoint.identification.algorithm", "https").strip().lower() not in ("", "none")
+    typed = {name: PREFIX + name for name in own} if own else settings.typed
+    context = ClientSettings(
+        (), tls=True, check_host=check_host, ssl_options=own or settings.ssl_options, typed=typed
+    ).context()
+    if context is not None and not own:
+        context.load_default_certs()
+    return context

@@ -1,0 +1,313 @@
+"""The client of a schema registry against small servers that are slow, wrong or want a login."""
+
+import asyncio
+import json
+import ssl
+from base64 import b64encode
+from contextlib import closing
+from uuid import UUID
+
+import pytest
+import trustme
+
+from kbroker.cli.fixes import say
+from kbroker.client.batches import ConsumedRecord
+from kbroker.client.decoding.decoded import Form
+from kbroker.client.decoding.frames import with_schemas
+from kbroker.client.decoding.records import RecordDecoder
+from kbroker.client.errors import ClientError, NotEncodable, RegistryDown
+from kbroker.client.sasl import Credentials
+from kbroker.client.schemas import catalog as catalog_module
+from kbroker.client.schemas import encoding, http, texts
+from kbroker.client.schemas import registry as registry_module
+from kbroker.client.schemas.catalog import Catalog
+from kbroker.client.schemas.names import SchemaName, schema_name, subject_text
+from kbroker.client.schemas.registry import Registry, Stored
+from kbroker.client.schemas.settings import registry_settings
+from kbroker.client.settings import ClientSettings
+
+LIMIT_S = 60
+INT = {"schema": '"int"'}
+
+
+def answer(body, status=200, headers=""):
+    data = json.dumps(body).encode()
+    return b"HTTP/1.1 %d X\r\n%sContent-Length: %d\r\n\r\n%s" % (status, headers.encode(), len(data), data)
+
+
+def settings_of(url, user_info="", ssl_options=None, **options):
+    named = {name.replace("_", "."): value for name, value in options.items()}
+    client = ClientSettings((), ssl_options=ssl_options or {}, registry_options=named)
+    return registry_settings(client, url, by="--schema-registry", user_info=user_info)
+
+
+def framed(id, content=b"\x54"):
+    return ConsumedRecord(0, 0, None, b"\0" + id.to_bytes(4) + content, ())
+
+
+async def value_of(catalog, record, **options):
+    decoder = RecordDecoder(schemas=catalog.lookup(say, **options))
+    return await with_schemas(lambda: decoder.value(record))
+
+
+class Server:
+    """Answers each request with the bytes of `respond(head)`, after `gate` is set. None closes the connection."""
+
+    def __init__(self, respond):
+        self.heads, self.writers, self.gate, self._respond = [], [], asyncio.Event(), respond
+        self.gate.set()
+
+    async def talk(self, reader, writer):
+        self.writers.append(writer)
+        try:
+            while True:
+                self.heads.append((await reader.readuntil(b"\r\n\r\n")).decode())
+                await self.gate.wait()
+                if (data := self._respond(self.heads[-1])) is None:
+                    return
+                writer.write(data)
+        except (OSError, asyncio.IncompleteReadError):
+            pass
+        finally:
+            writer.transport.abort()
+
+
+@pytest.fixture
+async def serve(monkeypatch):
+    monkeypatch.setattr(registry_module, "READ_SECONDS", LIMIT_S)
+    started = []
+
+    async def serve(respond, tls=None):
+        server = Server(respond)
+        listening = await asyncio.start_server(server.talk, "127.0.0.1", 0, ssl=tls)
+        server.url = f"{'https' if tls else 'http'}://127.0.0.1:{listening.sockets[0].getsockname()[1]}"
+        server.close = listening.close
+        started.append(server)
+        return server
+
+    yield serve
+    for server in started:
+        server.close()
+        server.gate.set()
+        for writer in server.writers:
+            writer.transport.abort()
+    for _ in range(5):  # transports close in later turns of the loop
+        await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize(
+    ("given", "shown", "login"),
+    [
+        ("localhost", "http://localhost:8081", None),
+        (" a:1 , HTTP://B/ ", "http://a:1,http://b", None),
+        ("https://ann:p%40ss@[::1]:443/apis/ccompat/v7/", "https://[::1]/apis/ccompat/v7", ("ann", "p@ss")),
+    ],
+)
+def test_an_address_is_read_as_people_type_it_and_shown_without_its_login(given, shown, login):
+    assert (shown, login) == (str(settings_of(given)), settings_of(given).login)
+
+
+@pytest.mark.parametrize(
+    "given", ["", "ftp://a", "http://a:port", "a b", "http://ann:secret/x@a", "ann:secret@a:x"]
+)
+def test_a_wrong_address_is_refused_without_its_password(given):
+    with pytest.raises(ClientError, match=r"^--schema-registry") as refusal:
+        settings_of(given)
+
+    assert "secret" not in str(refusal.value)
+
+
+def test_the_flag_and_the_variable_stand_above_the_properties():
+    options = {"schema_registry_url": "file", "basic_auth_user_info": "ann:a:b"}
+
+    assert ("http://file:8081", ("ann", "a:b")) == (str(found := settings_of(None, **options)), found.login)
+    assert ("http://flag:8081", ("bob", "c")) == (
+        str(found := settings_of("flag", "bob:c", **options)),
+        found.login,
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("orders-value", SchemaName(None, "orders-value")),
+        ("a@b@2#shop.Order", SchemaName(None, "a@b", 2, "shop.Order")),
+        ("17", SchemaName(17)),
+        (subject_text("17"), SchemaName(None, "17")),
+        (subject_text("a#b"), SchemaName(None, "a#b")),
+        (str(UUID(int=1)), SchemaName(UUID(int=1))),
+    ],
+)
+def test_a_schema_has_a_name(text, name):
+    assert name == schema_name(text)
+
+
+async def test_the_next_address_is_asked_when_one_is_down_and_a_closed_connection_is_opened_again(serve):
+    down, up = await serve(None), await serve(lambda head: answer(["b", "a"]))
+    down.close()
+
+    with closing(Registry(settings_of(f"{down.url},{up.url}/base"))) as registry:
+        await registry.subjects()
+        await registry.subjects()
+        assert 1 == len(up.writers)
+        up.writers[0].transport.abort()
+
+        assert ["a", "b"] == await registry.subjects()
+    assert up.heads[0].startswith("GET /base/subjects HTTP/1.1")
+
+
+@pytest.mark.parametrize(
+    ("response", "words"),
+    [
+        (None, "closes the connection; check its port, and whether it needs https://"),
+        (b"\x15\x03\x03\x00\x02\x02\x50", "does not answer in HTTP"),
+        (answer("<html>", 404), r"does not answer as a schema registry \(HTTP status 404\)"),
+        (answer("", 302, "Location: /elsewhere\r\n"), "HTTP status 302"),
+        (
+            answer({"error_code": 50001, "message": "No leader."}, 500),
+            r"has failed: No leader \(error 50001\)",
+        ),
+        (answer("", 401), r"needs a login; give USER:PASSWORD in \$KBROKER_SCHEMA_REGISTRY_LOGIN"),
+        pytest.param(answer(["x" * (2 << 20)]), "answers with more than 1 MiB", id="large"),
+    ],
+)
+async def test_a_server_that_is_no_working_registry_is_named_with_the_fix(
+    serve, monkeypatch, response, words
+):
+    monkeypatch.setattr(http, "RESPONSE_BYTES_MAX", 1 << 20)
+    server = await serve(lambda head: response)
+
+    with closing(Registry(settings_of(server.url))) as registry, pytest.raises(RegistryDown) as failure:
+        await registry.subjects()
+
+    with pytest.raises(ClientError, match=words):
+        raise ClientError(say(failure.value))
+
+
+async def test_tls_needs_the_registrys_authority_and_carries_the_login(serve):
+    authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(tls)
+    server = await serve(lambda head: answer([]), tls)
+    trust = {"ssl.truststore.type": "PEM", "ssl.truststore.certificates": authority.cert_pem.bytes().decode()}
+
+    with pytest.raises(RegistryDown, match="leads to no authority that is trusted here"):
+        await Registry(settings_of(server.url)).subjects()
+    own = {f"schema.registry.{name}": value for name, value in trust.items()}
+    for settings in (settings_of(server.url, "ann:pw", trust), settings_of(server.url, "ann:pw", **own)):
+        with closing(Registry(settings)) as registry:
+            assert [] == await registry.subjects()
+
+    assert [True, True] == [f"Basic {b64encode(b'ann:pw').decode()}" in head for head in server.heads]
+
+
+@pytest.mark.parametrize(
+    ("realm", "source", "is_sent"),
+    [("kbroker", "", True), ("other", "", False), ("other", "SASL_INHERIT", True)],
+)
+async def test_the_brokers_password_goes_unasked_only_to_our_own_registry(serve, realm, source, is_sent):
+    server = await serve(lambda head: answer("", 401, f'WWW-Authenticate: Basic realm="{realm}"\r\n'))
+    settings = settings_of(server.url, basic_auth_credentials_source=source)
+
+    with (
+        closing(Registry(settings, Credentials("PLAIN", "ann", "pw"))) as registry,
+        pytest.raises(RegistryDown),
+    ):
+        await registry.subjects()
+
+    assert is_sent == ("Authorization" in "".join(server.heads))
+
+
+async def test_a_slow_registry_gives_hex_with_the_reason_and_its_answer_serves_the_next_page(serve):
+    server = await serve(lambda head: answer(INT))
+    server.gate.clear()
+    with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
+        first = await value_of(catalog, framed(7), seconds=0.01)
+        server.gate.set()
+        second = await value_of(catalog, framed(7))
+
+    assert (Form.HEX, ("schema 7",), True) == (first.form, first.steps, "is slow to answer" in first.reason)
+    assert (b"42", ("schema 7", "avro"), 1) == (second.data, second.steps, len(server.heads))
+
+
+async def test_a_hung_registry_is_waited_for_once_and_is_an_error_where_no_record_may_be_missed(
+    serve, monkeypatch
+):
+    server = await serve(lambda head: None)
+    server.gate.clear()
+    monkeypatch.setattr(registry_module, "READ_SECONDS", 0.05)
+    monkeypatch.setattr(catalog_module, "FAILURE_SECONDS", LIMIT_S)
+    with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
+        assert "did not answer within 0.05 s" in (await value_of(catalog, framed(1))).reason
+
+        assert isinstance(catalog.kept(2), RegistryDown)
+        with pytest.raises(RegistryDown):
+            await value_of(catalog, framed(2), is_strict=True)
+
+
+async def test_binary_data_that_looks_like_frames_causes_a_limited_number_of_requests(serve):
+    server = await serve(lambda head: answer({"error_code": 40403}, 404))
+    with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
+        decoder = RecordDecoder(schemas=catalog.lookup(say))
+        reasons = [
+            (await with_schemas(lambda id=id: decoder.value(framed(id)))).reason for id in range(1, 700)
+        ]
+
+    assert f"the schema registry at {server.url} has no schema 1" == reasons[0]
+    assert catalog_module.MISSES_MAX == len(server.heads)
+
+
+async def test_the_schema_that_was_used_longest_ago_leaves_the_catalog(serve, monkeypatch):
+    monkeypatch.setattr(catalog_module, "KEPT_CHARACTERS_MAX", 2 * len(INT["schema"]))
+    server = await serve(lambda head: answer(INT))
+    with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
+        for id in (1, 2, 1, 3):
+            await catalog.get(id)
+
+        assert [True, False, True] == [catalog.kept(id) is not None for id in (1, 2, 3)]
+
+
+async def test_references_in_a_circle_are_fetched_once_and_a_broken_schema_is_a_reason(serve):
+    circle = {"schema": '"Missing"', "references": [{"name": "a", "subject": "a/b", "version": 1}]}
+    server = await serve(lambda head: answer(circle))
+    with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
+        assert "the schema 1 cannot be used" in (await value_of(catalog, framed(1))).reason
+
+    assert ["/schemas/ids/1", "/subjects/a%2Fb/versions/1?deleted=true"] == [
+        head.split()[1] for head in server.heads
+    ]
+
+
+async def test_a_pattern_that_takes_for_ever_ends_at_the_limit(serve, monkeypatch):
+    monkeypatch.setattr(encoding, "SECONDS", 0.05)
+    server = await serve(lambda head: answer({"schemaType": "JSON", "schema": '{"pattern": "^(a+)+$"}'}))
+    with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
+        encoder = await encoding.Encoder.open(catalog, "value", "1")
+
+    with pytest.raises(NotEncodable, match="checking it takes more than"):
+        encoder.encoded(ConsumedRecord(0, 0, None, b'"%s!"' % (b"a" * 60), ()))
+
+
+async def test_a_schema_with_rules_encodes_nothing_since_they_may_be_its_encryption(serve):
+    server = await serve(lambda head: answer(INT | {"ruleSet": {"domainRules": [{"type": "ENCRYPT"}]}}))
+    with (
+        closing(Catalog(Registry(settings_of(server.url)))) as catalog,
+        pytest.raises(ClientError, match="has rules"),
+    ):
+        await encoding.Encoder.open(catalog, "value", "1")
+
+
+def test_a_difference_has_the_changed_lines_with_three_around_them():
+    old = [str(number) for number in range(30)]
+    new = [*old[:10], "ten", *old[11:], "end"]
+
+    lines = texts.difference(*(Stored("\n".join(each), "PROTOBUF") for each in (old, new)))
+
+    assert "@7 equal lines, 7, 8, 9,-10,+ten, 11, 12, 13,@13 equal lines, 27, 28, 29,+end" == ",".join(
+        map("".join, lines)
+    )
+
+
+def test_deep_json_is_not_indented():
+    text = '["]]]]",' * 500 + "0" + "]" * 500
+
+    assert text == texts.readable(Stored(text))
