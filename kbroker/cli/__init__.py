@@ -41,6 +41,7 @@ VERBS = {
         "transaction",
         "List, describe and abort transactions, and find those that hang.",
     ),
+    "schema": Verb("kbroker.cli.schema", "schema", "List, show, compare, register and check schemas."),
     "console": Verb(
         "kbroker.cli.console", "console", "Serve web pages of a cluster's topics, records and groups."
     ),

@@ -1,4 +1,4 @@
-"""Arguments that name topics and groups, with their completion. Imports the client only when a shell asks."""
+"""Arguments that name topics, groups and subjects, with their completion. Imports the client only when a shell asks."""
 
 from __future__ import annotations
 
@@ -19,6 +19,13 @@ def complete_groups(ctx: click.Context, param: click.Parameter, incomplete: str)
     from kbroker.cli.completion import groups_of
 
     return groups_of(ctx.params, incomplete)
+
+
+def complete_subjects(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Subjects that begin so, if a schema registry answers at once."""
+    from kbroker.cli.completion import subjects_of
+
+    return subjects_of(ctx.params, incomplete)
 
 
 group_argument = click.argument("group", shell_complete=complete_groups, callback=refuse_dashes)

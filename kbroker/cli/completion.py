@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -42,12 +44,25 @@ def completion(shell: str) -> None:
 
 def topics_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
     """Topics that begin so; none when the cluster does not answer at once."""
-    return _names(params, incomplete, _topics)
+    return _names(params, incomplete, partial(_ask_cluster, ask=_topics))
 
 
 def groups_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
     """Groups that begin so; none when the cluster does not answer at once."""
-    return _names(params, incomplete, _groups)
+    return _names(params, incomplete, partial(_ask_cluster, ask=_groups))
+
+
+def subjects_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
+    """Subjects that begin so; none when the schema registry does not answer at once."""
+    from kbroker.cli.registry_option import required_registry
+
+    async def ask(reach: ClientSettings) -> list[str]:
+        with closing(required_registry(reach, params.get("schema_registry"))) as registry:
+            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+                # A shell's script reads one name from each line.
+                return [name for name in await registry.subjects() if name.isprintable()]
+
+    return _names(params, incomplete, ask)
 
 
 def _names(params: Mapping[str, Any], incomplete: str, ask: Any) -> list[str]:
@@ -56,7 +71,7 @@ def _names(params: Mapping[str, Any], incomplete: str, ask: Any) -> list[str]:
 
     connection = {name: params.get(name) for name in CONNECTION_OPTIONS}
     try:
-        names = asyncio.run(_ask_cluster(reach_of(connection), ask))
+        names = asyncio.run(ask(reach_of(connection)))
     except (ClientError, KafkaError, TimeoutError):
         return []  # a half-typed line is no place for a sentence
     return sorted(name for name in names if name.startswith(incomplete))

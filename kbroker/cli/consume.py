@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 import click
@@ -10,7 +11,8 @@ import click
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, topic_argument
 from kbroker.cli.common import Session, remote
-from kbroker.client.decoding.names import FORMATS
+from kbroker.cli.registry_option import is_typed, registry_of, registry_option
+from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.isolation import LEVELS
 from kbroker.client.positions import BEGINNING, Position
 
@@ -66,6 +68,9 @@ if TYPE_CHECKING:
 )
 @click.option("--key-as", type=click.Choice(list(FORMATS)), metavar="FORMAT", help="Decode keys likewise.")
 @click.option("--raw", is_flag=True, help="Bytes as they are on a terminal too, control characters and all.")
+@registry_option(
+    "Decode Avro and Protobuf by this registry. The flag implies --value-as auto and --key-as auto"
+)
 @remote
 async def consume(
     session: Session,
@@ -82,6 +87,7 @@ async def consume(
     value_as: str | None,
     key_as: str | None,
     raw: bool,
+    schema_registry: str | None,
 ) -> None:
     """Print the records of a topic, and those that come.
 
@@ -90,6 +96,7 @@ async def consume(
     kbroker consume orders --from 15m -o json
     kbroker consume orders -p 0 --from -10 -e -K :
     kbroker consume counts --from 2h --until 1h -K : --key-as int --value-as auto
+    kbroker consume orders -e --schema-registry localhost:8081
     """
     from kbroker.cli.reading import Reader, check_until, follow, read_to_ends
 
@@ -101,15 +108,21 @@ async def consume(
         raise click.UsageError("--key-separator is for lines; JSON has the keys")
     if form is not None and (key_separator is not None or session.json):
         raise click.UsageError("--format says all that is printed: leave --key-separator and --output out")
-    if key_as is not None and key_separator is None and form is None and not session.json:
+    has_keys = key_separator is not None or form is not None or session.json
+    if key_as is not None and not has_keys:
         raise click.UsageError("--key-as needs keys in the output: add -K SEPARATOR, -f FORMAT or -o json")
     printing = sink(session, key_separator, form, raw)
-    if key_as or value_as:
-        from kbroker.cli.records.decoding import Decoding
-
-        printing = Decoding(printing, topic, key_as=key_as, value_as=value_as)
+    if is_typed():  # an address in the environment or in a file must not change the output of scripts
+        key_as, value_as = key_as or (AUTO if has_keys else None), value_as or AUTO
     stop_at_end = stop_at_end or until is not None
-    async with session.cluster() as cluster:
+    async with session.cluster() as cluster, AsyncExitStack() as stack:
+        decoding = None
+        if key_as or value_as:
+            from kbroker.cli.records.decoding import Decoding
+
+            registry = registry_of(session.reach, schema_registry)
+            decoding = Decoding(printing, topic, key_as=key_as, value_as=value_as, registry=registry)
+            stack.callback(decoding.close)
         there = await cluster.retry(lambda: cluster.topic(topic))
         known = sorted(part.partition_index for part in there.partitions)
         for partition in partitions:
@@ -117,7 +130,14 @@ async def consume(
                 raise click.UsageError(f"topic {topic} has no partition {partition}: it has {len(known)}")
         if until is not None:
             await check_until(cluster, [(topic, each) for each in partitions or known], until)
-        reader = Reader(cluster, printing, max_records=max_records, isolation=LEVELS[isolation], until=until)
+        reader = Reader(
+            cluster,
+            printing,
+            max_records=max_records,
+            isolation=LEVELS[isolation],
+            until=until,
+            decoding=decoding,
+        )
         if group is not None:
             from kbroker.cli.reading import read_as_member
 

@@ -7,17 +7,20 @@ import re
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from kbroker.cli.arguments import topic_argument
+from kbroker.cli.arguments import complete_subjects, topic_argument
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote
 from kbroker.cli.output import printable
+from kbroker.cli.registry_option import is_typed, registry_option, required_registry
 
 if TYPE_CHECKING:
     from kbroker.cli.records.sources import Source
     from kbroker.client.producer import Producer
+    from kbroker.client.schemas.encoding import Encoder
 
 ACKS = {"0": 0, "1": 1, "all": -1, "-1": -1}
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -109,6 +112,17 @@ def no_such_file(name: str, words: Sequence[str]) -> str:
     "--acks", type=click.Choice(list(ACKS)), default="all", show_default=True, help="Whose word counts."
 )
 @click.option("-z", "--compression", type=click.Choice(CODECS), default="none", show_default=True)
+@click.option(
+    "--value-schema",
+    metavar="SCHEMA",
+    shell_complete=complete_subjects,
+    help="Encode each value, which is JSON, by this schema: SUBJECT, SUBJECT@VERSION, an id or a GUID. "
+    "#MESSAGE after it chooses a Protobuf message.",
+)
+@click.option(
+    "--key-schema", metavar="SCHEMA", shell_complete=complete_subjects, help="Encode keys likewise."
+)
+@registry_option("The registry of these schemas")
 @remote
 async def produce(
     session: Session,
@@ -123,6 +137,9 @@ async def produce(
     repartition: bool,
     acks: str,
     compression: str,
+    value_schema: str | None,
+    key_schema: str | None,
+    schema_registry: str | None,
 ) -> None:
     """Send each line of stdin, or each FILE, as a record.
 
@@ -131,6 +148,7 @@ async def produce(
     kbroker produce orders -K : < key-and-value.txt
     kbroker produce orders -k k1 order.json
     echo k1: | kbroker produce orders -K : -Z
+    kbroker produce orders --value-schema orders-value < orders.jsonl
     kbroker consume orders -e -o json | kbroker produce copy -i json --repartition
     """
     from kbroker.cli.progress import Progress
@@ -143,6 +161,7 @@ async def produce(
     refuse_conflicts(click.get_current_context().params | {"form": form})
     key = None if record_key is None else os.fsencode(record_key)
     separator = None if key_separator is None else unescape(key_separator)
+    encoders = await encoders_of(session, schema_registry, {"key": key_schema, "value": value_schema})
     began = time.monotonic()
     async with (
         session.cluster() as cluster,
@@ -152,10 +171,17 @@ async def produce(
         if form == "json":
             from kbroker.cli.records.json_lines import JsonSource
 
-            source = JsonSource(producer, headers, partition, repartition=repartition)
-        elif key is not None or empty_as_null:
+            source = JsonSource(producer, headers, partition, repartition=repartition, encoders=encoders)
+        elif key is not None or empty_as_null or encoders:
             source = RecordSource(
-                producer, headers, partition, key=key, separator=separator, empty_as_null=empty_as_null
+                producer,
+                headers,
+                partition,
+                key=key,
+                separator=separator,
+                empty_as_null=empty_as_null,
+                encoders=encoders,
+                skips_blank=value_schema is not None and form != "whole" and not empty_as_null,
             )
         elif separator is not None:
             source = PairSource(producer, encode_headers(headers), partition, separator)
@@ -175,6 +201,22 @@ async def produce(
     summary(session, producer, read, time.monotonic() - began)
 
 
+async def encoders_of(session: Session, url: str | None, schemas: dict[str, str | None]) -> list[Encoder]:
+    """Fetch the schemas that are named for the key and the value."""
+    named = {part: name for part, name in schemas.items() if name is not None}
+    if not named:
+        if is_typed():
+            raise click.UsageError(
+                "--schema-registry needs the schema of the records: add --value-schema SUBJECT"
+            )
+        return []
+    from kbroker.client.schemas.catalog import Catalog
+    from kbroker.client.schemas.encoding import Encoder
+
+    with closing(Catalog(required_registry(session.reach, url))) as catalog:
+        return [await Encoder.open(catalog, part, name) for part, name in named.items()]
+
+
 def refuse_conflicts(given: dict[str, Any]) -> None:
     """Refuse options that contradict each other."""
     form, has_separator = given["form"], given["key_separator"] is not None
@@ -192,6 +234,9 @@ def refuse_conflicts(given: dict[str, Any]) -> None:
         "with --input json the key is in the object: leave --record-key out": form == "json" and has_key,
         'with --input json a tombstone has "value": null: leave --empty-as-null out': (
             form == "json" and given["empty_as_null"]
+        ),
+        "--key-schema needs keys: add -K SEPARATOR, -k KEY or --input json": (
+            given["key_schema"] is not None and not (has_key or has_separator or form == "json")
         ),
         "--repartition is for --input json, whose lines name partitions: leave it out": (
             given["repartition"] and form != "json"

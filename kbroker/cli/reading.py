@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import sys
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 import click
 
@@ -24,6 +25,9 @@ from kbroker.client.positions import BEGINNING, END, Position, offsets_of
 from kbroker.client.tasks import until_one_ends
 from kbroker.protocol.records import RecordBatch
 
+if TYPE_CHECKING:
+    from kbroker.cli.records.decoding import Decoding
+
 # As Kafka's consumers: how often a group learns how far we came.
 COMMIT_EVERY_SECONDS = 5.0
 # Between two questions to partitions that have no leader.
@@ -31,7 +35,7 @@ ASK_AGAIN_SECONDS = 1.0
 
 
 class Reader:
-    """Writes records to a sink until there are enough."""
+    """Writes records to a sink until there are enough. `decoding` stands before the sink."""
 
     def __init__(
         self,
@@ -42,12 +46,13 @@ class Reader:
         isolation: int = READ_UNCOMMITTED,
         progress: bool = True,
         until: Position | None = None,
+        decoding: Decoding | None = None,
     ) -> None:
         self.cluster = cluster
         self._isolation, self._until = isolation, until
         self.left = max_records  # records still wanted; None: all
         self.written: dict[Place, int] = {}  # the offset after the last one written
-        self._sink = sink
+        self._sink, self._decoding = sink, decoding
         self.records = 0  # written so far
         self._bytes = 0
         # what is printed on the same terminal would go through the progress line
@@ -80,36 +85,36 @@ class Reader:
                         report_gap(chunk)
                         self.written[chunk.place] = chunk.found
                     else:
-                        self.write(chunk, end)
+                        await self.write(chunk, end)
                         progress.show(self._bytes, self.records)
                     if end is not None and self.written[chunk.place] >= end:
                         open_places.discard(chunk.place)
                     if not open_places or self.left == 0:
                         return
 
-    def write(self, chunk: Chunk, end: int | None) -> None:
+    async def write(self, chunk: Chunk, end: int | None) -> None:
         """Write what is wanted of a chunk, and let it be seen. What stdout did not take was not written."""
         before = self.written[chunk.place]
         try:
-            self._write(chunk, end)
+            await self._write(chunk, end)
             sys.stdout.flush()
         except OSError:
             self.written[chunk.place] = before
             raise
 
-    def _write(self, chunk: Chunk, end: int | None) -> None:
+    async def _write(self, chunk: Chunk, end: int | None) -> None:
         for batch in chunk.batches:
             if self.left == 0 or (end is not None and batch.base_offset >= end):
                 break
             if not batch.is_control and batch.base_offset not in chunk.aborted:
-                self._write_batch(chunk, batch, end)
+                await self._write_batch(chunk, batch, end)
             if self.left != 0:
                 self.written[chunk.place] = batch.next_offset if end is None else min(batch.next_offset, end)
 
-    def _write_batch(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> None:
+    async def _write_batch(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> None:
         self._bytes += batch.size
         whole = batch.base_offset >= chunk.start and (end is None or batch.next_offset <= end)
-        if whole and (self.left is None or self.left >= batch.count):
+        if whole and self._decoding is None and (self.left is None or self.left >= batch.count):
             self._sink.batch(chunk.place, batch)
             self.records += batch.count
             if self.left is not None:
@@ -125,7 +130,10 @@ class Reader:
             some = some[: self.left]
             self.left -= len(some)
         if some:
-            self._sink.some(chunk.place, batch, some)
+            if self._decoding is None:
+                self._sink.some(chunk.place, batch, some)
+            else:
+                await self._decoding.write(chunk.place, batch, some)
             self.records += len(some)
             self.written[chunk.place] = some[-1].offset + 1
 

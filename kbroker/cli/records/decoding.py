@@ -1,19 +1,27 @@
-"""`Decoding`: the sink of `--key-as` and `--value-as`, which hands records to another sink as readable text."""
+"""`Decoding`: `--key-as` and `--value-as`, which hand records to a sink as readable text."""
 
 from __future__ import annotations
 
 import re
+from functools import partial
+from typing import TYPE_CHECKING
 
 import click
 
+from kbroker.cli.fixes import say
+from kbroker.cli.output import printable
 from kbroker.cli.records.sinks import Json, Sink
 from kbroker.client.admin import Place
-from kbroker.client.batches import ConsumedRecord, body_of, records_of
+from kbroker.client.batches import ConsumedRecord
 from kbroker.client.consumer import name_of
 from kbroker.client.decoding.decoded import Decoded, Form
+from kbroker.client.decoding.frames import NotFetched, with_schemas
 from kbroker.client.decoding.names import AUTO
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.protocol.records import RecordBatch
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.registry import Registry
 
 # Records that are not decoded get so many lines on stderr. Later ones are hex without a word.
 NOTICES_MAX = 5
@@ -23,21 +31,41 @@ _LINE_END = re.compile(r"[\r\n]\s*")  # in JSON, only between its tokens
 class Decoding:
     """Decodes keys and values; None leaves them as they are. JSON lines also say which format each had."""
 
-    def __init__(self, sink: Sink, topic: str, *, key_as: str | None, value_as: str | None) -> None:
-        self._sink = sink
-        decoder = RecordDecoder(topic, key_as=key_as or AUTO, value_as=value_as or AUTO)
-        chosen = (("key", key_as, decoder.key), ("value", value_as, decoder.value))
-        self._parts = [(name, decode) for name, form, decode in chosen if form is not None]
+    def __init__(
+        self, sink: Sink, topic: str, *, key_as: str | None, value_as: str | None, registry: Registry | None
+    ) -> None:
+        self._sink, self._topic, self._key_as, self._value_as = sink, topic, key_as, value_as
+        self._catalog = None
+        if registry is not None:
+            from kbroker.client.schemas.catalog import Catalog
+
+            self._catalog = Catalog(registry)
         self._notices = 0
 
-    def batch(self, place: Place, batch: RecordBatch) -> None:
-        """Write all records of a batch."""
-        self.some(place, batch, records_of(batch, body_of(batch)))
+    def close(self) -> None:
+        """Close the connections to the registry."""
+        if self._catalog is not None:
+            self._catalog.close()
 
-    def some(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
-        """Write these records, one at a time: each may unpack to megabytes."""
+    async def write(self, place: Place, batch: RecordBatch, records: list[ConsumedRecord]) -> None:
+        """Write records of a batch, one at a time: each may unpack to megabytes."""
+        schemas = (
+            self._catalog.lookup(say) if self._catalog else None
+        )  # a schema that failed is asked for again
+        decoder = RecordDecoder(
+            self._topic, key_as=self._key_as or AUTO, value_as=self._value_as or AUTO, schemas=schemas
+        )
+        chosen = (("key", self._key_as, decoder.key), ("value", self._value_as, decoder.value))
+        decoders = [(name, decode) for name, form, decode in chosen if form is not None]
+
+        def parts_of(record: ConsumedRecord) -> dict[str, Decoded]:
+            return {name: each for name, decode in decoders if (each := decode(record)) is not None}
+
         for record in records:
-            parts = {name: each for name, decode in self._parts if (each := decode(record)) is not None}
+            try:
+                parts = parts_of(record)
+            except NotFetched:
+                parts = await with_schemas(partial(parts_of, record))
             for name, decoded in parts.items():
                 self._report(place, record, name, decoded)
             readable = record._replace(
@@ -55,10 +83,8 @@ class Decoding:
             return
         self._notices += 1
         last = "; further ones are not named" * (self._notices == NOTICES_MAX)
-        click.echo(
-            f"{name_of(place)}: the {name} at offset {record.offset} is printed as {decoded.form}: {decoded.reason}{last}",
-            err=True,
-        )
+        words = f"the {name} at offset {record.offset} is printed as {decoded.form}: {decoded.reason}"
+        click.echo(printable(f"{name_of(place)}: {words}{last}"), err=True)
 
 
 def _line(decoded: Decoded) -> bytes:

@@ -5,17 +5,21 @@ from __future__ import annotations
 import re
 from base64 import b64decode
 from binascii import Error as NotBase64
-from typing import Annotated
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 
 from kbroker.cli.output import did_you_mean
 from kbroker.cli.records import kcat_lines
-from kbroker.cli.records.sources import now_ms, send_records
+from kbroker.cli.records.sources import encoded, now_ms, send_records
 from kbroker.client.batches import Headers
 from kbroker.client.errors import BadLine
 from kbroker.client.producer import Producer
 from kbroker.protocol.records import Record
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.encoding import Encoder
 
 # Milliseconds that are rather seconds: as such they are between 1973 and 5138, as what they are before April 1973.
 # They are sent as they stand, since a copy of records must have the same times.
@@ -45,6 +49,13 @@ class Line(msgspec.Struct, forbid_unknown_fields=True):
     offset: msgspec.Raw = msgspec.Raw(b"null")
 
 
+class DecodedLine(Line):
+    """A line that `consume` has decoded. A schema turns its JSON into bytes again."""
+
+    key_format: list[str] = msgspec.field(default_factory=list)
+    value_format: list[str] = msgspec.field(default_factory=list)
+
+
 # Other programs' names for a field.
 ELSEWHERE = {
     **dict.fromkeys(("payload", "message", "data", "body"), "value"),
@@ -56,12 +67,18 @@ class JsonSource:
     """Each line is an object; `consume --output json` writes the same. Lines of `kcat -J` are read too."""
 
     def __init__(
-        self, producer: Producer, headers: Headers, partition: int | None, *, repartition: bool = False
+        self,
+        producer: Producer,
+        headers: Headers,
+        partition: int | None,
+        *,
+        repartition: bool = False,
+        encoders: Sequence[Encoder] = (),
     ) -> None:
         """With `repartition` the partitions that lines name do not count."""
-        self._repartition = repartition
+        self._repartition, self._encoders = repartition, encoders
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
-        self._decode = msgspec.json.Decoder(Line).decode
+        self._decode = msgspec.json.Decoder(DecodedLine if encoders else Line).decode
         self._lines = 0
         self.notice = ""  # what the user may not expect of what was sent
 
@@ -88,7 +105,8 @@ class JsonSource:
             )
         if self._repartition or self._partition is not None:
             partition = self._partition
-        return Record(-1, timestamp, key, value, (*self._headers, *headers)), partition
+        record = Record(-1, timestamp, key, value, (*self._headers, *headers))
+        return encoded(record, number, self._encoders), partition
 
     def _fields(self, text: bytes, number: int) -> kcat_lines.Fields:
         try:
@@ -99,10 +117,22 @@ class JsonSource:
             if not self.notice and not kcat_lines.is_utf8(text):
                 self.notice = f"line {number} is not in UTF-8: its bytes are sent as they are"
             return kcat_lines.read(text)
+        if isinstance(line, DecodedLine):
+            self._check_formats(line, number)
         headers = [(name, None if each is None else each.encode()) for name, each in pairs(line.headers)]
         headers += [(name, decoded(each)) for name, each in pairs(line.headers_base64)]
         key = bytes_of(line.key, line.key_base64, "key")
         return key, bytes_of(line.value, line.value_base64, "value"), headers, line.timestamp, line.partition
+
+    def _check_formats(self, line: DecodedLine, number: int) -> None:
+        """Refuse a part whose text is not its stored bytes, unless a schema encodes it."""
+        for part, formats in (("key", line.key_format), ("value", line.value_format)):
+            has_schema = any(encoder.part == part for encoder in self._encoders)
+            if "hex" in formats or (formats[1:] and not has_schema):
+                cure = f"give --{part}-schema, or " * ("hex" not in formats)
+                raise BadLine(
+                    number, f"has a {part} that consume has decoded: {cure}copy its bytes with {part}_base64"
+                )
 
 
 def why_not(text: bytes, error: Exception) -> str:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from kbroker.client.batches import RECORDS_MAX, Headers, encode_pairs, encode_values
-from kbroker.client.errors import BadLine
+from kbroker.client.errors import BadLine, NotEncodable
 from kbroker.client.producer import Body, Producer, body_of
 from kbroker.protocol.records import Record
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.encoding import Encoder
 
 RECORD_OVERHEAD = 24  # bytes of a record beside its key, value and headers, at most
 
@@ -74,13 +77,14 @@ class PairSource:
         for partition, (pairs, numbers) in by_partition.items():
             sizes = [len(key) + len(value) for key, value in pairs]
             for some in cut(sizes, overhead, producer.batch_bytes):
-                encoded = encode_pairs(pairs[some], self._tail)
-                body = Body(encoded, len(pairs[some]), (now, now), numbers[some])
+                body = Body(
+                    encode_pairs(pairs[some], self._tail), len(pairs[some]), (now, now), numbers[some]
+                )
                 await producer.send(partition, body)
 
 
 class RecordSource:
-    """Lines or files whose records share a key, or may have nulls. Slower than the two above, which know neither."""
+    """Lines or files whose records share a key, may have nulls, or have schemas. Slower than the two above."""
 
     notice = ""
 
@@ -93,7 +97,10 @@ class RecordSource:
         key: bytes | None,
         separator: bytes | None,
         empty_as_null: bool,
+        encoders: Sequence[Encoder] = (),
+        skips_blank: bool = False,
     ) -> None:
+        self._encoders, self._skips_blank = encoders, skips_blank or separator is not None
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
         self._key, self._separator, self._empty_as_null = key, separator, empty_as_null
         self._lines = 0
@@ -106,9 +113,9 @@ class RecordSource:
         await send_records(
             self._producer,
             (
-                (number, self._record(line, number, now), self._partition)
+                (number, encoded(self._record(line, number, now), number, self._encoders), self._partition)
                 for number, line in numbered
-                if self._separator is None or self._separator in line or line.strip()
+                if not self._skips_blank or line.strip() or (self._separator and self._separator in line)
             ),
         )
 
@@ -121,6 +128,16 @@ class RecordSource:
         if self._empty_as_null:
             return Record(-1, now, key or None, value or None, self._headers)
         return Record(-1, now, key, value, self._headers)
+
+
+def encoded(record: Record, line: int, encoders: Sequence[Encoder]) -> Record:
+    """Return the record of a line with its key and value encoded by their schemas."""
+    for encoder in encoders:
+        try:
+            record = encoder.encoded(record)
+        except NotEncodable as error:
+            raise BadLine(line, error.words) from None
+    return record
 
 
 def _without_separator(line: int, separator: bytes) -> BadLine:

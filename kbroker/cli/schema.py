@@ -1,0 +1,277 @@
+"""`kbroker schema ...`: list, show, compare, register and check the schemas of any Confluent-compatible registry."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable, Coroutine
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kbroker.cli.arguments import complete_subjects
+from kbroker.cli.common import Failure, Session, refuse_dashes, remote
+from kbroker.cli.output import heading, on_terminal, printable, styled, table
+from kbroker.cli.registry_option import registry_option, required_registry
+from kbroker.client.errors import RegistryRefusal
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.registry import NewSchema, Registry, Stored
+    from kbroker.schemas.model import Reference
+
+_COLOURS = {"-": "red", "+": "green", "@": "cyan"}
+
+
+def _subject(ctx: click.Context, param: click.Parameter, value: str) -> Any:
+    if not (ctx.resilient_parsing or value.strip()):
+        raise click.UsageError("the subject is empty: give its name (is a shell's variable not set?)", ctx)
+    return refuse_dashes(ctx, param, value)
+
+
+subject_argument = click.argument("subject", shell_complete=complete_subjects, callback=_subject)
+
+
+def with_registry(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    """Make a command's function of a coroutine `verb(session, registry, ...)`. It asks no broker."""
+
+    @functools.wraps(verb)
+    async def connected(session: Session, schema_registry: str | None, **given: Any) -> None:
+        with closing(required_registry(session.reach, schema_registry)) as registry:
+            await verb(session, registry, **given)
+
+    command: Callable[..., None] = registry_option("The registry; by default localhost:8081")(
+        remote(connected)
+    )
+    return command
+
+
+def with_file(command: Callable[..., None]) -> Callable[..., None]:
+    """Give a command the arguments and options of a new schema."""
+    parts = (
+        subject_argument,
+        click.argument("file", type=click.Path(readable=False, allow_dash=True)),
+        click.option(
+            "-t",
+            "--type",
+            "schema_type",
+            type=click.Choice(["avro", "protobuf", "json"], case_sensitive=False),
+            help="The schema's type [default: by the file's suffix or content].",
+        ),
+        click.option(
+            "-r",
+            "--reference",
+            "references",
+            multiple=True,
+            metavar="NAME=SUBJECT[@VERSION]",
+            help="A schema that the file uses: by its full name, import path or $ref. Repeatable.",
+        ),
+        click.option(
+            "--normalize", is_flag=True, help="Have the registry sort the parts whose order means nothing."
+        ),
+    )
+    for part in reversed(parts):
+        command = part(command)
+    return command
+
+
+@click.group()
+def schema() -> None:
+    """List, show, compare, register and check schemas."""
+
+
+@schema.command("list")
+@click.argument("prefix", default="", callback=refuse_dashes, shell_complete=complete_subjects)
+@with_registry
+async def list_(session: Session, registry: Registry, prefix: str) -> None:
+    """List subjects with their latest versions, or those that begin with PREFIX."""
+    subjects = [each for each in await registry.subjects() if each.startswith(prefix)]
+    await _print_versions(session, registry, [(each, None) for each in subjects])
+
+
+@schema.command()
+@subject_argument
+@with_registry
+async def versions(session: Session, registry: Registry, subject: str) -> None:
+    """List the versions of a subject."""
+    numbers = await registry.versions(subject)
+    if on_terminal() and not session.json and (level := await registry.level(subject)):
+        heading(f"compatibility {level}")
+    await _print_versions(session, registry, [(subject, each) for each in numbers])
+
+
+@schema.command()
+@click.argument("name", metavar="SCHEMA", shell_complete=complete_subjects, callback=refuse_dashes)
+@with_registry
+async def show(session: Session, registry: Registry, name: str) -> None:
+    """Print a schema: SUBJECT, SUBJECT@VERSION, an id or a GUID."""
+    from kbroker.client.schemas.names import schema_name
+    from kbroker.client.schemas.texts import readable
+
+    stored = await registry.find(schema_name(name))
+    if session.json:
+        return session.document(_document(stored))
+    facts = {"subject": stored.subject, "version": stored.version, "id": stored.id}
+    heading(", ".join([*(f"{name} {fact}" for name, fact in facts.items() if fact is not None), stored.type]))
+    for each in stored.references or ():
+        heading(f"reference {each.name}={each.subject}@{each.version}")
+    return click.echo("\n".join(map(_line, readable(stored).split("\n"))))
+
+
+@schema.command()
+@click.argument("old", metavar="SCHEMA", shell_complete=complete_subjects, callback=refuse_dashes)
+@click.argument("new", metavar="[SCHEMA]", required=False, shell_complete=complete_subjects)
+@with_registry
+async def diff(session: Session, registry: Registry, old: str, new: str | None) -> None:
+    """Print the difference between two schemas, or between a version and the one before it."""
+    from kbroker.client.schemas.names import schema_name
+    from kbroker.client.schemas.texts import difference
+
+    before = await registry.find(schema_name(old))
+    if new is None:
+        before, after = await _version_before(registry, before), before
+    else:
+        after = await registry.find(schema_name(new))
+    lines = difference(before, after)
+    if session.json:
+        changes = [line._asdict() for line in lines]
+        return session.document({"old": _document(before), "new": _document(after), "lines": changes})
+    heading(
+        f"from id {before.id or before.guid} to id {after.id or after.guid}{'' if lines else ': no difference'}"
+    )
+    for mark, text in lines:
+        click.echo(styled(_line(f"{mark} {text}"), fg=_COLOURS.get(mark)))
+    return None
+
+
+@schema.command()
+@with_file
+@with_registry
+async def register(session: Session, registry: Registry, subject: str, normalize: bool, **given: Any) -> None:
+    """Register FILE, or - for stdin, as the next version of a subject.
+
+    \b
+    kbroker schema register orders-value order.avsc
+    kbroker schema register orders-value order.proto -r money.proto=money@1
+    """
+    id, version = await registry.register(
+        subject, await _new_schema(registry, subject, **given), normalize=normalize
+    )
+    as_version = "" if version is None else f" as version {version}"
+    session.done(
+        printable(f"{subject} has this schema{as_version}, with the id {id}"),
+        {"subject": subject, "version": version, "id": id},
+    )
+
+
+@schema.command()
+@with_file
+@with_registry
+async def check(session: Session, registry: Registry, subject: str, normalize: bool, **given: Any) -> None:
+    """Tell whether FILE could be the next version of a subject. Ends with 1 if it could not."""
+    from kbroker.client.schemas.registry import NO_SUBJECT, Verdict
+
+    new = await _new_schema(registry, subject, **given)
+    is_first = await _latest(registry, subject) is None
+    try:
+        verdict = await registry.check(subject, new, normalize=normalize)
+    except RegistryRefusal as error:
+        if error.code != NO_SUBJECT or not is_first:
+            raise
+        verdict = Verdict(is_compatible=True)
+    reasons = [] if verdict.is_compatible else verdict.messages or []
+    if session.json:
+        session.document(
+            {"subject": subject, "compatible": verdict.is_compatible, "first": is_first, "reasons": reasons}
+        )
+    elif verdict.is_compatible:
+        click.echo(
+            printable(
+                f"{subject} has no version yet" if is_first else f"the schema is compatible with {subject}"
+            )
+        )
+    else:
+        for reason in reasons:
+            click.echo(printable(reason))
+    if not verdict.is_compatible:
+        sys.stdout.flush()
+        raise Failure(printable(f"the schema is not compatible with {subject}"))
+
+
+async def _print_versions(session: Session, registry: Registry, wanted: list[tuple[str, int | None]]) -> None:
+    rows = [
+        (subject, stored.version, stored.id, stored.type) if stored else (subject, version, None, None)
+        for (subject, version), stored in zip(wanted, await registry.several(wanted), strict=True)
+    ]
+    if session.json:
+        session.document([dict(zip(("subject", "version", "id", "type"), row, strict=True)) for row in rows])
+    else:
+        table(["subject", ">version", ">id", "type"], rows)
+
+
+def _document(stored: Stored) -> dict[str, Any]:
+    import msgspec
+
+    return {
+        "subject": stored.subject,
+        "version": stored.version,
+        "id": stored.id,
+        "guid": stored.guid,
+        "type": stored.type,
+        "references": msgspec.to_builtins(stored.references or ()),
+        "schema": stored.schema,
+    }
+
+
+def _line(text: str) -> str:
+    return printable(text.removesuffix("\r").expandtabs(4)) if on_terminal() else text
+
+
+async def _version_before(registry: Registry, stored: Stored) -> Stored:
+    if stored.subject is None or stored.version is None:
+        raise click.UsageError("an id has no version before it: name a second schema")
+    earlier = [each for each in await registry.versions(stored.subject) if each < stored.version]
+    if not earlier:
+        raise Failure(
+            printable(f"{stored.subject} has no version before {stored.version}: name a second schema")
+        )
+    return await registry.version(stored.subject, earlier[-1])
+
+
+async def _latest(registry: Registry, subject: str) -> Stored | None:
+    try:
+        return await registry.version(subject)
+    except RegistryRefusal as error:
+        if error.status != 404:
+            raise
+        return None
+
+
+async def _new_schema(
+    registry: Registry, subject: str, *, file: str, schema_type: str | None, references: tuple[str, ...]
+) -> NewSchema:
+    from kbroker.cli.client_settings import read_file
+    from kbroker.cli.schema_files import schema_in
+    from kbroker.client.schemas.registry import NewSchema
+
+    name, path = ("stdin", "/dev/stdin") if file == "-" else (file, file)
+    text, found = schema_in(read_file(Path(path), "the file"), name, schema_type and schema_type.upper())
+    if found is None and (latest := await _latest(registry, subject)):
+        found = latest.type
+    if found is None:
+        raise click.UsageError(
+            printable(f"{name} could be Avro or JSON Schema: give --type avro or --type json")
+        )
+    return NewSchema(text, found, [await _reference(registry, each) for each in references])
+
+
+async def _reference(registry: Registry, text: str) -> Reference:
+    from kbroker.client.schemas.names import schema_name
+    from kbroker.schemas.model import Reference
+
+    name, _, target = text.rpartition("=")
+    if not (name and target.strip()) or (named := schema_name(target)).id is not None or named.message:
+        raise click.UsageError(f"--reference {text!r} is not NAME=SUBJECT or NAME=SUBJECT@VERSION")
+    stored = await registry.find(named)
+    return Reference(name.strip(), named.subject, stored.version or -1)

@@ -1,0 +1,75 @@
+"""The files that `kbroker schema register` and `check` send: their text, and the type that they show."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+from kbroker.client.errors import ClientError
+from kbroker.config.text import decode_text
+from kbroker.schemas.model import AVRO, JSON, PROTOBUF
+
+_BY_SUFFIX = {".avsc": AVRO, ".proto": PROTOBUF}
+_PROTO = re.compile(r"^\s*(?:(?:syntax|edition)\s*=|(?:message|enum)\s+\w+\s*\{)", re.MULTILINE)
+_OF_AVRO = ("record", "enum", "fixed", "map", "int", "long", "float", "double", "bytes")
+_OF_JSON = ("object", "integer", "number")
+_KEYWORDS_OF_JSON = {"$schema", "$id", "$ref", "$defs", "properties", "oneOf", "anyOf", "allOf"}
+_QUOTES = "'\u2018\u2019\u201c\u201d\u201e"
+
+
+def schema_in(data: bytes, name: str, given_type: str | None) -> tuple[str, str | None]:
+    """Return the text of the file `name`, and its type; None if it could be of several."""
+    try:
+        text = re.sub(r"\r+\n?", "\n", decode_text(data)).lstrip("\ufeff").rstrip("\x1a")
+    except ValueError as error:
+        raise ClientError(f"{name} is {error}") from None
+    if not text.strip():
+        raise ClientError(f"{name} is empty: give a file with a schema")
+    found = given_type or _BY_SUFFIX.get(Path(name).suffix.lower())
+    if found == PROTOBUF or (found is None and _PROTO.search(text)):
+        return text, PROTOBUF
+    if Path(name).suffix.lower() == ".avdl":
+        raise ClientError(f"{name} is Avro IDL: `avro-tools idl2schemata` makes an .avsc file of it")
+    value = _json_in(text, name)
+    if isinstance(value, dict) and isinstance(value.get("schema"), str) and "type" not in value:
+        raise ClientError(
+            f"{name} is a registry's request or answer: `jq -r .schema` prints the schema in it"
+        )
+    return text, found or _type_of(value)
+
+
+def _json_in(text: str, name: str) -> Any:
+    try:
+        return json.loads(text)
+    except json.JSONDecodeError as error:
+        place = f"line {error.lineno}, column {error.colno}"
+        raise ClientError(f"{name} is not JSON at {place}: {_advice(text, error)}") from None
+    except (RecursionError, ValueError):
+        raise ClientError(f"{name} is nested too deeply, or has a number that is too long") from None
+
+
+def _advice(text: str, error: json.JSONDecodeError) -> str:
+    here, before = text[error.pos : error.pos + 1], text[: error.pos].rstrip()[-1:]
+    if not here:
+        return "the file ends before the schema does"
+    if here in "/#":
+        return 'JSON has no comments; move this one into "doc" or "description"'
+    if here in _QUOTES:
+        return "names and strings stand in straight double quotes"
+    if (before == "," and here in "]}") or "trailing comma" in error.msg:
+        return "leave out the comma before the closing bracket"
+    if not here.isascii() or not here.isprintable():
+        return f"the character U+{ord(here):04X} cannot stand here"
+    return (
+        "a file has one schema, and more follows it here" if error.msg == "Extra data" else error.msg.lower()
+    )
+
+
+def _type_of(value: Any) -> str | None:
+    if not isinstance(value, dict):
+        return JSON if isinstance(value, bool) else AVRO
+    if value.get("type") in _OF_AVRO:
+        return AVRO
+    return JSON if value.get("type") in _OF_JSON or value.keys() & _KEYWORDS_OF_JSON else None

@@ -1,0 +1,226 @@
+"""`kbroker schema`, and `produce` and `consume` with schemas, on our registry beside confluent-kafka's serializers."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from kbroker.cli.arguments import complete_subjects
+from kbroker.cli.registry_option import required_registry
+from kbroker.client.connection import Address
+from kbroker.client.errors import ClientError
+from kbroker.client.settings import ClientSettings
+from kbroker.testing import SchemaRegistry
+from tests.cli.conftest import on_terminal
+from tests.support.with_schemas import COUNTED, NOTE, application, log, order, order_schema
+
+ORDER = '{"customer":"Zoë","total":12.50,"state":"PAID","at":"2026-11-24T10:00:00.000Z"}'
+
+
+@pytest.fixture(scope="module")
+def registry(broker):
+    with SchemaRegistry(broker, topic="_schemas-of-cli") as running:
+        yield running
+    broker.delete_topic("_schemas-of-cli")
+
+
+@pytest.fixture(autouse=True)
+def named(registry, monkeypatch):
+    monkeypatch.setenv("KBROKER_SCHEMA_REGISTRY", registry.url)
+
+
+@pytest.fixture
+def app(broker, registry):
+    with application(broker.bootstrap_servers, registry.url) as running:
+        yield running
+
+
+@pytest.fixture
+def file(tmp_path):
+    def file(text, name="order.avsc", encoding="utf-8"):
+        (tmp_path / name).write_text(text, encoding)
+        return tmp_path / name
+
+    return file
+
+
+def test_versions_are_registered_listed_shown_and_compared(cli, topic, file):
+    subject = f"{topic}/é"
+    first = cli("schema", "register", subject, file(order_schema()), "-o", "json").json
+    second = cli("schema", "register", subject, file(order_schema(NOTE))).out
+    new_id = second.split()[-1]
+
+    assert f"{subject} has this schema as version 2, with the id {new_id}\n" == second
+    assert [[subject, "2", new_id, "AVRO"]] == cli("schema", "list", f"{topic}/").rows
+    assert {**first, "type": "AVRO"} == cli("schema", "versions", subject, "-o", "json").json[0]
+    assert json.loads(order_schema()) == cli("schema", "show", f"{subject}@1").json
+    assert cli("schema", "show", subject).out == cli("schema", "show", new_id).out
+    changes = [line for line in cli("schema", "diff", subject).out.splitlines() if line[0] in "+-"]
+    assert ('+       "name": "note",' in changes, {"+"}) == (True, {line[0] for line in changes})
+
+
+def test_check_ends_with_1_and_the_reasons_and_registers_nothing(cli, topic, file):
+    required = file(order_schema({"name": "note", "type": "string"}), "required.avsc")
+    assert f"{topic} has no version yet\n" == cli("schema", "check", topic, required).out
+    cli("schema", "register", topic, file(order_schema()))
+
+    refused = cli("schema", "check", topic, required, code=1)
+
+    assert ("note" in refused.out, f"Error: the schema is not compatible with {topic}\n") == (
+        True,
+        refused.err,
+    )
+    assert False is cli("schema", "check", topic, required, "-o", "json", code=1).json["compatible"]
+    assert "is compatible" in cli("schema", "check", topic, file(order_schema(NOTE))).out
+    assert "note" in cli("schema", "register", topic, required, code=1).err
+    assert 1 == len(cli("schema", "versions", topic).rows)
+
+
+def test_a_reference_is_pinned_to_its_latest_version_and_encodes_with_the_schema(cli, topic, file):
+    money = 'syntax = "proto3";\npackage m;\nmessage Money { int64 cents = 1; }'
+    bill = 'syntax = "proto3";\nimport "money.proto";\nmessage A {}\nmessage Bill { m.Money total = 1; }'
+    cli("schema", "register", f"{topic}-money", file(money, "money.txt", "utf-16"))
+    cli("schema", "register", topic, file(bill, "bill.proto"), "-r", f"money.proto={topic}-money")
+
+    cli("produce", topic, "--value-schema", f"{topic}#Bill", stdin=b'{"total": {"cents": 5}}\n')
+
+    references = cli("schema", "show", topic, "-o", "json").json["references"]
+    assert [{"name": "money.proto", "subject": f"{topic}-money", "version": 1}] == references
+    assert '{"total":{"cents":5}}\n' == cli("consume", topic, "-e", "--value-as", "auto").out
+
+
+@pytest.mark.parametrize(
+    ("text", "code", "words"),
+    [
+        ('{"type": "string"}', 2, "could be Avro or JSON Schema: give --type"),
+        ('{"type": "int",\n}', 1, "is not JSON at line 2, column 1: leave out the comma"),
+        ('// mine\n{"type": "int"}', 1, "JSON has no comments"),
+        ("{“type”: “int”}", 1, "straight double quotes"),
+        ('{"schema": "\\"int\\""}', 1, "`jq -r .schema` prints the schema in it"),
+        ('{"type": "record"}', 1, "Invalid schema"),
+        (" \n", 1, "is empty"),
+    ],
+)
+def test_a_file_that_is_no_schema_is_refused_with_its_cause(cli, file, text, code, words):
+    assert words in cli("schema", "register", "refused", file(text, "schema.json"), code=code).err
+
+
+def test_a_missing_schema_or_registry_is_named_with_the_fix(cli, nobody):
+    assert (
+        "there is no subject 'nothing': `kbroker schema list`" in cli("schema", "show", "nothing", code=1).err
+    )
+    assert "has no schema 999999" in cli("schema", "show", "999999", code=1).err
+    assert "(Connection refused); start it" in cli("schema", "list", "--schema-registry", nobody, code=1).err
+
+
+def test_only_a_cluster_on_this_machine_goes_with_the_usual_address(monkeypatch):
+    monkeypatch.delenv("KBROKER_SCHEMA_REGISTRY")
+
+    local = required_registry(ClientSettings((Address("localhost", 9092),)), None)
+
+    assert "http://localhost:8081" == str(local.settings)
+    with pytest.raises(ClientError, match="no schema registry is named"):
+        required_registry(ClientSettings((Address("kafka.invalid", 9092),)), None)
+
+
+def test_a_properties_file_names_the_registry_and_a_wrong_address_hinders_no_other_subcommand(
+    cli, registry, file, monkeypatch, topic
+):
+    cli("schema", "register", topic, file(order_schema()))
+    monkeypatch.setenv("KBROKER_SCHEMA_REGISTRY", "no address")
+    cli("consume", topic, "-e")
+    monkeypatch.delenv("KBROKER_SCHEMA_REGISTRY")
+
+    properties = file(f"schema.registry.url={registry.url}\n", "client.properties")
+
+    assert 1 == len(cli("schema", "versions", topic, "--command-config", properties).rows)
+
+
+def test_subjects_are_completed_and_their_table_fits_80_columns(cli, topic, file, environment, process):
+    subject = f"{topic}-com.example.orders.events.v1.OrderWasPlacedByACustomer-value"
+    cli("schema", "register", subject, file(order_schema()))
+    environment["COLUMNS"] = "80"
+
+    lines = on_terminal(process, "schema", "versions", subject).decode().splitlines()
+
+    assert [subject] == complete_subjects(SimpleNamespace(params={}), None, f"{topic}-com")
+    assert ("compatibility BACKWARD" in lines[0], []) == (
+        True,
+        [each for each in lines[2:] if len(each) > 80],
+    )
+
+
+@pytest.mark.parametrize("in_header", [False, True])
+def test_consume_decodes_what_the_serializers_write(cli, registry, app, broker, topic, in_header):
+    logs, counts = (broker.create_topic(f"{topic}-{name}") for name in ("logs", "counts"))
+    app.send(topic, order("Zoë", "12.5", "PAID"), key="k1", in_header=in_header)
+    app.send(logs, log("Köln"), in_header=in_header)
+    app.send(counts, {"count": 1}, schema=COUNTED, in_header=in_header)
+
+    def consumed(topic, *options):
+        return cli("consume", topic, "-e", "--schema-registry", registry.url, *options)
+
+    assert f'"k1" {ORDER}\n' == consumed(topic, "-K", " ").out
+    assert {"string_value": "Köln"} == consumed(logs).json["attributes"][0]["value"]
+    assert ["protobuf", "json"] == consumed(logs, "-o", "json").json["value_format"][1:]
+    assert {"count": 1} == consumed(counts).json
+
+
+def test_an_address_in_the_environment_leaves_the_bytes_alone_unless_a_format_is_asked_for(cli, app, topic):
+    app.send(topic, order("Zoë", "12.5", "PAID"))
+
+    assert "value_base64" in cli("consume", topic, "-e", "-o", "json").json
+    assert f"{ORDER}\n" == cli("consume", topic, "-e", "--value-as", "auto", "-g", topic).out
+
+
+def test_a_registry_that_is_down_gives_hex_and_the_reason(cli, app, topic, nobody):
+    app.send(topic, order("Zoë", "1"))
+
+    done = cli("consume", topic, "-e", "--schema-registry", nobody)
+
+    assert done.out.startswith("00 00 00 ")
+    assert f"is printed as hex: the schema registry at http://{nobody} cannot be reached" in done.err
+
+
+@pytest.mark.parametrize("in_header", [False, True])
+def test_the_deserializers_read_what_produce_encodes(cli, app, broker, topic, in_header):
+    logs, copy = (broker.create_topic(f"{topic}-{name}") for name in ("logs", "copy"))
+    app.send(topic, order("Ann", "1"))
+    app.send(logs, log("Köln"))
+    names = [f"{each}-value" for each in (topic, logs)]
+    if in_header:
+        names = [cli("schema", "show", name, "-o", "json").json["guid"] for name in names]
+
+    cli("produce", copy, "--value-schema", names[0], stdin=f"\ufeff{ORDER}\r\n\r\n".encode())
+    printed = cli("consume", logs, "-e", "--value-as", "auto", "-o", "json").out
+    cli("produce", copy, "-i", "json", "--value-schema", f"{names[1]}#LogRecord", stdin=printed.encode())
+
+    avro, protobuf = broker.records(copy)
+    assert order("Zoë", "12.5", "PAID") == app.read(topic, avro)
+    assert log("Köln") == app.read(logs, protobuf, is_protobuf=True)
+    assert in_header == bool(avro.headers)
+
+
+def test_produce_encodes_keys_as_the_serializer_does_and_leaves_a_tombstone_null(cli, app, broker, topic):
+    app.send(topic, order("Ann", "1"), key="k1")
+    schemas = ("--key-schema", f"{topic}-key", "--value-schema", f"{topic}-value")
+
+    cli("produce", topic, "-p", "0", "-K", ":", "-Z", *schemas, stdin=b"k1:\n")
+
+    first, second = broker.records(topic)
+    assert (first.key, None) == (second.key, second.value)
+
+
+def test_produce_names_the_line_and_the_field_that_do_not_fit(cli, app, broker, topic):
+    app.send(topic, {"count": 1}, key="k1", schema=COUNTED)
+    schema = ("--value-schema", f"{topic}-value")
+    decoded = cli("consume", topic, "-e", "--key-as", "auto", "--value-as", "auto", "-o", "json").out.encode()
+
+    wrong = cli("produce", topic, *schema, stdin=b'\n{"count": "2"}\n', code=1).err
+
+    assert (
+        f"line 2 has a value that does not fit the schema {topic}-value: count: '2' is not of type" in wrong
+    )
+    assert "give --key-schema" in cli("produce", topic, "-i", "json", *schema, stdin=decoded, code=1).err
+    assert "add --value-schema" in cli("produce", topic, "--schema-registry", "a", code=2).err
+    assert 1 == len(broker.records(topic))
