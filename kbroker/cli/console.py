@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import socket
 import time
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import click
@@ -12,6 +13,7 @@ import click
 from kbroker import __version__
 from kbroker.cli import GivenPath
 from kbroker.cli.common import Session, remote
+from kbroker.cli.registry_option import registry_option, settings_of
 from kbroker.console.site import DEFAULT_PORT, LOOPBACK, TOKEN_VARIABLE, Site, listen, new_token
 
 _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
@@ -40,7 +42,9 @@ _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
 )
 @click.option("--behind-proxy", is_flag=True, help="Serve plain HTTP to a proxy that has the TLS of --url.")
 @click.option("--read-only", is_flag=True, help="Offer and accept no changes.")
+@registry_option("List the schemas of this registry, and decode Avro and Protobuf by them")
 @click.option("--socket-fd", type=int, hidden=True)  # a listening socket of `kbroker dev`
+@click.option("--registry-fd", type=int, hidden=True)  # another one, for its schema registry
 @remote
 async def console(
     session: Session,
@@ -51,7 +55,9 @@ async def console(
     https_key: Path | None,
     behind_proxy: bool,
     read_only: bool,
+    schema_registry: str | None,
     socket_fd: int | None,
+    registry_fd: int | None,
 ) -> None:
     """Serve web pages of a cluster's topics, records and groups.
 
@@ -66,7 +72,15 @@ async def console(
     site = Site(given_token or new_token(), host, url, behind_proxy, https_cert, https_key, read_only)
     if port is None and url is not None:
         port = DEFAULT_PORT  # no other one will do: the address or its proxy names it
-    with listen(host, port) if socket_fd is None else socket.socket(fileno=socket_fd) as listener:
+    async with AsyncExitStack() as stack:
+        if registry_fd is not None:
+            from kbroker.cli.dev_registry import serving_on_demand
+
+            schema_registry = await stack.enter_async_context(serving_on_demand(session.reach, registry_fd))
+        registry = settings_of(session.reach, schema_registry)
+        listener = stack.enter_context(
+            listen(host, port) if socket_fd is None else socket.socket(fileno=socket_fd)
+        )
         link = site.link(listener.getsockname()[1])
         if given_token:  # a secret that was given stays out of the logs
             link = f"{link.partition('=')[0]}=${TOKEN_VARIABLE}"
@@ -78,4 +92,4 @@ async def console(
             time.tzset()
             session.done(f"kbroker {__version__} console at {link}", {"link": link})
 
-        await serve(site, session.reach, listener, explain=say, on_ready=on_ready)
+        await serve(site, session.reach, listener, registry=registry, explain=say, on_ready=on_ready)

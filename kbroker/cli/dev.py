@@ -18,10 +18,9 @@ from kbroker import __version__
 from kbroker.children.ports import reserve_port
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, spawn, start_command, voter_count
 from kbroker.cli import GivenPath
-from kbroker.cli.dev_console import ConsoleOnDemand
-from kbroker.client.errors import ClientError
-from kbroker.console.site import DEFAULT_PORT, LOOPBACK, listen
+from kbroker.console.site import DEFAULT_PORT
 from kbroker.errors import StartError
+from kbroker.registry.site import DEFAULT_PORT as REGISTRY_PORT
 
 # A broker that was killed stays away for so long: time to see the others take over.
 RESTART_SECONDS = 10
@@ -66,6 +65,12 @@ _SET_HERE = {
     help=f"Port of the web console, which starts when it is opened [default: {DEFAULT_PORT}, or any free one].",
 )
 @click.option("--no-console", is_flag=True, help="Offer no web console.")
+@click.option(
+    "--registry-port",
+    type=click.IntRange(0, 65_535),
+    help=f"Port of the schema registry, which starts at its first request [default: {REGISTRY_PORT}; with --port 0 any].",
+)
+@click.option("--no-registry", is_flag=True, help="Offer no schema registry.")
 def dev(
     *,
     brokers: int,
@@ -74,6 +79,8 @@ def dev(
     assignments: tuple[str, ...],
     console_port: int | None,
     no_console: bool,
+    registry_port: int | None,
+    no_registry: bool,
 ) -> None:
     """Start a cluster on this machine and serve until Ctrl-C."""
     given = _options_of(assignments)
@@ -98,27 +105,23 @@ def dev(
         selector = stack.enter_context(selectors.DefaultSelector())
         if console_port is None and (not port or DEFAULT_PORT in ports):
             console_port = 0
-        console = None if no_console else _offer_console(console_port, servers, selector, stack)
+        if registry_port is None:
+            registry_port = 0 if not port or REGISTRY_PORT in (*ports, console_port) else REGISTRY_PORT
+        wanted = (("console", console_port, no_console), ("registry", registry_port, no_registry))
 
         def announce() -> None:
             click.echo(f"kbroker {__version__} serving on {servers}, {data}")
-            if console is not None:
-                click.echo(console, err=True)  # scripts read the one line of stdout
+            for line in lines:
+                click.echo(line, err=True)  # scripts read the one line of stdout
 
         supervisor = _Supervisor(commands, selector, announce)
         stack.callback(supervisor.kill)
+        supervisor.start_due()
+        from kbroker.cli.dev_services import offer  # while the brokers start
+
+        lines = offer(servers, selector, stack, ports={name: at for name, at, is_off in wanted if not is_off})
         if not supervisor.run():
             raise SystemExit(1)
-
-
-def _offer_console(port: int | None, servers: str, selector: selectors.BaseSelector, stack: ExitStack) -> str:
-    """Listen for the console. Return a line with its link, or with the reason why there is none."""
-    try:
-        console = ConsoleOnDemand(stack.enter_context(listen(LOOPBACK, port)), servers, selector)
-    except ClientError as error:
-        return f"no console: {error} (--console-port)"
-    stack.callback(console.stop)
-    return f"console at {console.link}"
 
 
 def _options_of(assignments: Sequence[str]) -> dict[str, str]:
@@ -170,12 +173,16 @@ class _Supervisor:
         while (self._processes or self._due) and signals.count(signal.SIGINT) < 2:
             if (signals or self._failed) and not self._stopping:
                 self._stop()
-            for node_id in [each for each, due in self._due.items() if due <= time.monotonic()]:
-                self._start(node_id)
+            self.start_due()
             for key, _ in self._selector.select(LOOK_SECONDS):
                 if key.fd in self._selector.get_map():
                     key.data()
         return not self._failed
+
+    def start_due(self) -> None:
+        """Start the brokers whose time has come."""
+        for node_id in [each for each, due in self._due.items() if due <= time.monotonic()]:
+            self._start(node_id)
 
     def kill(self) -> None:
         """End the brokers that still run."""

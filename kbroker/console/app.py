@@ -15,7 +15,7 @@ from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from kbroker import __version__
-from kbroker.client.errors import Cause, ClientError, LoginRefused
+from kbroker.client.errors import Cause, ClientError, LoginRefused, RegistryDown
 from kbroker.console import display, record_display
 from kbroker.console.page import Console, Missing, Page, status_of
 from kbroker.console.pages import (
@@ -27,6 +27,7 @@ from kbroker.console.pages import (
     overview,
     producing,
     records,
+    schemas,
     security,
     topics,
 )
@@ -69,6 +70,7 @@ PAGES: list[tuple[str, Handler, Use]] = [
     ("/topics/{name}/produce", producing.produce, Use.CHANGE),
     ("/topics/{name}/partitions", topics.partitions, Use.READ),
     ("/topics/{name}/groups", groups.of_topic, Use.READ),
+    ("/topics/{name}/schemas", schemas.of_topic, Use.READ),
     ("/topics/{name}/add-partitions", topics.add_partitions, Use.CHANGE),
     ("/topics/{name}/configs", topics.configs, Use.READ),
     ("/topics/{name}/configure", topics.configure, Use.CHANGE),
@@ -78,6 +80,10 @@ PAGES: list[tuple[str, Handler, Use]] = [
     ("/groups/{name}", groups.show, Use.READ),
     ("/groups/{name}/reset", group_changes.reset, Use.CHANGE),
     ("/groups/{name}/delete", group_changes.delete, Use.CHANGE),
+    ("/schemas", schemas.list_all, Use.READ),
+    ("/schemas/{name}", schemas.show, Use.READ),
+    ("/schemas/{name}/difference", schemas.compare, Use.READ),
+    ("/schema-ids/{name}", schemas.show_id, Use.READ),
     ("/users", security.users, Use.READ),
     ("/acls", security.acls, Use.READ),
 ]
@@ -134,7 +140,8 @@ async def _answer(page: Page, handler: Handler, use: Use) -> Response:
             return await _admit(page, handler, use)
     except TimeoutError:
         doubt = "The change may have been made: look before you try again." if page.is_post else "Try again."
-        return _error(page, 503, f"The brokers did not answer within {PAGE_SECONDS_MAX:g} s. {doubt}")
+        who = "The brokers or the schema registry" if page.has_registry else "The brokers"
+        return _error(page, 503, f"{who} did not answer within {PAGE_SECONDS_MAX:g} s. {doubt}")
     except ClientDisconnect:
         return Response(status_code=400)
     except (KafkaError, ClientError) as error:
@@ -143,7 +150,8 @@ async def _answer(page: Page, handler: Handler, use: Use) -> Response:
             return login.lead_to_login(page)
         if isinstance(error, LoginRefused) and error.cause is Cause.SASL_EXPECTED:
             return login.lead_to_login(page)
-        return _error(page, status_of(error), page.console.explain(error))
+        title = "The schema registry cannot be used" if isinstance(error, RegistryDown) else None
+        return _error(page, status_of(error), page.console.explain(error), title)
 
 
 async def _admit(page: Page, handler: Handler, use: Use) -> Response:
@@ -169,5 +177,5 @@ async def _unknown(page: Page) -> Response:
     raise Missing("the console has no page at this address")
 
 
-def _error(page: Page, status: int, message: str) -> Response:
-    return page.render("error.html", status=status, title=_TITLES[status], message=message)
+def _error(page: Page, status: int, message: str, title: str | None = None) -> Response:
+    return page.render("error.html", status=status, title=title or _TITLES[status], message=message)

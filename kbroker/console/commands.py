@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Mapping
 
 import msgspec
 
 from kbroker.client.batches import ConsumedRecord
 from kbroker.client.record_json import document
+from kbroker.client.schemas.settings import RegistrySettings
 from kbroker.client.settings import ClientSettings
 from kbroker.console.display import visible
 
@@ -18,10 +20,19 @@ RECORD_BYTES_MAX = 4096
 class Commands:
     """Writes commands for one cluster and one user."""
 
-    def __init__(self, settings: ClientSettings, user: str | None, mechanism: str | None) -> None:
+    def __init__(
+        self,
+        settings: ClientSettings,
+        user: str | None,
+        mechanism: str | None,
+        registry: RegistrySettings | None = None,
+    ) -> None:
+        self._registry = [] if registry is None else ["--schema-registry", str(registry)]
+        self._login: list[str] = []
         self._connection = ["-b", ",".join(map(str, settings.bootstrap)), *["--tls"] * settings.tls]
         if user and mechanism:
-            self._connection += ["--sasl-user", user, "--sasl-mechanism", mechanism]
+            self._login = ["--sasl-user", user, "--sasl-mechanism", mechanism]
+        self._connection += self._login
 
     def of(self, verb: str, name: str | None = None, *options: str) -> str:
         """Return the command of a verb, such as "topic delete", for a topic or a group."""
@@ -30,13 +41,28 @@ class Commands:
         named = [] if name is None else [name]
         return _joined(["kbroker", *verb.split(), *named, *options, *self._connection])
 
-    def producing(self, topic: str, partition: int, record: ConsumedRecord) -> str:
-        """Return the command that sends a record."""
+    def of_registry(self, verb: str, *names: str) -> str:
+        """Return the command of a verb that asks the schema registry alone."""
+        options = [*self._registry, *self._login]
+        words = [*options, "--", *names] if names[0].startswith("-") else [*names, *options]
+        return _joined(["kbroker", *verb.split(), *words])
+
+    def consuming(self, topic: str, partition: int, offset: int, *, has_schema: bool) -> str:
+        """Return the command that prints a record."""
+        place = ["--partition", str(partition), "--from", str(offset), "--max-records", "1"]
+        return self.of("consume", topic, *place, "--output", "json", *self._registry * has_schema)
+
+    def producing(
+        self, topic: str, partition: int, record: ConsumedRecord, schemas: Mapping[str, str] | None = None
+    ) -> str:
+        """Return the command that sends a record. `schemas` names those that encode its "key" and "value"."""
         fields = document((topic, partition), record)
         line = msgspec.json.encode(
             {name: value for name, value in fields.items() if name not in ("topic", "offset", "timestamp")}
         )
-        command = self.of("produce", topic, "--input", "json")
+        options = [f"--{part}-schema={name}" for part, name in (schemas or {}).items()]
+        options += self._registry * bool(options)
+        command = self.of("produce", topic, "--input", "json", *options)
         if len(line) > RECORD_BYTES_MAX:
             return f"{command} < record.jsonl"
         return f"printf '%s\\n' {shlex.quote(visible(line.decode()))} | {command}"

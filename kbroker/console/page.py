@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl, unquote, urlencode
 
 from jinja2 import Environment
@@ -14,12 +14,24 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError, Disconnected, LoginRefused, Unreachable
+from kbroker.client.errors import (
+    Cause,
+    ClientError,
+    Disconnected,
+    LoginRefused,
+    RegistryDown,
+    RegistryRefusal,
+    Unreachable,
+)
+from kbroker.console.catalogs import Catalogs
 from kbroker.console.clusters import Clusters
 from kbroker.console.commands import Commands
 from kbroker.console.site import Site
 from kbroker.console.visitors import Notice, Visitor, Visitors
 from kbroker.errors import ErrorCode, KafkaError
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.catalog import Catalog
 
 # A form's bytes, escapes included. A larger record goes through the command line.
 FORM_BYTES_MAX = 4 << 20
@@ -44,6 +56,7 @@ class Console:
     site: Site
     visitors: Visitors
     clusters: Clusters
+    catalogs: Catalogs
     templates: Environment
     explain: Callable[[BaseException], str]  # an error's message with its fix, in the command line's terms
 
@@ -84,7 +97,29 @@ class Page:
         """The writer of this visitor's commands."""
         settings = self.console.clusters.settings
         login = self.visitor.login or settings.sasl
-        return Commands(settings, login.user if login else None, login.mechanism if login else None)
+        return Commands(
+            settings,
+            login.user if login else None,
+            login.mechanism if login else None,
+            self.console.catalogs.settings,
+        )
+
+    @property
+    def has_registry(self) -> bool:
+        """Whether the console has the address of a schema registry."""
+        return self.console.catalogs.settings is not None
+
+    @property
+    def catalog(self) -> Catalog | None:
+        """The schema registry with this visitor's rights, if the console has one."""
+        return self.console.catalogs.of(self.visitor.login or self.console.clusters.settings.sasl)
+
+    @property
+    def required_catalog(self) -> Catalog:
+        """The schema registry for a page that needs one."""
+        if (catalog := self.catalog) is None:
+            raise Missing("this console has no schema registry", Cause.REGISTRY_MISSING)
+        return catalog
 
     # -- input
 
@@ -105,7 +140,7 @@ class Page:
 
     @property
     def name(self) -> str:
-        """The topic or group in the address."""
+        """The topic, group or subject in the address."""
         name = unquote(self.request.path_params["name"])
         return _fitting(self.request.query_params.get("name", name) if name == "-" else name)
 
@@ -215,11 +250,13 @@ def is_denial(error: BaseException) -> bool:
 
 def status_of(error: BaseException) -> int:
     """Return the HTTP status for an error."""
+    if isinstance(error, RegistryRefusal) and error.status in (403, 404):
+        return error.status
     if is_denial(error) or isinstance(error, LoginRefused):
         return 403
     if isinstance(error, Missing) or (isinstance(error, KafkaError) and error.code in _MISSING):
         return 404
-    if isinstance(error, Unreachable | Disconnected) or (
+    if isinstance(error, Unreachable | Disconnected | RegistryDown) or (
         isinstance(error, KafkaError) and error.code.retriable
     ):
         return 503

@@ -3,32 +3,52 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
+
+import msgspec
 
 from kbroker.client.batches import ConsumedRecord
-from kbroker.client.decoding.automatic import FRAME_BYTES, is_text
-from kbroker.client.decoding.decoded import Form
+from kbroker.client.decoding.automatic import is_text
+from kbroker.client.decoding.decoded import Decoded, Form
+from kbroker.client.decoding.frames import FRAME_BYTES, in_header
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 
 # A browser sends up to three bytes for each, and a form has 4 MiB at most.
 EDITED_BYTES_MAX = 1 << 20
+# Indentation can grow with the square of this number. JSON with more objects and arrays stays in its lines.
+INDENTED_BRACKETS_MAX = 500
 
 Header = tuple[str, bytes | None]
 
 
 class Draft:
-    """A stored record in the form. Bytes that a browser would change are hex; such headers stay out of the form."""
+    """A stored record in the form. Bytes that a browser would change are hex; such headers stay out of the form.
 
-    def __init__(self, record: ConsumedRecord) -> None:
+    `decoder` may raise NotFetched. A key or value that it decodes by a schema is JSON, with the name of that schema.
+    """
+
+    def __init__(self, record: ConsumedRecord, decoder: RecordDecoder) -> None:
         self._record = record
         key, value = record.key or b"", record.value or b""
         if len(key) + len(value) + sum(len(data or b"") for _, data in record.headers) > EDITED_BYTES_MAX:
             raise ClientError(
                 f"a record is edited here up to {EDITED_BYTES_MAX >> 20} MiB: download it, and use kbroker produce"
             )
-        decoded = RecordDecoder().value(record)
+        decoded = decoder.value(record)
+        key_schema, value_schema = _schema_of(decoder.key(record)), _schema_of(decoded)
+        if key_schema:
+            key = _json_of(decoder.key(record), indent=-1)
         self.frame = b""  # Confluent's, where JSON follows it
-        if decoded and decoded.is_framed and decoded.form is Form.JSON and _is_editable(value[FRAME_BYTES:]):
+        if value_schema:
+            value = _json_of(decoded, indent=2)
+        elif (
+            decoded
+            and decoded.is_framed
+            and decoded.form is Form.JSON
+            and value[:1] == b"\0"
+            and _is_editable(value[FRAME_BYTES:])
+        ):
             self.frame, value = value[:FRAME_BYTES], value[FRAME_BYTES:]
         self.kept = [header for header in record.headers if not _is_a_line(header)]
         lines = [f"{each[0]}={(each[1] or b'').decode()}" for each in record.headers if _is_a_line(each)]
@@ -41,22 +61,38 @@ class Draft:
             "value_as": value_as,
             "headers": "\n".join(lines),
             "keep": "1",
+            "key_schema": key_schema,
+            "value_schema": value_schema,
         }
 
-    def edited(self, fields: Mapping[str, str], now_ms: int) -> ConsumedRecord:
-        """Return the record of the form that was sent back."""
-        record = record_in(fields, now_ms)
+    def edited(self, fields: Mapping[str, str], now_ms: int) -> tuple[ConsumedRecord, dict[str, str]]:
+        """Return the record of the form that was sent back, and the schemas of its parts that are still JSON."""
+        record, schemas = record_in(fields, now_ms), schemas_in(fields)
 
         def is_same(*names: str) -> bool:
             return all(fields.get(name, "") == self.fields[name] for name in names)
 
         headers = (*record.headers, *(self.kept if fields.get("keep") else ()))
-        has_frame = record.value is not None and fields.get("value_as") != "hex"
-        return record._replace(
-            key=self._record.key if is_same("key", "key_as") else record.key,
-            value=self.frame + (record.value or b"") if has_frame else record.value,
-            headers=self._record.headers if is_same("headers", "keep") else headers,
-        )
+        record = record._replace(headers=self._record.headers if is_same("headers", "keep") else headers)
+        if record.value is not None and fields.get("value_as") != "hex" and "value" not in schemas:
+            record = record._replace(value=self.frame + record.value)
+        if is_same("key", "key_as", "key_schema") and self._has_frame(record, "key"):
+            record = record._replace(key=self._record.key)
+            schemas.pop("key", None)
+        if is_same("value", "value_as", "value_schema") and self._has_frame(record, "value"):
+            record = record._replace(value=self._record.value)
+            schemas.pop("value", None)
+        return record, schemas
+
+    def _has_frame(self, record: ConsumedRecord, part: str) -> bool:
+        """Tell whether a part's stored bytes can be sent: not if the header with their schema was dropped."""
+        return not self.fields[f"{part}_schema"] or in_header(record, part) == in_header(self._record, part)
+
+
+def schemas_in(fields: Mapping[str, str]) -> dict[str, str]:
+    """Return the names of the schemas that encode a form's "key" and "value". Hex is sent as it is."""
+    names = {part: fields.get(f"{part}_schema", "").strip() for part in ("key", "value")}
+    return {part: name for part, name in names.items() if name and fields.get(f"{part}_as", "text") == "text"}
 
 
 def record_in(fields: Mapping[str, str], now_ms: int) -> ConsumedRecord:
@@ -87,6 +123,21 @@ def bytes_of_hex(text: str, what: str) -> bytes:
         return bytes.fromhex(text.strip().removeprefix("0x"))
     except ValueError:
         raise ClientError(f"{what} is not hex: write two digits for each byte, as in 00 ff 1a") from None
+
+
+def _schema_of(decoded: Decoded | None) -> str:
+    """Return the name of the schema that turns all of a part's JSON into bytes again; else an empty string."""
+    is_whole = decoded and not decoded.reason and len(decoded.data) <= EDITED_BYTES_MAX
+    return decoded.schema_name if decoded and is_whole and "gzip" not in decoded.steps else ""
+
+
+def _json_of(decoded: Decoded | None, *, indent: int) -> bytes:
+    assert decoded is not None
+    data = decoded.data
+    if data.count(b"{") + data.count(b"[") <= INDENTED_BRACKETS_MAX or indent < 0:
+        with suppress(msgspec.DecodeError, RecursionError):
+            data = msgspec.json.format(data, indent=indent)
+    return data.replace(b"\r", b"")
 
 
 def _is_editable(data: bytes) -> bool:

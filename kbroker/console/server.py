@@ -8,8 +8,10 @@ import socket
 from collections.abc import Callable
 
 from kbroker.client.errors import ClientError
+from kbroker.client.schemas.settings import RegistrySettings
 from kbroker.client.settings import ClientSettings
 from kbroker.console.app import build_app, build_templates
+from kbroker.console.catalogs import Catalogs
 from kbroker.console.clusters import Clusters
 from kbroker.console.page import Console
 from kbroker.console.site import Site
@@ -31,6 +33,7 @@ async def serve(
     settings: ClientSettings,
     listener: socket.socket,
     *,
+    registry: RegistrySettings | None,
     explain: Callable[[BaseException], str],
     on_ready: Callable[[], None],
 ) -> None:
@@ -40,7 +43,9 @@ async def serve(
             "beyond loopback the console has no account, and each person logs in: leave out the SASL user and the "
             "client certificate, and give only -b and, for TLS, --tls or --ca"
         )
-    console = Console(site, Visitors(site.token), Clusters(settings), build_templates(), explain)
+    console = Console(
+        site, Visitors(site.token), Clusters(settings), Catalogs(registry), build_templates(), explain
+    )
     server = WebServer(
         build_app(console),
         certificate=site.certificate,
@@ -63,4 +68,5 @@ async def _tidy(console: Console) -> None:
     while True:
         await asyncio.sleep(TIDY_SECONDS)
         console.visitors.expire()
+        console.catalogs.tidy(console.visitors.credentials | {console.clusters.settings.sasl})
         await console.clusters.close_idle()

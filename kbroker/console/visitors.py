@@ -92,6 +92,11 @@ class Visitors:
         oldest = time.monotonic() - LOGIN_SECONDS
         self._logins = {cookie: each for cookie, each in self._logins.items() if each.since > oldest}
 
+    @property
+    def credentials(self) -> set[Credentials | None]:
+        """The credentials of all who are logged in."""
+        return {each.login for each in self._logins.values()}
+
     def may_attempt(self, user: str) -> bool:
         """Count an attempt to log in, unless there were too many."""
         now = time.monotonic()

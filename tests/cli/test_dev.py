@@ -1,10 +1,19 @@
-"""The refusals of `kbroker dev` before it starts a broker."""
+"""`kbroker dev`: its refusals before it starts a broker, and its schema registry."""
+
+import json
+import selectors
+import socket
+import sys
+from contextlib import ExitStack
 
 import pytest
 from click.testing import CliRunner
 
 from kbroker.cli.dev import dev
+from kbroker.cli.dev_services import offer
 from kbroker.cluster.raft import format
+from tests.cli.conftest import LIMIT_S
+from tests.support.console import Visitor
 
 
 @pytest.mark.parametrize("brokers", ["1", "5"])
@@ -19,3 +28,41 @@ def test_a_kept_cluster_keeps_its_number_of_voters(tmp_path, brokers):
 
     assert 1 == result.exit_code
     assert "use --brokers 3, or another --data-dir" in result.output
+
+
+def line_with(process, words):
+    """Return the last word of the next line of stderr that has these words."""
+    return next(line.decode().split()[-1] for line in process.stderr if words in line.decode())
+
+
+@pytest.mark.parametrize("name", ["console", pytest.param("registry", marks=pytest.mark.long)])
+def test_the_first_request_starts_the_registry_in_the_one_process_beside_the_broker(
+    process, cli, tmp_path, name
+):
+    running = process("dev", "--brokers", "1", "--port", "0", *["--no-console"] * (name == "registry"))
+    link = name == "console" and line_with(running, "console at")
+    url = line_with(running, "schema registry at")
+    (tmp_path / "a.proto").write_text('syntax = "proto3"; message A { int32 n = 1; }')
+
+    registered = cli("schema", "register", "a", tmp_path / "a.proto", "--schema-registry", url, "-o", "json")
+
+    assert {"subject": "a", "version": 1, "id": 1} == json.loads(registered.out)
+    assert line_with(running, f"the {name} serves")
+    assert not link or "a PROTOBUF 1 1" in Visitor.with_link(link).get("/schemas").text
+    running.terminate()
+    assert (b"", 0) == (running.communicate(timeout=LIMIT_S)[1], running.returncode)
+
+
+def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatch):
+    def lines(port):
+        with ExitStack() as stack:
+            selector = stack.enter_context(selectors.DefaultSelector())
+            return offer("localhost:1", selector, stack, ports={"console": 0, "registry": port})
+
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        console, registry = lines(port := taken.getsockname()[1])
+    monkeypatch.setitem(sys.modules, "jsonschema", None)
+
+    assert console.startswith("console at ")
+    assert registry.startswith(f"no schema registry: port {port} of 127.0.0.1 is taken")
+    assert lines(0)[1].endswith("run pip install 'kbroker[registry]'")

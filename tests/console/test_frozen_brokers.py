@@ -30,6 +30,11 @@ WITHOUT_OTHER_REQUESTS = {
     "/topics/orders/produce",
     "/topics/orders/add-partitions",
     "/topics/orders/delete",
+    "/topics/orders/schemas",
+    "/schemas",
+    "/schemas/orders",
+    "/schemas/orders/difference",
+    "/schema-ids/orders",
 }
 
 

@@ -36,7 +36,7 @@ PREVIEW_RECORDS = 10
 
 async def send(page: Page) -> Response:
     """Show the next round of the selected records, and send it."""
-    selection = await selection_of(page, len((await page.cluster.topic(page.name)).partitions))
+    selection = await selection_of(page, len((await page.cluster.topic(page.name)).partitions), is_whole=True)
     if selection.silent:
         raise Unreachable(
             f"{page.name}-{selection.silent[0]} has no leader that answers: choose another partition"

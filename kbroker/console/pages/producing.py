@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import secrets
+from functools import partial
 
 from starlette.responses import Response
 
 from kbroker.client.batches import ConsumedRecord
 from kbroker.client.browsing import Entry
-from kbroker.client.decoding.records import RecordDecoder
+from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Kind
 from kbroker.client.producer import Producer, body_of
@@ -17,6 +18,8 @@ from kbroker.console import record_form
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Page
 from kbroker.console.pages.records import entry_of
+from kbroker.console.pages.schemas import suggestions
+from kbroker.console.pages.selection import decoder_of
 
 
 async def produce(page: Page) -> Response:
@@ -24,8 +27,14 @@ async def produce(page: Page) -> Response:
     topic = await page.cluster.topic(page.name)
     if page.is_post:
         with page.attempt():
-            return await _send(page, page.name, record_form.record_in(page.fields, page.now_ms))
-    return page.render("produce.html", topic=topic, fields=page.fields, entry=None)
+            return await _send(
+                page,
+                page.name,
+                record_form.record_in(page.fields, page.now_ms),
+                record_form.schemas_in(page.fields),
+            )
+    fields = page.fields if page.is_post else {**await suggestions(page), **page.fields}
+    return page.render("produce.html", topic=topic, fields=fields, entry=None)
 
 
 async def resend(page: Page) -> Response:
@@ -33,17 +42,17 @@ async def resend(page: Page) -> Response:
     entry = await _record_at(page)
     if page.is_post:
         with page.attempt():
-            return await _send_again(page, entry, entry.record._replace(timestamp=page.now_ms))
-    return page.render("resend.html", entry=entry.cut(RecordDecoder(page.name)))
+            return await _send_again(page, entry, entry.record._replace(timestamp=page.now_ms), {})
+    return page.render("resend.html", entry=await with_schemas(partial(entry.cut, decoder_of(page))))
 
 
 async def edit(page: Page) -> Response:
     """Show the form for a record with a stored one in it, and send the result. Unchanged parts keep their bytes."""
     entry = await _record_at(page)
-    draft = record_form.Draft(entry.record)
+    draft = await with_schemas(partial(record_form.Draft, entry.record, decoder_of(page)))
     if page.is_post:
         with page.attempt():
-            return await _send_again(page, entry, draft.edited(page.fields, page.now_ms))
+            return await _send_again(page, entry, *draft.edited(page.fields, page.now_ms))
     fields = page.fields if page.is_post else draft.fields | {"topic": page.name}
     return page.render("produce.html", fields=fields, entry=entry, draft=draft)
 
@@ -55,20 +64,32 @@ async def _record_at(page: Page) -> Entry:
     return entry
 
 
-async def _send_again(page: Page, entry: Entry, record: ConsumedRecord) -> Response:
+async def _send_again(page: Page, entry: Entry, record: ConsumedRecord, schemas: dict[str, str]) -> Response:
     topic = page.text("topic")
     # Producers hash keys differently: only its own partition keeps a record with the others of its key.
     stays = topic == page.name and record.key == entry.record.key
-    return await _send(page, topic, record, entry.partition if stays else None)
+    return await _send(page, topic, record, schemas, entry.partition if stays else None)
 
 
-async def _send(page: Page, topic: str, record: ConsumedRecord, usual: int | None = None) -> Response:
+async def _encoded(page: Page, record: ConsumedRecord, schemas: dict[str, str]) -> ConsumedRecord:
+    for part, name in schemas.items():
+        from kbroker.client.schemas.encoding import Encoder
+
+        if getattr(record, part) is not None:
+            record = (await Encoder.open(page.required_catalog, part, name)).encoded(record)
+    return record
+
+
+async def _send(
+    page: Page, topic: str, typed: ConsumedRecord, schemas: dict[str, str], usual: int | None = None
+) -> Response:
     count = len((await page.cluster.topic(topic)).partitions)  # the producer would create a mistyped topic
     partition = page.integer("partition", 0, count - 1) if page.text("partition") else usual
+    record = await _encoded(page, typed, schemas)
     async with Producer(page.cluster, topic, turn=secrets.randbelow(INT32_MAX)) as producer:
         if partition is None:
             partition = producer.any_partition() if record.key is None else producer.partition_of(record.key)
-        command = page.commands.producing(topic, partition, record)
+        command = page.commands.producing(topic, partition, typed, schemas)
         if record.value is None and not page.is_confirmed:
             return page.confirm(
                 question=f"Send a tombstone to {topic}?",

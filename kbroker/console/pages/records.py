@@ -13,6 +13,7 @@ import msgspec
 from starlette.responses import Response, StreamingResponse
 
 from kbroker.client.browsing import Browser, Cursor, Entry, Found, first_entry
+from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import FORMATS
 from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.log_reader import LogReader
@@ -145,7 +146,7 @@ def _unjudged(page: Page, found: Found) -> int:
 async def show_one(page: Page) -> Response:
     """Show one record with its batch."""
     entry, decoder = await entry_of(page), decoder_of(page)
-    decoded = beginnings(entry.record, decoder)
+    decoded = await with_schemas(lambda: beginnings(entry.record, decoder))
     return page.render("record.html", entry=entry._replace(decoded=decoded), decoder=decoder, formats=FORMATS)
 
 
@@ -183,7 +184,7 @@ async def entry_of(page: Page) -> Entry:
 
 async def download(page: Page) -> Response:
     """Send the selected records as `kbroker consume --output json --isolation read_committed` prints them."""
-    selection = await selection_of(page, len((await page.cluster.topic(page.name)).partitions))
+    selection = await selection_of(page, len((await page.cluster.topic(page.name)).partitions), is_whole=True)
     if selection.silent:
         raise Unreachable(
             f"{page.name}-{selection.silent[0]} has no leader that answers: choose another partition"
@@ -191,6 +192,8 @@ async def download(page: Page) -> Response:
     start = selection.start or dict.fromkeys(selection.partitions, 0)
     # A refusal must come before the first byte, while it can still be a page.
     await Browser(selection.reader).page(start, 1)
+    if selection.wanted is not None and page.has_registry:
+        await selection.browser(backwards=False).page(start, 1, 0)
     lines = _json_lines(page, selection, start)
     return StreamingResponse(
         lines, headers=_attachment(f"{page.name}.jsonl"), media_type="application/x-ndjson"

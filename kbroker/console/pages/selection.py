@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -20,6 +21,8 @@ SEARCHES = {"text": "Text", "jmespath": "JMESPath", "key": "Key", "key-hex": "Ke
 OFFSET_DIGITS_MAX = 19
 # The parameters that choose records.
 PARAMETERS = ("q", "by", "partition", "from", "until", "all", "seen", "key_as", "as")
+# A page waits so long for schemas. Their records are hex then, and the requests go on for the next page.
+SCHEMA_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +64,17 @@ class Selection:
         )
 
 
-async def selection_of(page: Page, partition_count: int, *, may_narrow: bool = False) -> Selection:
-    """Read the `PARAMETERS`. `may_narrow` is for a page that can go on from a key's usual partitions to all."""
-    one, decoder = page.integer("partition", 0, partition_count - 1), decoder_of(page)
+async def selection_of(
+    page: Page, partition_count: int, *, may_narrow: bool = False, is_whole: bool = False
+) -> Selection:
+    """Read the `PARAMETERS`. `may_narrow` is for a page that can go on from a key's usual partitions to all.
+
+    `is_whole` is for records that leave the console: a search must not miss one because the schema registry is down.
+    """
+    one, decoder = (
+        page.integer("partition", 0, partition_count - 1),
+        decoder_of(page, is_whole=is_whole and bool(page.fields.get("q"))),
+    )
     wanted = _filter_of(page, decoder)
     partitions = list(range(partition_count)) if one is None else [one]
     if may_narrow and isinstance(wanted, ByKey | ByShownKey) and one is None and not page.text("all"):
@@ -86,11 +97,15 @@ def end_at(reader: LogReader, ends: Mapping[int, int]) -> None:
         reader.bounds[partition] = Bounds(start, min(stable, end), end)
 
 
-def decoder_of(page: Page) -> RecordDecoder:
+def decoder_of(page: Page, *, is_whole: bool = False) -> RecordDecoder:
     """Read the parameters as and key_as. Without key_as, text and hex apply to the key too."""
     value_as = page.text("as") if page.text("as") in FORMATS else AUTO
     key_as = page.text("key_as") or (value_as if value_as in ("text", "hex") else AUTO)
-    return RecordDecoder(page.name, key_as=key_as if key_as in FORMATS else AUTO, value_as=value_as)
+    seconds, catalog = math.inf if is_whole else SCHEMA_SECONDS, page.catalog
+    schemas = catalog.lookup(page.console.explain, seconds=seconds, is_strict=is_whole) if catalog else None
+    return RecordDecoder(
+        page.name, key_as=key_as if key_as in FORMATS else AUTO, value_as=value_as, schemas=schemas
+    )
 
 
 async def _cursor_at(page: Page, field: str, reader: LogReader) -> Cursor | None:

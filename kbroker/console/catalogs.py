@@ -1,0 +1,45 @@
+"""`Catalogs`: the console's clients of its schema registry, with the schemas that each has fetched."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kbroker.client.sasl import Credentials
+from kbroker.client.schemas.settings import RegistrySettings
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.catalog import Catalog
+
+# People have their own rights at the registry, so each has a catalog. Beyond this number the one used longest ago goes.
+CATALOGS_MAX = 16
+
+
+class Catalogs:
+    """One catalog for each login at the brokers, or one for all if the registry has a login of its own."""
+
+    def __init__(self, settings: RegistrySettings | None = None) -> None:
+        self.settings = settings
+        self._catalogs: dict[Credentials | None, Catalog] = {}
+
+    def of(self, login: Credentials | None) -> Catalog | None:
+        """Return the catalog of a login; None if the console has no registry."""
+        if self.settings is None:
+            return None
+        from kbroker.client.schemas.catalog import Catalog
+        from kbroker.client.schemas.registry import Registry
+
+        if self.settings.login or self.settings.token or not (login and login.password):
+            login = None
+        catalog = self._catalogs.pop(login, None) or Catalog(Registry(self.settings, login))
+        self._catalogs[login] = catalog
+        if len(self._catalogs) > CATALOGS_MAX:
+            self._catalogs.pop(next(iter(self._catalogs))).registry.close()
+        return catalog
+
+    def tidy(self, logins: set[Credentials | None]) -> None:
+        """Close idle connections, and forget the passwords that are none of `logins`."""
+        for catalog in self._catalogs.values():
+            catalog.registry.close()
+        self._catalogs = {
+            login: each for login, each in self._catalogs.items() if login is None or login in logins
+        }

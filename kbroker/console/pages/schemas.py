@@ -1,0 +1,136 @@
+"""The schemas of a registry, to look at: subjects, versions, the difference between two, and those of a topic."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from starlette.responses import Response
+
+from kbroker.client.decoding.decoded import Decoded, Form
+from kbroker.client.errors import ClientError
+from kbroker.client.schemas.names import id_in, subject_text
+from kbroker.console.page import INT32_MAX, Missing, Page
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.registry import Registry, Stored
+
+# A page shows so much of a schema, and so many lines of a difference. `kbroker schema` prints all.
+SHOWN_BYTES_MAX, SHOWN_LINES_MAX = 256 << 10, 5000
+USES_MAX = 100
+# A form goes without its topic's subjects after this time.
+SUGGESTION_SECONDS = 2.0
+_PARTS = ("key", "value")
+
+
+async def list_all(page: Page) -> Response:
+    """List the subjects with their latest versions."""
+    if page.catalog is None:
+        return page.render("schemas.html", rows=page.rows([]))
+    wanted = page.text("q").lower()
+    subjects = [each for each in await _registry(page).subjects() if wanted in each.lower()]
+    return page.render("schemas.html", **await _listing(page, subjects))
+
+
+async def of_topic(page: Page) -> Response:
+    """List the subjects that serializers name after a topic."""
+    topic = await page.cluster.topic(page.name)
+    subjects = [each for each in await _registry(page).subjects() if _is_of_topic(each, page.name)]
+    return page.render("topic_schemas.html", topic=topic, **await _listing(page, subjects))
+
+
+async def show(page: Page) -> Response:
+    """Show a version of a subject, by default the latest."""
+    registry = _registry(page)
+    versions = await registry.versions(page.name)
+    stored = await registry.version(page.name, page.integer("version", 1, INT32_MAX))
+    return page.render(
+        "subject.html",
+        **_subject(page, versions, stored.version),
+        **_schema(stored),
+        level=await registry.level(page.name),
+        command=page.commands.of_registry("schema show", f"{page.name}@{stored.version}"),
+    )
+
+
+async def compare(page: Page) -> Response:
+    """Show the difference between two versions: by default the latest and the one before it."""
+    from kbroker.client.schemas.texts import difference
+
+    registry = _registry(page)
+    versions = await registry.versions(page.name)
+    new = await registry.version(page.name, page.integer("to", 1, INT32_MAX))
+    earlier = [each for each in versions if each < (new.version or 0)]
+    old = await registry.version(
+        page.name, page.integer("from", 1, INT32_MAX) or max(earlier, default=new.version)
+    )
+    lines = await asyncio.to_thread(difference, old, new)
+    return page.render(
+        "schema_difference.html",
+        **_subject(page, versions, new.version),
+        old=old,
+        new=new,
+        lines=lines[:SHOWN_LINES_MAX],
+        is_cut=len(lines) > SHOWN_LINES_MAX,
+        command=page.commands.of_registry(
+            "schema diff", f"{page.name}@{old.version}", f"{page.name}@{new.version}"
+        ),
+    )
+
+
+async def show_id(page: Page) -> Response:
+    """Show the schema of a record's id or GUID, with the versions that have it."""
+    registry, id = _registry(page), id_in(page.name)
+    if id is None:
+        raise Missing("this address has no schema id: an id is a number or a GUID")
+    stored, uses = await registry.by_id(id), []
+    with suppress(ClientError):  # not every registry has these routes, or allows them
+        uses = await registry.uses_of(stored.id or id)
+    return page.render(
+        "schema.html",
+        **_schema(stored),
+        uses=uses[:USES_MAX],
+        further_uses=max(len(uses) - USES_MAX, 0),
+        command=page.commands.of_registry("schema show", page.name),
+    )
+
+
+async def suggestions(page: Page) -> dict[str, str]:
+    """Return the form's fields key_schema and value_schema, for those of a topic's usual subjects that exist."""
+    found: dict[str, str] = {}
+    with suppress(ClientError, TimeoutError):
+        async with asyncio.timeout(SUGGESTION_SECONDS):
+            stored = await _registry(page).several([(f"{page.name}-{part}", None) for part in _PARTS])
+        pairs = zip(_PARTS, stored, strict=True)
+        found = {f"{part}_schema": subject_text(f"{page.name}-{part}") for part, each in pairs if each}
+    return found
+
+
+def _registry(page: Page) -> Registry:
+    return page.required_catalog.registry
+
+
+async def _listing(page: Page, subjects: list[str]) -> dict[str, Any]:
+    rows = page.rows(subjects)
+    latest = await _registry(page).several([(each, None) for each in rows.items])
+    return {"rows": rows, "subjects": list(zip(rows.items, latest, strict=True))}
+
+
+def _subject(page: Page, versions: list[int], version: int | None) -> dict[str, Any]:
+    topic, _, part = page.name.rpartition("-")
+    return {"versions": versions, "version": version, "topic_name": topic if part in _PARTS else ""}
+
+
+def _schema(stored: Stored) -> dict[str, Any]:
+    from kbroker.client.schemas.texts import readable
+
+    form = Form.TEXT if stored.type == "PROTOBUF" else Form.JSON
+    text = readable(stored) if form is Form.TEXT else stored.schema
+    return {"stored": stored, "text": Decoded(form, text.encode(errors="replace")).cut(SHOWN_BYTES_MAX)}
+
+
+def _is_of_topic(subject: str, topic: str) -> bool:
+    """Tell whether a subject is TOPIC-key, TOPIC-value, or TOPIC and the full name of a record."""
+    rest = subject.removeprefix(f"{topic}-")
+    return rest != subject and (rest in _PARTS or ("." in rest and "-" not in rest))

@@ -1,0 +1,226 @@
+"""The console with a schema registry: records that confluent-kafka's serializers wrote, and the pages of schemas."""
+
+import html
+import re
+import socket
+
+import pytest
+
+from kbroker.testing import Broker, SchemaRegistry
+from tests.support.acls import AUTHORIZER, PASSWORD, allow, logged_in, set_acls
+from tests.support.console import PATIENT, Visitor, console, run_command_of
+from tests.support.raw_client import address_of
+from tests.support.registry import Api, RegistryProcess
+from tests.support.with_schemas import COUNTED, NOTE, application, log, order, order_schema
+
+LIMITS = PATIENT | {
+    "console.pages.selection:SCHEMA_SECONDS": 30,
+    "console.pages.schemas:SUGGESTION_SECONDS": 30,
+    "client.schemas.registry:READ_SECONDS": 30,
+    "console.pages.records:FIRST_SEARCH_SECONDS": 30,
+}
+
+
+@pytest.fixture(scope="module")
+def registry(broker):
+    with SchemaRegistry(broker, topic="_schemas-of-console") as running:
+        yield running
+    broker.delete_topic("_schemas-of-console")
+
+
+@pytest.fixture(scope="module")
+def with_registry(broker, registry):
+    with console(broker.bootstrap_servers, limits=LIMITS, KBROKER_SCHEMA_REGISTRY=registry.url) as started:
+        yield started
+
+
+@pytest.fixture
+def reader(with_registry):
+    return Visitor.with_link(with_registry.link)
+
+
+@pytest.fixture
+def app(broker, registry):
+    with application(broker.bootstrap_servers, registry.url) as running:
+        yield running
+
+
+def form_of(page):
+    """Return the fields that a browser would send of the form for a record."""
+    body = page.body.decode()
+    fields = dict(re.findall(r'<input[^>]* name="(\w+)"[^>]* value="([^"]*)"', body))
+    fields |= dict(re.findall(r'<textarea name="(\w+)"[^>]*>\n(.*?)</textarea>', body, re.S))
+    fields |= dict(re.findall(r'<select name="(\w+)">(?:(?!</select>).)*?value="(\w+)" selected', body, re.S))
+    return {name: html.unescape(value) for name, value in fields.items() if name != "form_token"}
+
+
+@pytest.mark.parametrize("in_header", [False, True])
+def test_each_search_finds_what_only_the_schema_shows(reader, app, topic, send, in_header):
+    unique = {
+        "name": f"of_{topic.replace('-', '_')}",
+        "type": "int",
+        "default": 0,
+    }  # the console must fetch it
+    send(b'{"state": "plain"}')
+    app.send(topic, order("Ann", "5"), key="k1", schema=order_schema(unique), in_header=in_header)
+    app.send(topic, order("Zoë", "120.5", "PAID"), key="k2", schema=order_schema(unique), in_header=in_header)
+
+    def found(**query):
+        return reader.get(f"/topics/{topic}", **query).offsets
+
+    assert [2] == found(q='"state": "PAID"')
+    assert [2, 1] == found(q="2026-11-24T10")
+    assert [2] == found(q="value.total > `100`", by="jmespath")
+    assert [1] == found(q="k1", by="key")
+    assert [2] == found(q="120.50", live=1)
+    assert 1 == len(reader.get(f"/topics/{topic}/download", q="PAID").body.splitlines())
+    assert '"total" : 120.50' in reader.get(f"/topics/{topic}/records/0/2").text.replace('":', '" :')
+
+
+def test_a_record_and_its_topic_lead_to_the_schema_and_its_versions(reader, app, topic):
+    app.send(topic, order("Ann", "5"))
+    app.send(topic, order("Bob", "6"), schema=order_schema(NOTE), in_header=True)
+    record = reader.get(f"/topics/{topic}/records/0/1")
+
+    by_id = reader.get(reader.get(f"/topics/{topic}/records/0/0").link("Schema of the value"))
+    by_guid = reader.get(record.link("Schema of the value"))
+    difference = reader.get(f"/schemas/{topic}-value/difference")
+
+    assert '"note"' in by_guid.text
+    assert f"{topic}-value , version 1" in by_id.text
+    assert f"{topic}-value AVRO 2" in reader.get(f"/topics/{topic}/schemas").text
+    assert (
+        f"Schemas 1 subject Filter Subject Type Latest version Id {topic}-value"
+        in reader.get("/schemas", q=f"{topic}-").text
+    )
+    assert ["BACKWARD", False] == [
+        re.search(r"Compatibility (\w+)", first := reader.get(f"/schemas/{topic}-value", version=1).text)[1],
+        '"note"' in first,
+    ]
+    assert re.search(r"<ins>\+ +&#34;name&#34;: &#34;note&#34;", difference.body.decode())
+    assert b'+       "name": "note"' in run_command_of(difference)
+    assert b'\\"customer\\":\\"Bob\\"' in run_command_of(record)
+
+
+@pytest.mark.parametrize(
+    "path", ["/schemas/nothing", "/schemas/nothing/difference", "/schema-ids/99999", "/schema-ids/x"]
+)
+def test_a_missing_schema_is_a_page_that_says_so(reader, path):
+    assert 404 == reader.get(path).status
+
+
+def test_names_and_texts_of_schemas_stay_text(reader, app, topic):
+    app.send(topic, order("Ann", "5"), schema=order_schema(NOTE | {"doc": "<script>alert(1)</script>"}))
+    app.send(topic, order("Ann", "5"))
+
+    for path in (f"/schemas/{topic}-value?version=1", f"/schemas/{topic}-value/difference"):
+        assert (True, False) == (
+            "<script>alert" in (page := reader.get(path)).text,
+            b"<script>alert" in page.body,
+        )
+
+
+def test_the_form_encodes_by_the_topics_subject_and_keeps_what_was_typed(reader, app, broker, topic):
+    app.send(topic, order("Ann", "5"))
+    path = f"/topics/{topic}/produce"
+    fields = form_of(reader.get(path)) | {
+        "value": '{"customer": "Zoë", "total": 7, "state": "LOST", "at": 0}'
+    }
+
+    refused = reader.submit(path, **fields)
+    sent = reader.follow(reader.submit(path, **fields | {"value": fields["value"].replace("LOST", "NEW")}))
+    run_command_of(sent)
+
+    assert (400, True) == (refused.status, 'state: "LOST" is not one of NEW, PAID' in refused.text)
+    assert fields["value"] == form_of(refused)["value"]
+    assert ["Ann", "Zoë", "Zoë"] == [app.read(topic, each)["customer"] for each in broker.records(topic)]
+
+
+@pytest.mark.parametrize("in_header", [False, True])
+def test_a_message_is_edited_as_json_and_an_unchanged_one_keeps_its_bytes(
+    reader, app, broker, topic, in_header
+):
+    app.send(topic, log("Köln"), key="k1", in_header=in_header)
+    path = f"/topics/{topic}/records/0/0/edit"
+    fields = form_of(reader.get(path))
+
+    reader.follow(reader.submit(path, **fields))
+    reader.follow(reader.submit(path, **fields | {"value": fields["value"].replace("Köln", "Bonn")}))
+    reader.follow(reader.submit(path, **fields | {"keep": ""}))
+
+    first, same, edited, without_headers = broker.records(topic)
+    assert first[2:] == same[2:] == without_headers[2:]
+    assert (first.key, first.headers) == (edited.key, edited.headers)
+    assert log("Bonn") == app.read(topic, edited, is_protobuf=True)
+
+
+def test_an_edit_of_json_is_validated_by_its_schema(reader, app, topic):
+    app.send(topic, {"count": 1}, schema=COUNTED)
+    path = f"/topics/{topic}/records/0/0/edit"
+
+    refused = reader.submit(path, **form_of(reader.get(path)) | {"value": '{"count": "x"}'})
+
+    assert "count: 'x' is not of type 'integer'" in refused.text
+
+
+def test_an_unknown_id_is_hex_with_the_reason_and_is_not_judged(reader, registry, topic, send):
+    send(b"\0\0\1\2\3\x06Ann")
+
+    assert (
+        f"Not decoded: the schema registry at {registry.url} has no schema 66051."
+        in reader.get(f"/topics/{topic}").text
+    )
+    assert "1 record could not be judged" in reader.get(f"/topics/{topic}", q="customer").text
+
+
+def test_a_silent_registry_holds_up_no_page_and_no_download_lacks_records_for_it(broker, app, topic):
+    app.send(topic, order("Ann", "5"))
+    limits = PATIENT | {
+        "console.pages.selection:SCHEMA_SECONDS": 0.05,
+        "client.schemas.registry:READ_SECONDS": 0.5,
+    }
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"127.0.0.1:{silent.getsockname()[1]}"
+        with console(broker.bootstrap_servers, "--schema-registry", url, limits=limits) as running:
+            visitor = Visitor.with_link(running.link)
+
+            assert (
+                f"Not decoded: the schema registry at http://{url} " in visitor.get(f"/topics/{topic}").text
+            )
+            assert 503 == visitor.get(f"/topics/{topic}/download", q="NEW").status
+            assert 1 == len(visitor.get(f"/topics/{topic}/download").body.splitlines())
+
+
+def test_each_person_has_their_own_rights_at_our_registry_and_shares_no_fetched_schema():
+    options = AUTHORIZER | {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-512,PLAIN",
+        "kbroker.sasl.users": f"admin={PASSWORD},ann={PASSWORD}",
+        "super.users": "User:admin",
+    }
+    login = ("--behind-proxy", "--sasl-user", "admin")
+    with (
+        Broker(options) as broker,
+        RegistryProcess(broker.bootstrap_servers, *login, KBROKER_PASSWORD=PASSWORD) as registry,
+        console(broker.bootstrap_servers, "--schema-registry", registry.url, limits=LIMITS) as running,
+    ):
+        Api(registry.url, login=f"admin:{PASSWORD}").register("salaries-value", '"int"')
+        admin, ann = (Visitor.with_link(running.link) for _ in range(2))
+        for visitor, user in ((admin, "admin"), (ann, "ann")):
+            visitor.follow(visitor.post("/login", user=user, password=PASSWORD))
+        admin.follow(admin.submit("/new-topic", topic="open"))
+        admin.follow(admin.submit("/topics/open/produce", value="4711", value_schema="salaries-value"))
+        with logged_in(address_of(broker.bootstrap_servers), "admin") as client:
+            set_acls(client, allow("READ", "TOPIC", "open", user="ann"))
+
+        pages = [(visitor.get("/topics/open").text, visitor.get("/schemas").text) for visitor in (admin, ann)]
+
+    assert [(True, True), (False, False)] == [
+        ("avro 4711" in one, "salaries" in other) for one, other in pages
+    ]
+
+
+def test_without_a_registry_the_page_of_schemas_names_the_option(visitor, topic):
+    assert "--schema-registry" in visitor.get("/schemas").text
+    assert "Schemas" not in visitor.get(f"/topics/{topic}").text
+    assert 404 == visitor.get("/schemas/a").status
