@@ -11,8 +11,9 @@ from pathlib import Path
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from kbroker.testing import Broker
+from kbroker.testing import Broker, SchemaRegistry
 from tests.support.console import Running, Visitor, commit, console
+from tests.support.with_schemas import application, log, order
 
 RECORDS, TOPICS, GROUPS = 300_000, 5_000, 100
 ROUNDS = 5
@@ -33,12 +34,14 @@ def time_page(visitor: Visitor, label: str, path: str) -> None:
     print(f"{label}: {1000 * statistics.median(seconds):.0f} ms")
 
 
-def time_search(visitor: Visitor, running: Running, by: str, text: str) -> None:
+def time_search(
+    visitor: Visitor, running: Running, by: str, text: str, topic: str = "large", label: str = ""
+) -> None:
     began = time.monotonic()
-    page = visitor.get("/topics/large", by=by, q=text)
+    page = visitor.get(f"/topics/{topic}", by=by, q=text)
     while more := page.link("Search on"):
         page = visitor.get(more)
-    print(f"search by {by}: {RECORDS / (time.monotonic() - began):,.0f} records/s; {memory(running)}")
+    print(f"search by {by}{label}: {RECORDS / (time.monotonic() - began):,.0f} records/s; {memory(running)}")
 
 
 def fill(broker: Broker) -> None:
@@ -56,6 +59,26 @@ def fill(broker: Broker) -> None:
     producer.flush()
     for number in range(GROUPS):
         commit(broker.bootstrap_servers, f"group-{number}", "large", 100 * number)
+
+
+def time_schemas(broker: Broker) -> None:
+    """Search Avro, Protobuf and the JSON of `fill` in a console that has a schema registry."""
+    servers, producer = broker.bootstrap_servers, Producer({"bootstrap.servers": broker.bootstrap_servers})
+    with SchemaRegistry(broker) as registry, application(servers, registry.url) as app:
+        for topic, value in {"avro": order("Zoë", "12.5"), "protobuf": log("Köln")}.items():
+            app.send(broker.create_topic(topic), value)
+            (record,) = broker.records(topic)
+            for number in range(1, RECORDS):
+                producer.produce(topic, record.value)
+                if number % 20_000 == 0:
+                    producer.flush()
+            producer.flush()
+        with console(servers, "--schema-registry", registry.url, limits={}) as running:
+            visitor = Visitor.with_link(running.link)
+            time_search(visitor, running, "text", '"n": 7,', label=" with a registry")
+            for topic in ("avro", "protobuf"):
+                time_page(visitor, f"newest records in {topic}", f"/topics/{topic}")
+                time_search(visitor, running, "text", "nowhere", topic, f" in {topic}")
 
 
 def add_topics(broker: Broker) -> None:
@@ -89,6 +112,7 @@ def main() -> None:
             time_search(visitor, running, "text", '"n": 7,')
             time_search(visitor, running, "jmespath", "value.n == `7`")
             time_page(visitor, "records of 10 MB", "/topics/huge")
+            time_schemas(broker)
             add_topics(broker)
             time_page(visitor, f"list of {TOPICS:,} topics", "/topics?page=20")
             time_page(visitor, f"overview of {TOPICS:,} topics", "/")
