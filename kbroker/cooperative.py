@@ -61,9 +61,25 @@ def is_large(items: int) -> bool:
     return items > SLICE
 
 
-def slices(items: list[T]) -> Iterator[list[T]]:
-    """Yield the items in parts of one step each."""
-    return (items[at : at + SLICE] for at in range(0, len(items), SLICE))
+def slices(items: list[T], weight: int = 1) -> Iterator[list[T]]:
+    """Yield the items in parts of one step each. Each of them takes as long as `weight` usual items."""
+    size = max(SLICE // weight, 1)
+    return (items[at : at + size] for at in range(0, len(items), size))
+
+
+def weighed_slices(items: Iterable[T], weight_of: Callable[[T], int]) -> Iterator[list[T]]:
+    """Yield items of different weights in parts of one step each. One that is heavier than a step is a part by itself."""
+    some: list[T] = []
+    room = SLICE
+    for item in items:
+        weight = weight_of(item)
+        if some and weight > room:
+            yield some
+            some, room = [], SLICE
+        some.append(item)
+        room -= weight
+    if some:
+        yield some
 
 
 def counted(items: Iterable[K]) -> Work[Counter[K]]:

@@ -34,6 +34,8 @@ GATHER_BYTES_MAX: Final = 1 << 16
 GATHER_PIECES_MAX: Final = 1 << 10
 # A smaller send counts as this many bytes of a share: its system calls cost as much as copying them.
 SEND_BYTES_COUNTED_MIN: Final = 4 << 10
+# A piece of a send counts as this many bytes at least: a small region is read from its file, which may have to be opened.
+PIECE_BYTES_COUNTED: Final = 256
 # A response as it leaves: a whole frame, or its parts, of which some may be file regions.
 Encoded = bytes | list[Any]
 
@@ -240,10 +242,11 @@ class ResponseQueue:
                 if bytes_left <= 0 or (not in_share and self._large_region_is_next()):
                     self._ask_for_share()
                     break
+                pieces = len(waiting)
                 sent = self._send_gathered()
                 if sent < 0:
                     break
-                bytes_left -= max(sent, SEND_BYTES_COUNTED_MIN)
+                bytes_left -= max(sent, SEND_BYTES_COUNTED_MIN, (pieces - len(waiting)) * PIECE_BYTES_COUNTED)
         except AGAIN:
             self.socket_full = True
         except OSError as error:

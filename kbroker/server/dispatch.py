@@ -11,6 +11,7 @@ from functools import partial
 from struct import Struct as Layout
 from typing import TYPE_CHECKING, Any, Protocol
 
+from kbroker.cooperative import Pace
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.net.connection import Connection
 from kbroker.net.responses import Slot
@@ -314,7 +315,9 @@ class Dispatcher:
     def on_close(self, connection: Connection) -> None:
         """End the share sessions of a closed connection, and call `on_lost` of the responses that it waited for."""
         self._quotas.throttled.forget(connection)
-        self._services.share_sessions.connection_closed(connection)
+        sessions = self._services.share_sessions
+        for session in sessions.of_connection(connection):
+            self._driver.turns.add(Pace().all_of(sessions.closing(session)))
         if self._tracer is not None:
             self._tracer.connection_closed(connection)
         peer: Peer = connection.context

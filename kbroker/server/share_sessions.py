@@ -9,6 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.server.fetch_sessions import FINAL_EPOCH, WaitingRequest
 from kbroker.share.shares import Shares
@@ -23,6 +24,8 @@ PARTITIONS_MAX = 10_000
 ALL_PARTITIONS_MAX = 1_000_000
 # The longest wait of a fetch whose member owes acknowledgements. A slow member costs one request in this time.
 OWING_WAIT_MS_MAX = 1000
+# Items of work that a change of a partition's records counts for: its state is written at the end of the turn.
+PARTITION_ITEMS = 4
 
 
 class Member(NamedTuple):
@@ -177,15 +180,26 @@ class ShareSessions:
             raise KafkaError(ErrorCode.SHARE_SESSION_LIMIT_REACHED, why)
 
     def close(self, session: ShareSession) -> None:
-        """End a session, and release the member's records."""
+        """End a session, and release the member's records. Does nothing if the session has ended or was replaced."""
+        if self._sessions.get(session.member) is not session:
+            return
         self._shares.release_all(session.member.group_id, session.member)
         self._remove(session)
 
-    def connection_closed(self, connection: object) -> None:
-        """Close the sessions of a connection."""
-        for session in list(self._by_connection.get(connection, ())):
-            session.end_wait()
-            self.close(session)
+    def closing(self, session: ShareSession) -> Work[None]:
+        """Close a session partition by partition. No request can go on in it meanwhile, but a new one may replace it."""
+        session.epoch = FINAL_EPOCH
+        session.end_wait()
+        for key in list(session.entries):
+            if key in session.entries and (share := self._shares.if_open(key)) is not None:
+                share.release_all(session.member)
+            session.forget(key)
+            yield PARTITION_ITEMS
+        self.close(session)
+
+    def of_connection(self, connection: object) -> list[ShareSession]:
+        """Return the sessions whose latest request came by a connection."""
+        return list(self._by_connection.get(connection, ()))
 
     def _remove(self, session: ShareSession) -> None:
         del self._sessions[session.member]

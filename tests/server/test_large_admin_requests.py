@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kbroker.cluster.commands import AlterConfigs, AlterQuotas, CreateTopics, NewTopic
+from kbroker.cluster.commands import AlterConfigs, CreateTopics, NewTopic
 from kbroker.config.alter import DELETE, SET
 from kbroker.config.options import ResourceType
 from kbroker.cooperative import SLICE
@@ -248,7 +248,7 @@ def entities(response: Any) -> list[tuple[str, int]]:
     return [(each.entity[0].entity_name, each.error_code) for each in response.entries]
 
 
-async def test_quotas_of_many_entities_are_set_by_one_command(served):
+async def test_quotas_of_many_entities_are_set_by_several_commands(served):
     request = quotas()
     request.entries += quotas(8).entries[7:]  # named twice
     request.entries[9].ops[0].value = 0.0
@@ -256,9 +256,8 @@ async def test_quotas_of_many_entities_are_set_by_one_command(served):
     response = await served.ask(request, 1)
 
     assert [(f"u{each}", INVALID if each in (7, 9) else 0) for each in range(MANY)] == entities(response)
-    [command] = served.house.proposed
-    assert isinstance(command, AlterQuotas)
-    assert MANY - 2 == len(command.changes) == len(served.house.state.quotas)
+    assert [SLICE] * SLICES + [3] == [len(command.changes) for command in served.house.proposed]
+    assert MANY - 2 == len(served.house.state.quotas)
     assert 3 * SLICES <= served.pauses
 
 
@@ -269,13 +268,15 @@ async def test_validate_only_sets_no_quotas_of_many_entities(served):
     assert [] == served.house.proposed
 
 
-async def test_a_failed_proposal_is_the_error_of_every_valid_quota_entity(house):
+async def test_a_failed_proposal_is_the_error_of_its_own_quota_entities_only(house):
     request = quotas()
     request.entries[9].ops[0].value = 0.0
 
     response = await refusing(house, 0).ask(request, 1)
 
-    expected = [(f"u{each}", INVALID if each == 9 else TIMED_OUT) for each in range(MANY)]
+    expected = [
+        (f"u{each}", INVALID if each == 9 else TIMED_OUT if each <= SLICE else 0) for each in range(MANY)
+    ]
     assert expected == entities(response)
 
 

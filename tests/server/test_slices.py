@@ -31,6 +31,7 @@ from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.handlers.configs import handle_list_config_resources
 from kbroker.server.handlers.coordinators import handle_find_coordinator
 from kbroker.server.handlers.group_views import (
+    DELETION_ITEMS,
     handle_delete_groups,
     handle_describe_groups,
     handle_list_groups,
@@ -96,7 +97,7 @@ async def test_many_groups_are_deleted_slice_by_slice(house, groups):
 
     response = await house.ask(handle_delete_groups, request, version=2)
 
-    assert 4 == len(groups.asked)
+    assert DELETION_ITEMS * 3 + 1 == len(groups.asked)
     assert MANY == [each.group_id for each in response.results]
     assert ErrorCode.NON_EMPTY_GROUP == response.results[1].error_code
 

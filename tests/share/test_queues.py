@@ -64,6 +64,32 @@ def restarted(broker, queue):
     return queue.enter_context(Queue(queue.at, queue.name, topic_id=queue.topic_id))
 
 
+def test_requests_of_very_many_partitions_are_answered_like_small_ones(serve, monkeypatch):
+    monkeypatch.setattr("kbroker.cooperative.SLICE", 1)
+    _, queue = serve(kind=InsideBroker)
+    queue.produce(3)
+    anne = queue.worker()
+    assert [(0, 2, 1)] == anne.take()
+
+    assert [(1, 1, 2)] == anne.fetch((0, 0, ACCEPT), (1, 1, RELEASE))
+    assert E.NONE == anne.acknowledge((1, 1, ACCEPT), epoch=-1)
+
+    assert [(2, 2, 2)] == queue.worker().take()
+
+
+def test_the_records_of_a_large_session_are_released_when_its_connection_ends(serve, monkeypatch):
+    monkeypatch.setattr("kbroker.cooperative.SLICE", 1)
+    broker, queue = serve(kind=InsideBroker)
+    queue.produce(3)
+    anne = queue.worker()
+    anne.take()
+
+    anne.client.close()
+
+    until(lambda: broker.call(lambda node: len(node.services.share_sessions)), lambda count: count == 0)
+    assert [(0, 2, 2)] == queue.worker().take()
+
+
 def test_members_and_unacknowledged_gaps_outlive_a_restart(serve):
     broker, queue = serve()
     queue.produce(6)

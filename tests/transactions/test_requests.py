@@ -7,6 +7,7 @@ from kbroker.errors import KafkaError
 from kbroker.protocol.markers import COMMIT, marker_in
 from kbroker.protocol.messages import transactions as messages
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
+from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import split_batches
 from kbroker.transactions.permits import Applicant
 from tests.sim.transactional import SimProducer
@@ -344,6 +345,30 @@ def test_requests_of_very_many_partitions_are_answered_like_small_ones(scene, mo
         scene.wait(producer.end(commit=True))
 
     assert ([b"1", b"2"], 2) == (scene.committed(), scene.offset())
+
+
+def test_a_produce_of_very_many_partitions_adds_them_slice_by_slice(scene, monkeypatch):
+    producer, asked = scene.producer(version=2), []
+    permits = scene.sim[0].node.services.transactions.permits
+    ask = permits.ask
+    monkeypatch.setattr("kbroker.cooperative.SLICE", 1)
+    monkeypatch.setattr(
+        permits, "ask", lambda who, some, done: (asked.append(len(some)), ask(who, some, done))
+    )
+    data = [
+        TopicProduceData(
+            name=name, partition_data=[PartitionProduceData(records=producer.batch(name, 0, b"x"))]
+        )
+        for name in "tu"
+    ]
+    request = ProduceRequest(transactional_id=producer.name, acks=-1, timeout_ms=5000, topic_data=data)
+
+    scene.wait(
+        producer.call(request, lambda response: response.responses[1].partition_responses[0], version=12)
+    )
+    scene.wait(producer.end(commit=True))
+
+    assert ([1, 1], [b"x"], [b"x"]) == (asked, scene.committed("t"), scene.committed("u"))
 
 
 # -- markers

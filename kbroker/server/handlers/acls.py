@@ -142,11 +142,14 @@ def handle_delete_acls(
     response = DeleteAclsResponse()
     for index, each in enumerate(outcomes):
         code, message = _code_and_message(each if isinstance(each, KafkaError) else failure, index)
-        acls = [] if isinstance(each, KafkaError) or code else list(map(_deleted, each))
+        acls: list[DeleteAclsMatchingAcl] = []
+        for some in () if isinstance(each, KafkaError) or code else slices(each):
+            acls += map(_deleted, some)
+            yield len(some)
         response.filter_results.append(
             DeleteAclsFilterResult(error_code=code, error_message=message, matching_acls=acls)
         )
-        yield 1 + len(acls)
+        yield 1
     return response
 
 

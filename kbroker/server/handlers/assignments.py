@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from kbroker.cooperative import Work
+from kbroker.errors import KafkaError
 from kbroker.groups.topic_catalog import TopicCatalog
 from kbroker.protocol.messages.consumer_groups import (
     ConsumerGroupAssignment,
@@ -11,6 +13,8 @@ from kbroker.protocol.messages.consumer_groups import (
     HeartbeatAssignment,
     HeartbeatTopicPartitions,
 )
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
 
 
 def heartbeat_assignment(partitions: Mapping[bytes, Collection[int]] | None) -> HeartbeatAssignment | None:
@@ -26,13 +30,16 @@ def heartbeat_assignment(partitions: Mapping[bytes, Collection[int]] | None) -> 
 
 
 def described_assignment(
-    catalog: TopicCatalog, partitions: Mapping[bytes, Collection[int]]
-) -> ConsumerGroupAssignment:
-    """Return the assignment of a described member, without deleted topics. The caller checks the ACLs."""
-    return ConsumerGroupAssignment(
-        topic_partitions=[
-            ConsumerGroupTopicPartitions(topic_id=topic_id, topic_name=name, partitions=sorted(some))
-            for topic_id, some in partitions.items()
-            if (name := catalog.name_of(topic_id)) is not None
-        ]
-    )
+    call: Call, catalog: TopicCatalog, partitions: Mapping[bytes, Collection[int]], denied: KafkaError
+) -> Work[ConsumerGroupAssignment]:
+    """Return the assignment of a described member, without deleted topics. Raises `denied` for a denied topic."""
+    topics = []
+    for topic_id, some in list(partitions.items()):
+        if (name := catalog.name_of(topic_id)) is not None:
+            if not call.allows(Resource.TOPIC, name):
+                raise denied
+            topics.append(
+                ConsumerGroupTopicPartitions(topic_id=topic_id, topic_name=name, partitions=sorted(some))
+            )
+        yield 1
+    return ConsumerGroupAssignment(topic_partitions=topics)

@@ -14,7 +14,7 @@ from kbroker.cluster.names import check_topic_name
 from kbroker.config.alter import SET, ConfigOp, altered
 from kbroker.config.checks import check_alter
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import Work, counted, slices
+from kbroker.cooperative import Work, counted
 from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.protocol.messages.configs import (
     AlterConfigsRequest,
@@ -37,7 +37,7 @@ from kbroker.protocol.messages.configs import (
 from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.loggers import LevelChange, checked_levels, logger_rows
-from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed
+from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed_in_slices
 from kbroker.server.handlers.shared import reason, topic_rows
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
@@ -341,14 +341,11 @@ def _altering(
         return response
     for level in levels:
         level.apply()
-    # as many topics as there are may be changed: several commands, for each is applied in one go
-    for some in slices(changes):
-        command = AlterConfigs([change for change, _ in some])
-        results = yield from proposed(services, command, len(some))
-        for (_, answer), result in zip(some, results, strict=True):
-            if isinstance(result, KafkaError):
-                _refuse(answer, result)
-        yield len(some)
+    results = yield from proposed_in_slices(services, AlterConfigs, [change for change, _ in changes])
+    for (_, answer), result in zip(changes, results, strict=True):
+        if isinstance(result, KafkaError):
+            _refuse(answer, result)
+        yield 1
     return response
 
 

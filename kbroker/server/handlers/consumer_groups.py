@@ -20,7 +20,6 @@ from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.consumer.kind import not_found
 from kbroker.groups.consumer.member import Member
 from kbroker.groups.kinds import CONSUMER
-from kbroker.groups.topic_catalog import TopicCatalog
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.consumer_groups import (
     ConsumerGroupAssignment,
@@ -37,16 +36,13 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.assignments import described_assignment, heartbeat_assignment
 from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.pending import PendingResponse
-from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often, shortened
+from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, check_topics, named_too_often, shortened
 from kbroker.server.large_requests import Awaited
-from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
 OWN_MEMBER_ID_FROM = 1  # the client makes its member id (KIP-1082)
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1  # types of members
-# Items of work that describing a member counts for, beside its topics.
-MEMBER_ITEMS = 5
-# Topics that one member may name. They are checked and counted without a pause; more get INVALID_REQUEST.
+# Topics that one member may name. The group counts them without a pause; more get INVALID_REQUEST.
 SUBSCRIBED_NAMES_MAX = 20_000
 
 _LOGGED = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REGULAR_EXPRESSION, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -61,10 +57,11 @@ def handle_consumer_group_heartbeat(
     where `group.coordinator.rebalance.protocols` lacks `consumer`.
     v1 the member makes its id (KIP-1082), subscriptions by pattern
     """
-    if not services.gate.is_in_use(features.CONSUMER_GROUPS) or request.member_epoch == JOIN_EPOCH:
-        return _join(services, call, request)
+    may_create = not services.gate.is_in_use(features.CONSUMER_GROUPS) or request.member_epoch == JOIN_EPOCH
+    if may_create or request.subscribed_topic_names:
+        return _subscribe(services, call, request, may_create=may_create)
     try:
-        _check(services, call, request)
+        _check(services, call.version, request)
     except KafkaError as error:
         _log_refusal(services, call, request, error)
         return _refusal(error)
@@ -73,13 +70,19 @@ def handle_consumer_group_heartbeat(
     return to.outcome()
 
 
-def _join(
-    services: Services, call: Call, request: ConsumerGroupHeartbeatRequest
+def _subscribe(
+    services: Services, call: Call, request: ConsumerGroupHeartbeatRequest, *, may_create: bool
 ) -> Work[ConsumerGroupHeartbeatResponse]:
-    """Handle a heartbeat that may create a group."""
+    """Handle a heartbeat that names topics, or may create a group."""
+    names = request.subscribed_topic_names or ()
     try:
-        _check_enabled(services)
-        _check(services, call, request)
+        if may_create:
+            _check_enabled(services)
+        if len(names) > SUBSCRIBED_NAMES_MAX:
+            why = f"A member may name {SUBSCRIBED_NAMES_MAX} topics: subscribe by a pattern."
+            raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+        yield from check_topics(call, names)
+        _check(services, call.version, request)
         yield from use_level(services, features.CONSUMER_GROUPS)
     except KafkaError as error:
         _log_refusal(services, call, request, error)
@@ -115,16 +118,9 @@ def _check_enabled(services: Services) -> None:
     services.gate.check(features.CONSUMER_GROUPS)
 
 
-def _check(services: Services, call: Call, request: ConsumerGroupHeartbeatRequest) -> None:
+def _check(services: Services, version: int, request: ConsumerGroupHeartbeatRequest) -> None:
     """Raise the error of a heartbeat that is wrong whatever the state of its group."""
-    names = request.subscribed_topic_names or ()
-    if len(names) > SUBSCRIBED_NAMES_MAX:
-        why_many = f"A member may name {SUBSCRIBED_NAMES_MAX} topics: subscribe by a pattern."
-        raise KafkaError(ErrorCode.INVALID_REQUEST, why_many)
-    for name in names:
-        if not call.allows(Resource.TOPIC, name):
-            raise denial(Resource.TOPIC)
-    if why := _why_invalid(request, call.version):
+    if why := _why_invalid(request, version):
         raise KafkaError(ErrorCode.INVALID_REQUEST, why)
     if request.server_assignor is not None:
         enabled = assignors.enabled(services.settings.group_consumer_assignors)
@@ -253,10 +249,16 @@ def _find(services: Services, call: Call, group_id: str) -> ConsumerGroup:
 def _described(services: Services, call: Call, group: ConsumerGroup) -> Work[DescribedConsumerGroup]:
     view, catalog = group.description(), services.groups.env.topics
     members = []
+    denied = KafkaError(
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+        "The group has described topic(s) that the client is not authorized to describe.",
+    )
     for member, target in view.members:
-        assigned = _assignment(call, catalog, member.current.held())
-        members.append(_member(member, assigned, _assignment(call, catalog, target)))
-        yield MEMBER_ITEMS + len(member.profile.topics) + len(member.current.assigned) + len(target)
+        assigned = yield from described_assignment(call, catalog, member.current.held(), denied)
+        members.append(
+            _member(member, assigned, (yield from described_assignment(call, catalog, target, denied)))
+        )
+        yield 1 + len(member.profile.topics)
     return DescribedConsumerGroup(
         group_id=group.group_id,
         group_state=view.state,
@@ -284,14 +286,3 @@ def _member(
         target_assignment=target,
         member_type=CONSUMER_MEMBER if profile.classic is None else CLASSIC_MEMBER,
     )
-
-
-def _assignment(call: Call, catalog: TopicCatalog, partitions: Partitions) -> ConsumerGroupAssignment:
-    """Return the partitions of topics that exist. KafkaError if the client may not describe one of them."""
-    assignment = described_assignment(catalog, partitions)
-    if not all(call.allows(Resource.TOPIC, each.topic_name) for each in assignment.topic_partitions):
-        raise KafkaError(
-            ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-            "The group has described topic(s) that the client is not authorized to describe.",
-        )
-    return assignment

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from kbroker.cluster.commands import ElectLeaders
 from kbroker.cluster.state import Topic
-from kbroker.cooperative import Work, slices
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
 from kbroker.observe import logs
@@ -17,7 +17,7 @@ from kbroker.protocol.messages.cluster import (
     ReplicaElectionResult,
 )
 from kbroker.server.call import Call
-from kbroker.server.handlers.proposals import catch_up, proposed
+from kbroker.server.handlers.proposals import catch_up, proposed_in_slices
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason, unknown_partition
 from kbroker.server.services import Services
 
@@ -64,9 +64,7 @@ def handle_elect_leaders(
                 listed += 1
             yield 1
         yield 1
-    for some in slices(needed):
-        yield from _elect(services, call, some, unclean=kind == UNCLEAN)
-        yield len(some)
+    yield from _elect(services, call, needed, unclean=kind == UNCLEAN)
     return response
 
 
@@ -102,10 +100,10 @@ def _obstacle(services: Services, name: str, index: int, kind: int) -> KafkaErro
 def _elect(
     services: Services, call: Call, needed: list[tuple[Topic, PartitionResult]], *, unclean: bool
 ) -> Work[None]:
-    command = ElectLeaders([(topic.id, result.partition_id) for topic, result in needed], unclean)
-    for (topic, result), error in zip(
-        needed, (yield from proposed(services, command, len(needed))), strict=True
-    ):
+    partitions = [(topic.id, result.partition_id) for topic, result in needed]
+    errors = yield from proposed_in_slices(services, lambda some: ElectLeaders(some, unclean), partitions)
+    for (topic, result), error in zip(needed, errors, strict=True):
+        yield 1
         if error is not None:
             result.error_code, result.error_message = error.code, reason(error)
         elif unclean:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Work, is_large, slices
+from kbroker.cooperative import STEP_SECONDS, Work, is_large, slices
 from kbroker.errors import KafkaError
 from kbroker.net.responses import Slot
 from kbroker.observe import logs
@@ -37,10 +37,13 @@ FIRST_WITH_TOPIC_IDS = 13
 # While a request waits for more partitions than these, its connection is not read from, as in Kafka: of smaller ones a
 # connection may have net.responses.UNANSWERED_MAX, some 10 MB of what they follow.
 WAITING_PARTITIONS_MAX = 100
+# Partitions that are read between two looks at the clock: each may have to be opened first.
+READ_AT_ONCE = 50
 READ_COMMITTED = 1
 
 
 Topics = dict[TopicKey, FetchableTopicResponse]
+Begun = tuple[ReadResult, list[SessionPartition]]  # what is found, and the partitions that are not read yet
 
 
 def handle_fetch(
@@ -73,7 +76,12 @@ def handle_fetch(
         for forgotten in request.forgotten_topics_data:
             fetch.forget(forgotten, forgotten.partitions)
         fetch.end_if_empty()
-        found = fetch.read_ready(wait=False)
+        if len(session.ready) <= READ_AT_ONCE:
+            found = fetch.read_ready(wait=False)
+        else:
+            found, unread = fetch.read_for_a_step()
+            if unread or found.not_cached:
+                return fetch.in_slices(None, (found, unread))
         if found.not_cached or not fetch.is_enough(found):
             return fetch.wait(found)
         return fetch.answer(found)
@@ -173,6 +181,16 @@ class _Fetch:
             self._services.partitions, self._max_bytes, incremental=self._incremental, wait=wait
         )
 
+    def read_for_a_step(self) -> Begun:
+        """Read ready partitions until a step's time is over. Return what they have, and those that are left."""
+        found, ready, clock = ReadResult(), list(self._session.ready), self._services.clock
+        until = clock.monotonic() + STEP_SECONDS
+        for at in range(0, len(ready), READ_AT_ONCE):
+            if clock.monotonic() > until:
+                return found, ready[at:]
+            self._read_some(ready[at : at + READ_AT_ONCE], found, wait=False)
+        return found, []
+
     def is_enough(self, found: ReadResult) -> bool:
         """Tell whether the request is answered with this, and does not wait, or no longer."""
         return found.size >= self._min_bytes or found.failed or found.is_behind or self._wait_ms <= 0
@@ -265,6 +283,8 @@ class _Fetch:
         """Read again, and answer if that is enough."""
         step = self._step
         assert step is not None
+        if is_large(len(self._session.ready)):  # they stay ready, and the next request reads them with pauses
+            return self._finish(ReadResult())
         if step.is_over:
             self._mark_all_ready()
         found = self.read_ready(wait=step.waits)
@@ -283,7 +303,7 @@ class _Fetch:
             return
         try:
             self._mark_all_ready()
-            self._finish(self.read_ready(wait=True))
+            self._finish(ReadResult() if is_large(len(self._session.ready)) else self.read_ready(wait=True))
         except Exception as error:  # noqa: BLE001 - a door: another connection's request calls this
             self.failed(error)
 
@@ -323,16 +343,19 @@ class _Fetch:
 
     # -- of very many partitions: with pauses, between which nobody else has the session
 
-    def in_slices(self, request: FetchRequest | None) -> Work[FetchResponse]:
-        """Do the whole of it. A request that comes with the same session meanwhile finds none, and begins anew."""
-        assert request is not None
+    def in_slices(self, request: FetchRequest | None, begun: Begun | None = None) -> Work[FetchResponse]:
+        """Do all of a request, or the rest of one that has begun to read.
+
+        A request that comes with the same session meanwhile finds none, and begins anew.
+        """
         services, session = self._services, self._session
         session_id = session.id
         services.sessions.reserve(session)
         waiter = _SessionWaiter(services, self._wait_ms)
         try:
-            yield from self._follow_many(request)
-            found = yield from self._read_many(waiter)
+            if request is not None:
+                yield from self._follow_many(request)
+            found = yield from self._read_many(waiter, begun)
             request = None  # it is large, and this may wait
             self._call.pause().drop_frame()
             if not self.is_enough(found):
@@ -359,18 +382,23 @@ class _Fetch:
             yield 1
         self.end_if_empty()
 
-    def _read_many(self, waiter: _SessionWaiter) -> Work[ReadResult]:
-        found, step = ReadResult(), waiter.step
-        for ready in slices(list(self._session.ready)):
-            self._read_some(ready, found, wait=False)
+    def _read_many(self, waiter: _SessionWaiter, begun: Begun | None = None) -> Work[ReadResult]:
+        found, unread = begun or (ReadResult(), list(self._session.ready))
+        step = waiter.step
+        for ready in list(slices(unread)) or [unread]:
+            for at in range(0, len(ready), READ_AT_ONCE):
+                some = ready[at : at + READ_AT_ONCE]
+                self._read_some(some, found, wait=False)
+                yield len(some)
             while found.not_cached:
                 cold = found.take_not_cached()
                 waiter.looked = Awaited()
                 step.load(cold.values())
                 yield from waiter.looked
-                self._read_some(list(cold), found, wait=step.waits)
+                for entry in cold:
+                    self._read_some([entry], found, wait=step.waits)
+                    yield 0
             step.read_whole()
-            yield len(ready)
         return found
 
     def _read_some(self, entries: list[SessionPartition], found: ReadResult, *, wait: bool) -> None:
@@ -389,7 +417,7 @@ class _Fetch:
                 for ready in slices(list(session.ready)):
                     for entry in ready:
                         entry.watch()
-                    yield None
+                    yield len(ready)
                 # behind that: what moved in between was not watched
                 found = yield from self._read_many(waiter)
                 if self.is_enough(found):
@@ -413,20 +441,20 @@ class _Fetch:
             for answers in slices(found.answers):
                 for entry, _ in answers:
                     session.unsent_changes.pop(entry, None)
-                yield None
+                yield len(answers)
             for unsent in slices(list(session.unsent_changes)):
                 session.add_changed(unsent, found, services.partitions)
-                yield None
+                yield len(unsent)
             session.unsent_changes.clear()
         topics: Topics = {}
         for answers in slices(found.answers):
             self._add(topics, answers)
-            yield None
+            yield len(answers)
         if session.id == NO_SESSION:
             for entries in slices(list(session.entries.values())):
                 for entry in entries:
                     entry.unwatch()
-                yield None
+                yield len(entries)
         return self._response(topics, found)
 
 

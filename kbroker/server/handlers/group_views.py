@@ -27,6 +27,7 @@ from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 NOT_FOUND_FROM = 6  # DescribeGroups says that a group is not there; before, that it is dead
+DELETION_ITEMS = 4  # of work, that the deletion of a group counts for
 
 
 def handle_list_groups(
@@ -132,12 +133,12 @@ def handle_delete_groups(
     v2 flexible
     """
     response = DeleteGroupsResponse()
-    for some in slices(list(dict.fromkeys(request.groups_names))):
+    for some in slices(list(dict.fromkeys(request.groups_names)), DELETION_ITEMS):
         errors = dict.fromkeys(some, ErrorCode.GROUP_AUTHORIZATION_FAILED)
         allowed = [name for name in some if call.allows(Resource.GROUP, name)]
         errors |= yield from _delete_some(services, call, allowed)
         response.results += [DeletableGroupResult(group_id=name, error_code=errors[name]) for name in some]
-        yield len(some)
+        yield DELETION_ITEMS * len(some)
     return response
 
 

@@ -21,7 +21,7 @@ from kbroker.protocol.messages.offsets import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.shared import TIMES_MAX, named_too_often
+from kbroker.server.handlers.shared import TIMES_MAX, named_too_often, shown_topics
 from kbroker.server.services import Services
 
 NOTHING = Offset(-1, -1, "", -1, -1, ZERO_UUID)  # where nothing was committed
@@ -132,7 +132,8 @@ def _by_topic(call: Call, fetched: FetchedOffsets) -> Work[list[tuple[str, list[
     for name, index in fetched.offsets:
         topics.setdefault(name, []).append(index)
         yield 1
-    return [(name, sorted(topics[name])) for name in sorted(topics) if call.shows(Resource.TOPIC, name)]
+    names = yield from shown_topics(call, topics)
+    return [(name, sorted(topics[name])) for name in names]
 
 
 def _group(
@@ -149,11 +150,11 @@ def _group(
             # by id: of topics that exist, as the others have no id to name them by
             if topic is not None or not by_id:
                 wanted.append((ZERO_UUID if topic is None else topic.id.bytes, name, name, indexes))
+            yield 1
     else:
-        wanted += [
-            (each.topic_id, each.name, _name(services, by_id, each), each.partition_indexes)
-            for each in asked.topics
-        ]
+        for each in asked.topics:
+            wanted.append((each.topic_id, each.name, _name(services, by_id, each), each.partition_indexes))
+            yield 1
         partitions = [
             (known_as, index)
             for _, _, known_as, indexes in wanted

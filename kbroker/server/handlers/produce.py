@@ -6,7 +6,7 @@ from collections.abc import Generator
 from functools import partial
 from typing import Final
 
-from kbroker.cooperative import Work, is_large
+from kbroker.cooperative import STEP_SECONDS, Work, is_large, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.produce import (
@@ -40,6 +40,8 @@ ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
 ADMIN_CLIENT_ID: Final = "__admin_client"
 # Bytes of batches after which the loop serves others, before it checks the next batch of a request.
 STEP_BYTES: Final = 512 << 10
+# Bytes that a batch counts for beside its own: its file is written at the end of the turn, where no clock ends a step.
+WRITE_BYTES: Final = 2 << 10
 # A request waits for a congested log for its time-out, but at least this long: clients with acks=0 may send none.
 CONGESTED_MS_MIN: Final = 1000
 
@@ -72,9 +74,14 @@ def handle_produce(services: Services, call: Call, request: ProduceRequest) -> R
         items += 1 + len(topic.partition_data)
     if is_large(items):
         return _produce_slowly(call, request, produce, many=True)
+    # Opening a log or checking its batch may take milliseconds. A step of one batch cannot be shortened.
+    now = services.clock.monotonic
+    until = now() + STEP_SECONDS if items > 2 else 0.0
     if produce.permits is not None:
         for topic in topics:
             for data in topic.partition_data:
+                if until and now() > until:
+                    return _produce_slowly(call, request, produce, many=False)
                 produce.want_permit(topic, data)
         if not produce.ask_for_permits():
             return _produce_slowly(call, request, produce, many=False)
@@ -83,14 +90,16 @@ def handle_produce(services: Services, call: Call, request: ProduceRequest) -> R
     for topic in topics:
         for data in topic.partition_data:
             partition, records = produce.find(topic, data), _view(data)
-            if size_before >= STEP_BYTES or _is_slow(partition, records):
+            if size_before >= STEP_BYTES or _is_slow(partition, records) or (until and now() > until):
                 return _produce_slowly(call, request, produce, many=False)
             size_before += len(records)
             found.append(partition)
     number, now_ms = 0, services.clock.wall_ms()
-    for topic in topics:
-        answers = produce.answers_of(topic)
+    for position, topic in enumerate(topics):
+        answers = produce.answers_of(position, topic)
         for data in topic.partition_data:
+            if until and now() > until:
+                return _produce_slowly(call, request, produce, many=False)
             produce.append(topic, data, found[number], answers, now_ms)
             number += 1
     return produce.answer()
@@ -114,7 +123,7 @@ _accepted: Final = compile_builder(
 
 
 def _produce_slowly(call: Call, request: ProduceRequest, produce: _Produce, *, many: bool) -> Work[Response]:
-    """Append big batches, or many, with pauses. The coordinator of a transaction has been asked about few partitions."""
+    """Append the batches that have no answer yet, with pauses."""
     pause = call.pause(DECODED_TIMES if many else 1)
     if not pause.keeps_frame:  # its buffer is reused after this step
         for topic in request.topic_data:
@@ -122,30 +131,36 @@ def _produce_slowly(call: Call, request: ProduceRequest, produce: _Produce, *, m
                 if data.records is not None:
                     data.records = memoryview(bytearray(_view(data)))
     if produce.permits is not None:
-        if many:
-            for topic in request.topic_data:
-                for data in topic.partition_data:
-                    produce.want_permit(topic, data)
-                    yield 1
-            produce.ask_for_permits()
-        answered: Awaited[None] = Awaited()
-        produce.permits.when_answered(answered)
-        yield from answered
-    yield from _append_all(request, produce)
+        yield from _until_permitted(request, produce, produce.permits)
+    yield from _append_rest(request, produce)
     pause.drop_frame()
     return (yield from produce.answer_in_steps())
 
 
-def _append_all(request: ProduceRequest, produce: _Produce) -> Work[None]:
+def _until_permitted(request: ProduceRequest, produce: _Produce, permits: ProducePermits) -> Work[None]:
+    """Wait for the coordinator of the transaction. Unless it has been asked, ask it about one slice after the other."""
+    if permits.is_asked:
+        return (yield from permits.answered)
+    for some in slices([(topic, data) for topic in request.topic_data for data in topic.partition_data]):
+        for topic, data in some:
+            produce.want_permit(topic, data)
+            yield 1
+        if produce.refused is None and not produce.ask_for_permits():
+            yield from permits.answered
+        yield 0
+    return None
+
+
+def _append_rest(request: ProduceRequest, produce: _Produce) -> Work[None]:
     step_bytes = 0
-    for topic in request.topic_data:
-        answers = produce.answers_of(topic)
+    for position, topic in enumerate(request.topic_data):
+        answers = produce.answers_of(position, topic)
         yield 1
-        for data in topic.partition_data:
+        for data in topic.partition_data[len(answers) :]:
             if step_bytes >= STEP_BYTES:
                 step_bytes = 0
                 yield None
-            step_bytes += len(_view(data))
+            step_bytes += len(_view(data)) + WRITE_BYTES
             partition = produce.find(topic, data)
             if _is_slow(partition, _view(data)):
                 yield from produce.until_room(topic, data)
@@ -222,8 +237,10 @@ class _Produce:
             self.refused = denial
             return True
 
-    def answers_of(self, topic: TopicProduceData) -> list[PartitionProduceResponse]:
-        """The list that this topic's answers go to."""
+    def answers_of(self, position: int, topic: TopicProduceData) -> list[PartitionProduceResponse]:
+        """The list that the answers for a topic of the request go to, one for each batch."""
+        if position < len(self._topics):
+            return self._topics[position].partition_responses
         answers: list[PartitionProduceResponse] = []
         self._topics.append(
             TopicProduceResponse(topic_id=topic.topic_id, partition_responses=answers)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import HEADER_BYTES, RecordBatch
 from kbroker.replication.partition import Partition
 from kbroker.replication.transaction_rules import Permit
 from kbroker.security.acls import Operation, Resource
 from kbroker.server.call import Call
+from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 from kbroker.transactions.permits import Applicant, Granted
 
@@ -24,15 +23,16 @@ _COORDINATOR_IS_AWAY = (
 
 
 class ProducePermits:
-    """The permits of one request's partitions: `want` each, `ask` once, then take them by `of`."""
+    """The permits of one request's partitions: `want` some and `ask` for them, then take them by `of`."""
 
     def __init__(self, call: Call, transactional_id: str) -> None:
         self._call = call
         self._transactional_id = transactional_id
         self._applicant: Applicant | None = None
         self._wanted: dict[Partition, None] = {}
-        self._granted: Granted | None = None
-        self._when_answered: Callable[[None], None] | None = None
+        self._granted: Granted = {}
+        self.is_asked = False
+        self.answered: Awaited[None] = Awaited()  # the last call of `ask`
 
     def want(self, partition: Partition | None, records: memoryview) -> None:
         """Take note of a batch, and of its partition unless that is refused. Only a transactional batch needs a permit."""
@@ -46,32 +46,28 @@ class ProducePermits:
                 )
 
     def ask(self, services: Services) -> bool:
-        """Ask for all permits. Return whether the answer is there.
+        """Ask for the permits that are wanted since the last call. Return whether the answer is there.
 
         KafkaError without WRITE on the transactional id. As in Kafka, that refuses the whole request, whatever its topics.
         """
+        wanted, self._wanted = list(self._wanted), {}
+        if self.is_asked:
+            self.answered = Awaited()
+        self.is_asked = True
         if self._applicant is not None and not self._call.holds(
             Operation.WRITE, Resource.TRANSACTIONAL_ID, self._transactional_id, report=True
         ):
-            self._granted = {}
+            self.answered(None)
             raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-        if self._applicant is None or not self._wanted:
-            self._granted = {}
+        if self._applicant is None or not wanted:
+            self.answered(None)
         else:
-            services.transactions.permits.ask(self._applicant, list(self._wanted), self._answered)
-        return self._granted is not None
-
-    def when_answered(self, call: Callable[[None], None]) -> None:
-        """Call `call` once the answer is there."""
-        if self._granted is None:
-            self._when_answered = call
-        else:
-            call(None)
+            services.transactions.permits.ask(self._applicant, wanted, self._answered)
+        return self.answered.ended
 
     def _answered(self, granted: Granted) -> None:
-        self._granted = granted
-        if self._when_answered is not None:
-            self._when_answered(None)
+        self._granted |= granted
+        self.answered(None)
 
     def of(self, partition: Partition, records: memoryview) -> Permit | None:
         """Return the permit of a batch; None if it needs none. KafkaError if it has none."""
@@ -80,7 +76,7 @@ class ProducePermits:
         if partition.internal:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
         # a partition that was not asked for has come to this broker meanwhile
-        permit = (self._granted or {}).get(partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        permit = self._granted.get(partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if isinstance(permit, ErrorCode):
             raise _refusal(permit, self._call.version)
         return permit

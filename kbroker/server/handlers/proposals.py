@@ -5,17 +5,19 @@ NOT_CONTROLLER: nothing was proposed, and clients send the request again. REQUES
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypeVar
 
 from kbroker.cluster.commands import Command
-from kbroker.cooperative import Work
+from kbroker.cooperative import Work, weighed_slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
+
+T = TypeVar("T")
 
 # Seconds that Metadata and FindCoordinator wait for a topic that they create. Later requests of their connections wait
 # behind them, and those need no majority.
@@ -65,6 +67,24 @@ def proposed(services: Services, command: object, count: int) -> Work[Sequence[A
     """Propose a command about `count` things, and return its result for each. If it fails, each has the error."""
     results: Sequence[Any] | KafkaError = yield from outcome_of(services, command)
     return [results] * count if isinstance(results, KafkaError) else results
+
+
+def proposed_in_slices(
+    services: Services,
+    command_of: Callable[[list[T]], Command],
+    items: Iterable[T],
+    weight_of: Callable[[T], int] = lambda item: 1,
+    propose: Callable[[Services, Command, int], Work[Sequence[Any]]] = proposed,
+) -> Work[list[Any]]:
+    """Propose independent changes as one command after the other, and return the result for each change.
+
+    Every broker applies a command without a pause. The error of a command is that of its own changes only.
+    """
+    results: list[Any] = []
+    for some in weighed_slices(items, weight_of):
+        results += yield from propose(services, command_of(some), len(some))
+        yield sum(map(weight_of, some))
+    return results
 
 
 def proposed_briefly(services: Services, command: Command, count: int) -> Work[Sequence[Any]]:

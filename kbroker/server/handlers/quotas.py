@@ -7,7 +7,7 @@ from ipaddress import ip_address
 
 from kbroker.cluster.commands import AlterQuotas, QuotaChange, QuotaEntity
 from kbroker.config.options import INT_MAX, LONG_MAX
-from kbroker.cooperative import Work, counted
+from kbroker.cooperative import Work, counted, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.quotas import (
     AlterClientQuotasEntryData,
@@ -36,7 +36,7 @@ OF_CLIENTS: dict[str, int | None] = {FETCH: LONG_MAX, MUTATION: None, REQUEST: N
 OF_ADDRESSES: dict[str, int | None] = {CONNECTION: INT_MAX}
 # A whole number may be that much more than one.
 FRACTION_MAX = 1e-6
-# Entities that one request may name, for they need not exist: the command that changes them is applied in one go.
+# Entities that one request may name, for they need not exist.
 ENTITIES_MAX = 10_000
 
 
@@ -45,7 +45,7 @@ ENTITIES_MAX = 10_000
 
 def handle_describe_client_quotas(
     services: Services, call: Call, request: DescribeClientQuotasRequest
-) -> DescribeClientQuotasResponse:
+) -> Work[DescribeClientQuotasResponse]:
     """DescribeClientQuotas: v0-1.
 
     Every entity that has the types asked for, with the names asked for; `strict`: and no other types.
@@ -55,14 +55,12 @@ def handle_describe_client_quotas(
         names = _names(request.components)
     except KafkaError as error:
         return DescribeClientQuotasResponse(error_code=error.code, error_message=reason(error), entries=None)
-    return DescribeClientQuotasResponse(
-        error_message="",
-        entries=[
-            _entry(entity, values)
-            for entity, values in services.cluster.state.quotas.items()
-            if _matches(entity, names, strict=request.strict)
-        ],
-    )
+    entries = []
+    for entity, values in list(services.cluster.state.quotas.items()):
+        if _matches(entity, names, strict=request.strict):
+            entries.append(_entry(entity, values))
+        yield 1
+    return DescribeClientQuotasResponse(error_message="", entries=entries)
 
 
 def _names(components: Sequence[ComponentData]) -> dict[str, tuple[str | None, ...]]:
@@ -144,11 +142,11 @@ def handle_alter_client_quotas(
         except KafkaError as error:
             _refuse(answer, error)
         yield 1 + len(entry.ops)
-    if changes and not request.validate_only:
-        refused = yield from outcome_of(services, AlterQuotas(changes))
-        if refused is not None:
-            for change in changes:
-                _refuse(answers[change.entity], refused)
+    for some in () if request.validate_only else slices(changes):
+        refused = yield from outcome_of(services, AlterQuotas(some))
+        for change in () if refused is None else some:
+            _refuse(answers[change.entity], refused)
+        yield len(some)
     return AlterClientQuotasResponse(entries=list(answers.values()))
 
 

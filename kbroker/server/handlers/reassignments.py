@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from kbroker.cluster.commands import NewReplicas, Reassign
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import Work, slices
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.cluster import (
     AlterPartitionReassignmentsRequest,
@@ -20,7 +20,7 @@ from kbroker.protocol.messages.cluster import (
     ReassignableTopicResponse,
 )
 from kbroker.server.call import Call
-from kbroker.server.handlers.proposals import catch_up, proposed
+from kbroker.server.handlers.proposals import catch_up, proposed_in_slices
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason, unknown_partition
 from kbroker.server.services import Services
 
@@ -63,11 +63,10 @@ def handle_alter_partition_reassignments(
                 )
             yield 1
         yield 1
-    for some in slices(moves):
-        errors = yield from proposed(services, Reassign([move for move, _ in some]), len(some))
-        for (_, result), error in zip(some, errors, strict=True):
-            note(result, error)
-        yield len(some)
+    errors = yield from proposed_in_slices(services, Reassign, [move for move, _ in moves])
+    for (_, result), error in zip(moves, errors, strict=True):
+        note(result, error)
+        yield 1
     return response
 
 

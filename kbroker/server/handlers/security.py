@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Mapping
 
 from kbroker.cluster.commands import AlterScramUsers, ScramChange
-from kbroker.cooperative import Work
+from kbroker.cooperative import Work, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
@@ -36,17 +36,20 @@ Alteration = ScramCredentialDeletion | ScramCredentialUpsertion
 
 def handle_describe_user_scram_credentials(
     services: Services, call: Call, request: DescribeUserScramCredentialsRequest
-) -> DescribeUserScramCredentialsResponse:
+) -> Work[DescribeUserScramCredentialsResponse]:
     """DescribeUserScramCredentials: v0.
 
     Null or no names ask for all users, those of this broker's configuration included. An unknown user answers
     RESOURCE_NOT_FOUND, one who is named twice DUPLICATE_RESOURCE.
     """
     users = {**services.cluster.state.scram_users, **_configured(services)}
-    times = Counter([user.name for user in request.users or ()] or sorted(users))
-    results = [_described(name, count, users.get(name)) for name, count in times.items()]
-    for result in results[MESSAGES_MAX:]:
-        result.error_message = None
+    times = yield from counted([user.name for user in request.users or ()] or sorted(users))
+    results: list[DescribeUserScramCredentialsResult] = []
+    for name, count in times.items():
+        results.append(_described(name, count, users.get(name)))
+        if len(results) > MESSAGES_MAX:
+            results[-1].error_message = None
+        yield 1
     return DescribeUserScramCredentialsResponse(error_message="", results=results)
 
 
@@ -83,9 +86,10 @@ def handle_alter_user_scram_credentials(
     by_user: dict[str, list[Alteration]] = defaultdict(list)
     for alteration in alterations:
         by_user[alteration.name].append(alteration)
+        yield 1
     if len(alterations) > ALTERATIONS_MAX:
         why = f"A request may alter {ALTERATIONS_MAX} credentials: send several."
-        return _altered(dict.fromkeys(by_user, KafkaError(ErrorCode.POLICY_VIOLATION, why)))
+        return (yield from _altered(dict.fromkeys(by_user, KafkaError(ErrorCode.POLICY_VIOLATION, why))))
     outcomes: dict[str, object] = dict.fromkeys(by_user)
     changes = []
     for user, wanted in by_user.items():
@@ -93,11 +97,12 @@ def handle_alter_user_scram_credentials(
             changes.append(_change(user, wanted, _configured(services)))
         except KafkaError as error:
             outcomes[user] = error
+        yield 1
     if changes:
         command = AlterScramUsers(changes, services.random.getrandbits(256).to_bytes(32, "big"))
         results = yield from proposed(services, command, len(changes))
         outcomes.update(zip((change.user for change in changes), results, strict=True))
-    return _altered(outcomes)
+    return (yield from _altered(outcomes))
 
 
 def _change(user: str, wanted: list[Alteration], configured: Credentials) -> ScramChange:
@@ -135,13 +140,12 @@ def _unacceptable(why: str) -> KafkaError:
     return KafkaError(ErrorCode.UNACCEPTABLE_CREDENTIAL, why)
 
 
-def _altered(outcomes: Mapping[str, object]) -> AlterUserScramCredentialsResponse:
-    results = [
-        AlterUserScramCredentialsResult(user=user, error_code=outcome.code, error_message=reason(outcome))
-        if isinstance(outcome, KafkaError)
-        else AlterUserScramCredentialsResult(user=user, error_message=None)
-        for user, outcome in outcomes.items()
-    ]
-    for result in results[MESSAGES_MAX:]:
-        result.error_message = None
-    return AlterUserScramCredentialsResponse(results=results)
+def _altered(outcomes: Mapping[str, object]) -> Work[AlterUserScramCredentialsResponse]:
+    response = AlterUserScramCredentialsResponse()
+    for user, outcome in outcomes.items():
+        response.results.append(result := AlterUserScramCredentialsResult(user=user, error_message=None))
+        if isinstance(outcome, KafkaError):
+            result.error_code = outcome.code
+            result.error_message = reason(outcome) if len(response.results) <= MESSAGES_MAX else None
+        yield 1
+    return response

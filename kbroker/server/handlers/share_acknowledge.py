@@ -7,6 +7,7 @@ from functools import partial
 from itertools import groupby
 
 from kbroker.cluster.features import SHARE_GROUPS
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.share_fetch import (
@@ -23,7 +24,13 @@ from kbroker.server.call import Call
 from kbroker.server.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.services import Services
-from kbroker.server.share_sessions import PARTITIONS_MAX, Member, ShareSession, too_many_partitions
+from kbroker.server.share_sessions import (
+    PARTITION_ITEMS,
+    PARTITIONS_MAX,
+    Member,
+    ShareSession,
+    too_many_partitions,
+)
 from kbroker.share.partition import SharePartition
 from kbroker.share.stored import ShareKey
 from kbroker.share.window import GAP, RENEW, Acknowledgement
@@ -38,7 +45,7 @@ Outcomes = dict[ShareKey, KafkaError | None]
 
 def handle_share_acknowledge(
     services: Services, call: Call, request: ShareAcknowledgeRequest
-) -> ShareAcknowledgeResponse | Slot:
+) -> Work[ShareAcknowledgeResponse | Slot]:
     """ShareAcknowledge: v1-2.
 
     The acknowledgements of a partition count or fail together. Success is answered once they are on the disks of the
@@ -53,9 +60,8 @@ def handle_share_acknowledge(
     except KafkaError as error:
         return ShareAcknowledgeResponse(error_code=error.code, error_message=error.message)
     slot = Slot()
-    Acknowledging(services, call, session, partial(_respond, services, call, member, slot)).apply(request)
-    if request.share_session_epoch == FINAL_EPOCH:
-        services.share_sessions.close(session)
+    acknowledging = Acknowledging(services, call, session, partial(_respond, services, call, member, slot))
+    yield from acknowledging.apply(request)
     return slot
 
 
@@ -104,8 +110,8 @@ class Acknowledging:
         self._outcomes: Outcomes = {}
         self._left = 1
 
-    def apply(self, request: Request) -> None:
-        """Apply the acknowledgements to their share partitions."""
+    def apply(self, request: Request) -> Work[None]:
+        """Apply the acknowledgements to their share partitions. The last request of a session then closes it."""
         group_id = self._session.member.group_id
         named: dict[ShareKey, list[AcknowledgementBatch]] = {}
         for topic in request.topics:
@@ -113,6 +119,7 @@ class Acknowledging:
                 if each.acknowledgement_batches or isinstance(request, ShareAcknowledgeRequest):
                     key = ShareKey(group_id, topic.topic_id, each.partition_index)
                     named.setdefault(key, []).extend(each.acknowledgement_batches)
+                yield 0
         for key, batches in named.items():
             try:
                 if not self._call.allows(Resource.TOPIC, key.topic_id):
@@ -126,7 +133,10 @@ class Acknowledging:
                 self._outcomes[key] = None
                 self._left += 1
                 share.when_written(partial(self._written, key))
+            yield PARTITION_ITEMS
         self._one_less()
+        if request.share_session_epoch == FINAL_EPOCH:
+            yield from self._services.share_sessions.closing(self._session)
 
     def _share_partition(self, key: ShareKey) -> SharePartition:
         shares = self._services.shares

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from itertools import islice
 
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.responses import Slot
 from kbroker.observe import logs
@@ -17,7 +18,7 @@ from kbroker.protocol.messages.share_fetch import (
 )
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH
+from kbroker.server.fetch_sessions import INITIAL_EPOCH
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.share_acknowledge import NO_LEADER, Acknowledging, Outcomes, member_of
 from kbroker.server.read_step import WAIT_MS_MAX, ReadStep
@@ -36,7 +37,7 @@ PARTITIONS_PER_LOOK = 200
 
 def handle_share_fetch(
     services: Services, call: Call, request: ShareFetchRequest
-) -> ShareFetchResponse | Slot:
+) -> Work[ShareFetchResponse | Slot]:
     """ShareFetch: v1-2.
 
     Applies the acknowledgements, then acquires about `max_records` from the session's partitions. The response waits
@@ -49,9 +50,10 @@ def handle_share_fetch(
     except KafkaError as error:
         return _refusal(services, request, error)
     fetch = _ShareFetch(services, call, request, session)
-    Acknowledging(services, call, session, fetch.acknowledged).apply(request)
-    if request.share_session_epoch == FINAL_EPOCH:
-        services.share_sessions.close(session)
+    if request.share_session_epoch == INITIAL_EPOCH:
+        yield len(session.entries)
+    yield from Acknowledging(services, call, session, fetch.acknowledged).apply(request)
+    session.end_wait()  # of a request that has come during a pause
     fetch.begin()
     return fetch.slot
 

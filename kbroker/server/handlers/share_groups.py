@@ -11,6 +11,7 @@ from kbroker.groups.share.events import JOIN_EPOCH, LEAVE_EPOCH, Member, ShareHe
 from kbroker.groups.share.group import ShareGroup
 from kbroker.groups.share.kind import not_found
 from kbroker.net.responses import Slot
+from kbroker.protocol.messages.consumer_groups import ConsumerGroupAssignment
 from kbroker.protocol.messages.share_groups import (
     DescribedShareGroup,
     DescribedShareGroupMember,
@@ -25,7 +26,7 @@ from kbroker.server.handlers.assignments import described_assignment, heartbeat_
 from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.handlers.share_acknowledge import MEMBER_ID_CHARACTERS_MAX
-from kbroker.server.handlers.shared import named_too_often, shortened
+from kbroker.server.handlers.shared import check_topics, named_too_often, shortened
 from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
@@ -48,8 +49,8 @@ def handle_share_group_heartbeat(
         beat = _heartbeat_of(call, request)
     except KafkaError as error:
         return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
-    if beat.epoch == JOIN_EPOCH or not services.gate.is_in_use(features.SHARE_GROUPS):
-        return _first_heartbeat(services, call, request.group_id, beat)
+    if beat.epoch == JOIN_EPOCH or beat.topics or not services.gate.is_in_use(features.SHARE_GROUPS):
+        return _subscribe(services, call, request, beat)
     to = PendingResponse(_heartbeat_response, call.version)
     services.groups.handle(request.group_id, beat._replace(to=to), SHARE)
     return to.outcome()
@@ -71,8 +72,6 @@ def _heartbeat_of(call: Call, request: ShareGroupHeartbeatRequest) -> ShareHeart
         why = f"A member may subscribe to {TOPICS_MAX} topics."
     if why is not None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, why)
-    if not all(call.allows(Resource.TOPIC, name) for name in names or ()):
-        raise denial(Resource.TOPIC)
     topics = None if names is None else frozenset(names)
     return ShareHeartbeat(
         None,
@@ -85,13 +84,16 @@ def _heartbeat_of(call: Call, request: ShareGroupHeartbeatRequest) -> ShareHeart
     )
 
 
-def _first_heartbeat(
-    services: Services, call: Call, group_id: str, beat: ShareHeartbeat
+def _subscribe(
+    services: Services, call: Call, request: ShareGroupHeartbeatRequest, beat: ShareHeartbeat
 ) -> Work[ShareGroupHeartbeatResponse]:
-    """Handle a heartbeat that may create a group. Log the reason of a refusal: librdkafka does not show it."""
+    """Handle a heartbeat that names topics, or may create a group. Log why it is refused: librdkafka does not."""
+    group_id = request.group_id
     try:
+        yield from check_topics(call, request.subscribed_topic_names or ())
         yield from use_level(services, features.SHARE_GROUPS)
-        services.shares.check_not_changing(group_id)
+        if beat.epoch == JOIN_EPOCH:
+            services.shares.check_not_changing(group_id)
     except KafkaError as error:
         result = ShareHeartbeatResult(error.code, error.message)
     else:
@@ -145,9 +147,10 @@ def _describe(services: Services, call: Call, group_id: str) -> Work[DescribedSh
     if not call.allows(Resource.GROUP, group_id):
         raise denial(Resource.GROUP)
     view = share_group(services, group_id).description()
-    members = []
+    members, catalog, denied = [], services.groups.env.topics, denial(Resource.TOPIC)
     for member in view.members:
-        members.append(_described_member(services, call, member))
+        assigned = yield from described_assignment(call, catalog, member.assigned, denied)
+        members.append(_described_member(member, assigned))
         yield 1 + len(member.profile.topics)
     return DescribedShareGroup(
         group_id=group_id,
@@ -159,10 +162,7 @@ def _describe(services: Services, call: Call, group_id: str) -> Work[DescribedSh
     )
 
 
-def _described_member(services: Services, call: Call, member: Member) -> DescribedShareGroupMember:
-    assignment = described_assignment(services.groups.env.topics, member.assigned)
-    if not all(call.allows(Resource.TOPIC, each.topic_name) for each in assignment.topic_partitions):
-        raise denial(Resource.TOPIC)
+def _described_member(member: Member, assignment: ConsumerGroupAssignment) -> DescribedShareGroupMember:
     return DescribedShareGroupMember(
         member_id=member.id,
         rack_id=member.profile.rack_id,

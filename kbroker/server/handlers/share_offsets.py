@@ -20,12 +20,15 @@ from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.share_groups import share_group
-from kbroker.server.handlers.shared import named_too_often, shortened
+from kbroker.server.handlers.shared import named_too_often, shortened, shown_topics
 from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 from kbroker.share.methods import Action, StateAnswer, StateRequest
 from kbroker.share.stored import NO_START, ShareKey
+
+# Items of work that a request for a stored state counts for.
+REQUEST_ITEMS = 4
 
 _Described = m.DescribeShareGroupOffsetsResponsePartition
 
@@ -61,8 +64,13 @@ def _describe(
 ) -> Work[list[m.DescribeShareGroupOffsetsResponseTopic]]:
     listed, catalog = _listed(services, asked.group_id), services.groups.env.topics
     if asked.topics is None:
-        named = [(catalog.name_of(topic_id), sorted(some)) for topic_id, some in listed.items()]
-        wanted = sorted((name, some) for name, some in named if name and call.shows(Resource.TOPIC, name))
+        named = {}
+        for topic_id, held in list(listed.items()):
+            if name := catalog.name_of(topic_id):
+                named[name] = sorted(held)
+            yield 1
+        names = yield from shown_topics(call, named)
+        wanted = [(name, named[name]) for name in names]
     else:
         wanted = [(topic.topic_name, topic.partitions) for topic in asked.topics]
     topics = []
@@ -85,6 +93,7 @@ def _describe(
         # a directory of Kafka has states before their first use here
         yield from use_level(services, features.SHARE_GROUPS)
         yield from _fill(services, some)
+        yield len(some)
     return topics
 
 
@@ -230,13 +239,13 @@ def _change(services: Services, call: Call, group_id: str, change: ChangePartiti
 def _ask_all(services: Services, requests: list[StateRequest]) -> Work[dict[ShareKey, StateAnswer]]:
     """Send requests to the share coordinators, one slice after the other."""
     answers: dict[ShareKey, StateAnswer] = {}
-    for some in slices(requests):
+    for some in slices(requests, REQUEST_ITEMS):
         left = {request.key for request in some}
         ended: Awaited[None] = Awaited()
         for request in some:
             services.shares.states.ask(request, partial(_answered, answers, left, ended, request.key))
         yield from ended
-        yield len(some)
+        yield REQUEST_ITEMS * len(some)
     return answers
 
 

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 from uuid import UUID
 
 from kbroker.cluster.state import ClusterState
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import Endpoint
 from kbroker.protocol.wire import ZERO_UUID
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
+from kbroker.server.needs import denial
 
 if TYPE_CHECKING:
     from kbroker.config import Settings
@@ -35,6 +39,24 @@ def named_too_often(groups: Sequence[str]) -> frozenset[str]:
     if len(groups) <= TIMES_MAX:
         return frozenset()
     return frozenset(group for group, times in Counter(groups).items() if times > TIMES_MAX)
+
+
+def shown_topics(call: Call, names: Iterable[str]) -> Work[list[str]]:
+    """Return the names of those topics that a listing may show to the client, sorted."""
+    shown = []
+    for name in sorted(names):
+        if call.shows(Resource.TOPIC, name):
+            shown.append(name)
+        yield 1
+    return shown
+
+
+def check_topics(call: Call, names: Iterable[str]) -> Work[None]:
+    """Raise the denial unless the client has the API's operation on all these topics."""
+    for name in names:
+        if not call.allows(Resource.TOPIC, name):
+            raise denial(Resource.TOPIC)
+        yield 1
 
 
 def uuid_of(wire: bytes) -> UUID | None:

@@ -19,7 +19,7 @@ from kbroker.protocol.messages.metadata import (
 )
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.shared import reachable
+from kbroker.server.handlers.shared import reachable, shown_topics
 from kbroker.server.services import Services
 
 METADATA_NEWEST = 13  # as the Metadata of this version describes a partition
@@ -35,12 +35,13 @@ def handle_describe_topic_partitions(
     a negative partition, is INVALID_REQUEST for each. Eligible leader replicas (KIP-966) are the fenced members of
     the in-sync set.
     """
-    names, cursor = _names(services, call, request), request.cursor
+    cursor = request.cursor
     if cursor is not None and (cursor.partition_index < 0 or _is_cursor_of_another_topic(request)):
         return _refused(request)
     limit = max(
         1, min(request.response_partition_limit, services.settings.value("max.request.partition.size.limit"))
     )
+    names = yield from _names(services, call, request)
     page = _Page(services, call, limit)
     for name in names:
         begin = cursor.partition_index if cursor is not None and cursor.topic_name == name else 0
@@ -50,13 +51,12 @@ def handle_describe_topic_partitions(
     return page.response
 
 
-def _names(services: Services, call: Call, request: DescribeTopicPartitionsRequest) -> list[str]:
+def _names(services: Services, call: Call, request: DescribeTopicPartitionsRequest) -> Work[list[str]]:
     """Return the names of the requested topics from the cursor on, sorted."""
     asked: Iterable[str] = {each.name for each in request.topics} or services.cluster.state.topics
     begin = "" if request.cursor is None else request.cursor.topic_name
-    return sorted(
-        name for name in asked if name >= begin and (request.topics or call.shows(Resource.TOPIC, name))
-    )
+    names = [name for name in asked if name >= begin]
+    return sorted(names) if request.topics else (yield from shown_topics(call, names))
 
 
 def _is_cursor_of_another_topic(request: DescribeTopicPartitionsRequest) -> bool:

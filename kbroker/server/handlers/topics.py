@@ -1,6 +1,6 @@
 """CreateTopics, DeleteTopics, CreatePartitions: create, delete and enlarge topics.
 
-A request is checked against the present cluster state and proposed as one command. `ClusterState` checks again when it
+A request is checked against the present cluster state and proposed in slices. `ClusterState` checks again when it
 applies the command. Topics are answered in the request's order, one answer for each name.
 """
 
@@ -37,14 +37,21 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
-from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed, proposed_briefly
+from kbroker.server.handlers.proposals import (
+    catch_up_if_allowed,
+    proposed,
+    proposed_briefly,
+    proposed_in_slices,
+)
 from kbroker.server.handlers.shared import reason, topic_rows
 from kbroker.server.needs import denial
 from kbroker.server.quotas.limits import Mutations
 from kbroker.server.services import Services
 
-# Partitions that one request may create, as Kafka's: the command that creates them is applied in one go, everywhere.
+# Partitions that one request may create, as Kafka's. Those of one topic are created without a pause.
 PARTITIONS_PER_REQUEST_MAX = 10_000
+# Items of work that the deletion of a partition counts for: its folder is renamed.
+DELETION_ITEMS = 4
 DEFAULT = -1  # a number that the broker's configuration decides
 
 Replicas = tuple[int, ...]
@@ -99,21 +106,18 @@ def auto_create(services: Services, call: Call, names: Sequence[str]) -> Work[di
     limit = PARTITIONS_PER_REQUEST_MAX // services.settings.num_partitions
     quota = services.quotas.mutations(call, strict=False)
     spellings = _spellings(services)
-    planned = {
-        name: _checked(
-            services,
-            CreatableTopic(name=name, num_partitions=DEFAULT, replication_factor=DEFAULT),
-            quota,
-            spellings,
-        )
-        for name in names[: max(limit, 1)]
-    }
+    planned: dict[str, NewTopic | KafkaError] = {}
+    for name in names[: max(limit, 1)]:
+        topic = CreatableTopic(name=name, num_partitions=DEFAULT, replication_factor=DEFAULT)
+        planned[name] = _checked(services, topic, quota, spellings)
+        yield 1
     refused = {name: plan for name, plan in planned.items() if isinstance(plan, KafkaError)}
     failed = yield from _create(services, planned.values(), briefly=True)
     for name, plan in planned.items():
         if isinstance(plan, NewTopic):
             code = failed[name].code if name in failed else ErrorCode.NONE
             call.changed("TOPIC", name, code, {"partitions": len(plan.replicas)})
+        yield 1
     for name, error in failed.items():
         # clients take most codes in Metadata as final
         later = error.code in (
@@ -130,9 +134,13 @@ def _create(
 ) -> Work[dict[str, KafkaError]]:
     """Propose the valid topics. Returns the errors of those that were refused."""
     new = [planned for planned in outcome if isinstance(planned, NewTopic)]
-    if not new:
-        return {}
-    results = yield from (proposed_briefly if briefly else proposed)(services, CreateTopics(new), len(new))
+    results = yield from proposed_in_slices(
+        services,
+        CreateTopics,
+        new,
+        lambda topic: len(topic.replicas),
+        proposed_briefly if briefly else proposed,
+    )
     return {
         topic.name: result
         for topic, result in zip(new, results, strict=True)
@@ -359,15 +367,17 @@ def handle_delete_topics(
     quota = services.quotas.mutations(call, strict=call.version >= 5)
     found = {key: _within_quota(topic, quota) for key, topic in found.items()}
     topics = [topic for topic in found.values() if isinstance(topic, Topic)]
-    refused: dict[UUID, KafkaError] = {}
-    if topics:
-        command = DeleteTopics([topic.id for topic in topics])
-        results = yield from proposed(services, command, len(topics))
-        refused = {
-            topic.id: result
-            for topic, result in zip(topics, results, strict=True)
-            if isinstance(result, KafkaError)
-        }
+    results = yield from proposed_in_slices(
+        services,
+        lambda some: DeleteTopics([topic.id for topic in some]),
+        topics,
+        lambda topic: DELETION_ITEMS * len(topic.partitions),
+    )
+    refused = {
+        topic.id: result
+        for topic, result in zip(topics, results, strict=True)
+        if isinstance(result, KafkaError)
+    }
     for (name, wire_id), topic in found.items():
         response.responses.append(_deleted(name, wire_id, topic, refused))
         yield 1
@@ -521,9 +531,9 @@ def _grow(
     services: Services, outcome: Mapping[str, MorePartitions | KafkaError]
 ) -> Work[dict[str, KafkaError]]:
     more = {name: each for name, each in outcome.items() if isinstance(each, MorePartitions)}
-    if not more:
-        return {}
-    results = yield from proposed(services, CreatePartitions(list(more.values())), len(more))
+    results = yield from proposed_in_slices(
+        services, CreatePartitions, more.values(), lambda each: len(each.replicas)
+    )
     return {
         name: result for name, result in zip(more, results, strict=True) if isinstance(result, KafkaError)
     }

@@ -22,6 +22,7 @@ from kbroker.protocol.messages.transactions import (
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.id_patterns import IdPattern
+from kbroker.server.handlers.shared import shown_topics
 from kbroker.server.services import Services
 from kbroker.transactions.machine import Status
 from kbroker.transactions.records import by_topic
@@ -87,7 +88,7 @@ def handle_describe_transactions(
     response = DescribeTransactionsResponse()
     for transactional_id in dict.fromkeys(request.transactional_ids):
         try:
-            described = _described(services, call, transactional_id)
+            described = yield from _described(services, call, transactional_id)
         except KafkaError as error:
             described = TransactionState(error_code=error.code, transactional_id=transactional_id)
         response.transaction_states.append(described)
@@ -95,12 +96,14 @@ def handle_describe_transactions(
     return response
 
 
-def _described(services: Services, call: Call, transactional_id: str) -> TransactionState:
+def _described(services: Services, call: Call, transactional_id: str) -> Work[TransactionState]:
     if not call.allows(Resource.TRANSACTIONAL_ID, transactional_id):
         raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
     hosted = services.transactions.serving(transactional_id).ids.get(transactional_id)
     if hosted is None or (state := hosted.state) is None:
         raise KafkaError(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)
+    partitions = by_topic(hosted.partitions())
+    names = yield from shown_topics(call, partitions)
     return TransactionState(
         transactional_id=transactional_id,
         transaction_state=state.status.text,
@@ -108,11 +111,7 @@ def _described(services: Services, call: Call, transactional_id: str) -> Transac
         transaction_start_time_ms=state.started_ms,
         producer_id=state.producer_id,
         producer_epoch=state.epoch,
-        topics=[
-            TopicData(topic=topic, partitions=indexes)
-            for topic, indexes in by_topic(hosted.partitions()).items()
-            if call.shows(Resource.TOPIC, topic)
-        ],
+        topics=[TopicData(topic=name, partitions=partitions[name]) for name in names],
     )
 
 

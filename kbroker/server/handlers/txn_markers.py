@@ -19,6 +19,7 @@ from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
 RAISES_EPOCH_FROM = 2  # the marker's transaction.version
+MARKER_ITEMS = 4  # of work, that a marker counts for: its file is written at the end of the turn
 
 
 def handle_write_txn_markers(
@@ -34,7 +35,7 @@ def handle_write_txn_markers(
         response.markers.append(result := WritableTxnMarkerResult(producer_id=asked.producer_id))
         for topic in asked.topics:
             result.topics.append(results := WritableTxnMarkerTopicResult(name=topic.name))
-            for indexes in slices(list(dict.fromkeys(topic.partition_indexes))):
+            for indexes in slices(list(dict.fromkeys(topic.partition_indexes)), MARKER_ITEMS):
                 errors = yield from _write(
                     services, asked, [TopicPartition(topic.name, at) for at in indexes]
                 )
@@ -42,7 +43,7 @@ def handle_write_txn_markers(
                     WritableTxnMarkerPartitionResult(partition_index=index, error_code=error)
                     for index, error in zip(indexes, errors, strict=True)
                 ]
-                yield len(indexes)
+                yield MARKER_ITEMS * len(indexes)
             yield 1
         yield 1
     return response
