@@ -1,0 +1,305 @@
+"""Several writers of one topic, each step by hand: races, lost responses, expired producer ids and compaction."""
+
+import asyncio
+from contextlib import AsyncExitStack
+
+import pytest
+
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Address
+from kbroker.registry import changes, store
+from kbroker.registry.errors import Code, Refusal
+from kbroker.registry.model import Content
+from kbroker.registry.registration import Submission
+from kbroker.registry.replay import Origin
+from kbroker.registry.service import Registry
+from kbroker.registry.store import Store
+from kbroker.registry.topic import SchemaTopic
+from kbroker.schemas import Reference
+from kbroker.testing import FaultyBroker
+from tests.support.prometheus import eventually
+from tests.support.registry import optional, record
+
+TOPIC = "_schemas"
+AT_ONCE = {
+    "cleanup.policy": "compact",
+    "segment.ms": 1,
+    "min.cleanable.dirty.ratio": 0,
+    "delete.retention.ms": 0,
+}
+
+
+class HeldTopic(SchemaTopic):
+    """A topic whose next append can be held back, as by a paused process or a slow network."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.is_waiting, self.may_send = asyncio.Event(), asyncio.Event()
+        self.may_send.set()
+        self.dies = False
+
+    async def append(self, records, producer_id):
+        self.is_waiting.set()
+        await self.may_send.wait()
+        await super().append(records, producer_id)
+        if self.dies:
+            raise asyncio.CancelledError
+
+
+class Instance(Registry):
+    async def add(self, subject, schema):
+        version = await self.register(subject, Submission(Content("AVRO", schema)))
+        return version.number, version.id
+
+    async def hold(self, work):
+        """Begin a change, and return its task once it has decided and is about to send."""
+        self.store.topic.may_send.clear()
+        self.store.topic.is_waiting.clear()
+        task = asyncio.create_task(work)
+        await self.store.topic.is_waiting.wait()
+        return task
+
+    async def release(self, task, *, dies=False):
+        self.store.topic.dies = dies
+        self.store.topic.may_send.set()
+        await asyncio.wait([task])
+        return None if dies else task.result()
+
+    async def delete(self, subject, *, permanent=False):
+        await self.store.catch_up()
+        return await self.store.write(lambda state: changes.delete_subject(state, subject, permanent=permanent))
+
+    async def live(self):
+        state = await self.store.catch_up()
+        return {(each.subject, each.number): each.id for each in state.all_versions() if not each.is_deleted}
+
+
+@pytest.fixture
+def broker():
+    with FaultyBroker(log_cleaner_backoff_ms=20) as broker:
+        yield broker
+
+
+@pytest.fixture
+async def start(broker):
+    async with AsyncExitStack() as stack:
+
+        async def start():
+            host, port = broker.bootstrap_servers.split(":")
+            cluster = await stack.enter_async_context(Cluster([Address(host, int(port))]))
+            instance = Instance(Store(HeldTopic(cluster, TOPIC)))
+            stack.callback(instance.close)
+            await instance.store.load()
+            return instance
+
+        yield start
+
+
+async def compact(broker, writer):
+    """Append until compaction has removed every record that it can of those so far, and their tombstones."""
+    end = broker.records(TOPIC)[-1].offset
+    for _ in range(600):
+        await writer.store.write(lambda state: changes.set_config(state, "filler", {"normalize": True}))
+        records = [each for each in broker.records(TOPIC) if each.offset <= end]
+        if all(each.value for each in records) and len({each.key for each in records}) == len(records):
+            return
+        await asyncio.sleep(0.05)
+    raise AssertionError("no compaction")
+
+
+async def test_the_loser_of_a_race_takes_the_next_id_and_leaves_no_record(broker, start):
+    slow, quick = await start(), await start()
+    late = await slow.hold(slow.add("slow", '"int"'))
+
+    assert (1, 1) == await quick.add("quick", '"long"')
+    assert (1, 2) == await slow.release(late)
+    assert (2, 1) == (len(broker.records(TOPIC)), slow.store.appends_lost)
+
+
+async def test_the_loser_also_learns_of_a_rival_with_another_number_of_records(start):
+    slow, quick = await start(), await start()
+    await quick.add("gone", '"long"')
+    await quick.delete("gone")
+    late = await slow.hold(slow.add("slow", '"int"'))
+
+    await quick.delete("gone", permanent=True)
+
+    assert (1, 2) == await slow.release(late)
+
+
+async def test_the_loser_is_judged_against_the_version_that_won(start):
+    slow, quick = await start(), await start()
+    await quick.add("a", record("k"))
+    late = await slow.hold(slow.add("a", record("k", optional("x"))))
+
+    await quick.add("a", record("k", {"name": "x", "type": "string", "default": ""}))
+
+    with pytest.raises(Refusal, match="data of version 2") as refused:
+        await slow.release(late)
+    assert Code.INCOMPATIBLE == refused.value.code
+
+
+async def test_a_subject_is_not_deleted_under_a_reference_that_won_the_race(start):
+    slow, quick = await start(), await start()
+    await quick.add("order", record("k"))
+    late = await slow.hold(slow.delete("order"))
+
+    content = Content("AVRO", '{"type":"array","items":"Order"}', (Reference("Order", "order", 1),))
+    await quick.register("orders", Submission(content))
+
+    with pytest.raises(Refusal, match="references exist"):
+        await slow.release(late)
+
+
+@pytest.mark.parametrize("fault", ["lose_response", "disconnect", "NOT_ENOUGH_REPLICAS_AFTER_APPEND", "REQUEST_TIMED_OUT"])
+async def test_an_append_without_a_clear_answer_is_sent_again_and_counts_once(broker, start, fault):
+    instance = await start()
+    if fault.isupper():
+        broker.error("Produce", fault, carried_out=True)
+    else:
+        getattr(broker, fault)("Produce")
+
+    assert (1, 1) == await instance.add("a", '"int"')
+    assert 1 == len(broker.records(TOPIC))
+
+
+async def test_a_write_that_cannot_be_made_is_refused_with_its_cause(broker, start, monkeypatch):
+    instance = await start()
+    broker.error("Produce", "TOPIC_AUTHORIZATION_FAILED")
+    broker.error("Produce", "MESSAGE_TOO_LARGE")
+    failing = broker.error("Produce", "NOT_ENOUGH_REPLICAS", times=None)
+
+    async def refusal():
+        with pytest.raises(Refusal) as refused:
+            await instance.add("a", '"int"')
+        return refused.value
+
+    assert [Code.STORE_FAILED, Code.TOO_LARGE] == [(await refusal()).code, (await refusal()).code]
+    with monkeypatch.context() as patch:
+        patch.setattr(store, "WAIT_SECONDS_MAX", 1)
+        assert Code.TIMED_OUT == (await refusal()).code
+    failing.cancel()
+    assert (1, 1) == await instance.add("a", '"int"')
+
+
+async def test_the_condition_holds_after_the_broker_was_killed(broker, start):
+    slow, quick = await start(), await start()
+    late = await slow.hold(slow.add("a", '"int"'))
+    await quick.add("b", '"long"')
+
+    broker.kill()
+    broker.start()
+
+    assert (1, 2) == await slow.release(late)
+    assert 0 == slow.store.batches[Origin.MISPLACED]
+
+
+async def test_the_condition_holds_after_the_rivals_record_was_compacted_away(broker, start):
+    broker.create_topic(TOPIC, config=AT_ONCE)
+    slow, quick = await start(), await start()
+    late = await slow.hold(slow.add("slow", '"int"'))
+    await quick.add("gone", '"long"')
+    await quick.delete("gone")
+    await quick.delete("gone", permanent=True)
+
+    await compact(broker, quick)
+    broker.restart()
+
+    assert (1, 2) == await slow.release(late)
+    assert {("slow", 1): 2} == await (await start()).live()
+
+
+async def test_a_writer_that_outlives_its_rivals_producer_id_is_ignored_and_tries_again(broker, start):
+    slow, quick = await start(), await start()
+    late = await slow.hold(slow.add("slow", '"int"'))
+    await quick.add("quick", '"long"')
+
+    broker.advance(days=2)
+
+    assert (1, 2) == await slow.release(late)
+    assert 1 == slow.store.batches[Origin.MISPLACED]
+    assert {("quick", 1): 1, ("slow", 1): 2} == await quick.live() == await (await start()).live()
+
+
+@pytest.mark.parametrize("repaired_by", ["its follower", "a new instance"])
+async def test_a_dead_writers_misplaced_record_does_not_replace_a_schema_in_compaction(
+    broker, start, monkeypatch, repaired_by
+):
+    monkeypatch.setattr(store, "FOLLOW_SECONDS", 0.01)
+    broker.create_topic(TOPIC, config=AT_ONCE)
+    slow, quick = await start(), await start()
+    late = await slow.hold(slow.add("a", '"int"'))
+    await quick.add("a", '"long"')
+    broker.advance(days=2)
+    await slow.release(late, dies=True)
+    assert b"int" in broker.records(TOPIC)[-1].value
+
+    repairing = quick if repaired_by == "its follower" else await start()
+    following = asyncio.create_task(repairing.store.follow())
+    await asyncio.to_thread(eventually, lambda: b"long" in broker.records(TOPIC)[-1].value, "the repair")
+    following.cancel()
+    await compact(broker, quick)
+
+    assert ['"long"'] == [each.content.text for each in (await start()).store.state.with_id(1)]
+
+
+async def test_misplaced_deletions_stay_without_effect_after_compaction(broker, start):
+    broker.create_topic(TOPIC, config=AT_ONCE)
+    soft, hard, quick = await start(), await start(), await start()
+    await quick.add("a", '"int"')
+    late_soft = await soft.hold(soft.delete("a"))
+    await quick.delete("a")
+    late_hard = await hard.hold(hard.delete("a", permanent=True))
+    await quick.delete("a", permanent=True)
+    await quick.add("a", '"long"')
+    await quick.add("b", '"bytes"')
+    await quick.delete("b")
+    await quick.delete("b", permanent=True)
+    broker.advance(days=2)
+
+    await soft.release(late_soft, dies=True)
+    await quick.store.catch_up()
+    await hard.release(late_hard, dies=True)
+    await quick.store.catch_up()
+    await compact(broker, quick)
+
+    fresh = await start()
+    assert ({("a", 1): 2}, (1, 4)) == (await fresh.live(), await fresh.add("c", '"float"'))
+
+
+async def test_a_foreign_record_between_a_read_and_its_append_costs_no_id(broker, start):
+    instance = await start()
+    late = await instance.hold(instance.add("ours", '"int"'))
+
+    broker.produce(
+        TOPIC, '{"id":1,"schema":"\\"long\\""}', key='{"keytype":"SCHEMA","subject":"theirs","version":1,"magic":1}'
+    )
+
+    assert (1, 2) == await instance.release(late)
+    assert {("theirs", 1): 1, ("ours", 1): 2} == await (await start()).live()
+
+
+async def test_an_instance_that_missed_a_tombstone_reads_the_topic_anew(broker, start):
+    broker.create_topic(TOPIC, config=AT_ONCE)
+    away, busy = await start(), await start()
+    await away.add("gone", '"int"')
+    await away.add("kept", '"long"')
+    await busy.delete("gone")
+    await busy.delete("gone", permanent=True)
+
+    await compact(broker, busy)
+
+    assert {("kept", 1): 2} == await away.live()
+
+
+async def test_compaction_frees_no_id(broker, start):
+    broker.create_topic(TOPIC, config=AT_ONCE)
+    instance = await start()
+    await instance.add("gone", '"int"')
+    await instance.delete("gone")
+    await instance.delete("gone", permanent=True)
+
+    await compact(broker, instance)
+
+    assert not any(b"SCHEMA" in each.key for each in broker.records(TOPIC))
+    assert (1, 2) == await (await start()).add("new", '"long"')

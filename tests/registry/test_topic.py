@@ -1,0 +1,170 @@
+"""The topic `_schemas`: its layout, its records as Confluent and Karapace write them, and what outlives a restart."""
+
+import json
+from contextlib import suppress
+
+import pytest
+
+from kbroker.testing import KafkaError, SchemaRegistry, StartError
+from tests.support.prometheus import eventually
+from tests.support.registry import Api, RegistryProcess, optional, record
+
+ORDER, ORDER_2 = record("a"), record("a", optional("b"))
+COMPACTED = {"cleanup.policy": "compact"}
+
+
+def confluent(kind, subject=None, version=None):
+    fields = {"keytype": kind, "subject": subject, "version": version, "magic": int(kind == "SCHEMA")}
+    return json.dumps({name: value for name, value in fields.items() if value is not None}, separators=(",", ":"))
+
+
+def karapace(kind, subject=None, version=None):
+    """Its older keys have another order and spaces, and a global one has a null subject."""
+    place = {"subject": subject} | ({} if version is None else {"version": version})
+    return json.dumps(place | {"magic": int(kind == "SCHEMA"), "keytype": kind})
+
+
+def schema(key, subject, version, number, text, **fields):
+    value = {"subject": subject, "version": version, "id": number, "schema": text, "deleted": False} | fields
+    return key("SCHEMA", subject, version), value
+
+
+@pytest.fixture
+def topic(broker, request):
+    return broker.create_topic(f"schemas-{abs(hash(request.node.name))}", config=COMPACTED)
+
+
+def write(broker, topic, *records):
+    for key, value in records:
+        broker.produce(topic, json.dumps(value) if isinstance(value, dict) else value, key=key)
+
+
+def test_the_records_have_confluents_keys_and_values(broker, topic):
+    with SchemaRegistry(broker, topic=topic) as registry:
+        api = Api(registry.url)
+        api.register("größe", '"int"')
+        guid = api.get("/schemas/ids/1")["guid"]
+        api.ok("PUT", "/config", {"compatibility": "FULL"})
+        api.ok("PUT", "/mode/other", {"mode": "READONLY"})
+        api.purge("gr%C3%B6%C3%9Fe")
+
+    key = '{"keytype":"SCHEMA","subject":"größe","version":1,"magic":1}'
+    deletion = '{"keytype":"DELETE_SUBJECT","subject":"größe","magic":0}'
+    assert [
+        (key, {"subject": "größe", "version": 1, "id": 1, "guid": guid, "schema": '"int"', "deleted": False}),
+        ('{"keytype":"CONFIG","magic":0}', {"compatibilityLevel": "FULL"}),
+        ('{"keytype":"MODE","subject":"other","magic":0}', {"subject": "other", "mode": "READONLY"}),
+        (deletion, {"subject": "größe", "version": 1}),
+        ('{"keytype":"NOOP","subject":"kbroker.highest.id","magic":0}', {"subject": "kbroker.highest.id", "id": 1}),
+        (key, None),
+        (deletion, None),
+    ] == [(each.key.decode(), each.value and json.loads(each.value)) for each in broker.records(topic)]
+
+
+@pytest.mark.parametrize("key", [confluent, karapace])
+def test_another_registrys_topic_opens_with_its_ids_levels_and_deletions(broker, topic, key):
+    spaced = json.dumps(json.loads(ORDER), sort_keys=True)
+    references = [{"name": "Order", "subject": "orders", "version": 1}]
+    write(
+        broker,
+        topic,
+        (key("NOOP"), None),
+        schema(key, "orders", 1, 7, spaced, schemaType="AVRO", references=None, ts=1, offset=2),
+        schema(key, "orders", 2, 9, ORDER_2, deleted=True),
+        schema(key, "lists", 1, 10, '{"type":"array","items":"Order"}', references=references, guid="their-guid"),
+        schema(key, "hidden", 1, 11, '"int"'),
+        (key("DELETE_SUBJECT", "hidden"), {"subject": "hidden", "version": 1}),
+        schema(key, "cleared", 1, 12, '"long"', deleted=True),
+        (key("CLEAR_SUBJECT", "cleared"), {"subject": "cleared"}),
+        schema(key, "removed", 1, 40, '"float"'),
+        (key("SCHEMA", "removed", 1), None),
+        (key("CONFIG"), {"subject": None, "compatibilityLevel": "FULL"}),
+        (key("CONFIG", "orders"), {"subject": "orders", "compatibilityLevel": "NONE"}),
+        (key("MODE", "lists"), {"subject": "lists", "mode": "READONLY"}),
+    )
+
+    with SchemaRegistry(broker, topic=topic) as registry:
+        api = Api(registry.url)
+
+        assert ["lists", "orders"] == api.get("/subjects")
+        assert ["hidden", "lists", "orders"] == api.get("/subjects?deleted=true")
+        assert [spaced, ORDER_2, '"int"'] == [api.get(f"/schemas/ids/{number}")["schema"] for number in (7, 9, 11)]
+        assert references == api.get("/schemas/guids/their-guid")["references"]
+        assert ["FULL", "NONE"] == [api.get(path)["compatibilityLevel"] for path in ("/config", "/config/orders")]
+        assert {"mode": "READONLY"} == api.get("/mode/lists")
+        assert 7 == api.register("orders", ORDER)
+        assert 41 == api.register("orders", '"bytes"')
+        assert [1, 3] == api.get("/subjects/orders/versions")
+
+
+def test_a_permanent_deletion_leaves_no_spelling_of_a_key_for_compaction_to_keep(broker, topic):
+    write(broker, topic, schema(karapace, "a", 1, 1, ORDER), (karapace("CONFIG"), {"compatibilityLevel": "NONE"}))
+
+    with SchemaRegistry(broker, topic=topic) as registry:
+        api = Api(registry.url)
+        api.ok("DELETE", "/subjects/a/versions/1")
+        api.ok("DELETE", "/subjects/a/versions/1?permanent=true")
+        api.ok("DELETE", "/config")
+
+    kept = {each.key: each.value for each in broker.records(topic)}
+    assert [confluent("NOOP", "kbroker.highest.id")] == [key.decode() for key, value in kept.items() if value]
+
+
+def test_records_that_cannot_be_read_or_parsed_stop_nothing(broker, topic):
+    wrong_default = record(optional("x") | {"default": None})
+    write(
+        broker,
+        topic,
+        ("no JSON", "{}"),
+        (confluent("SCHEMA", "torn", 1), '{"id":'),
+        (confluent("DELETE_SUBJECT", "torn"), {"version": "all"}),
+        (confluent("EXPORTER", "future"), "{}"),
+        schema(confluent, "lenient", 1, 1, wrong_default),
+        schema(confluent, ":.staging:other", 1, 1, '"int"'),
+        schema(confluent, "broken", 1, 2, "no Avro"),
+    )
+
+    with RegistryProcess(broker.bootstrap_servers, "--topic", topic) as registry:
+        api = registry.api
+
+        assert (["broken", "lenient"], wrong_default) == (api.get("/subjects"), api.get("/schemas/ids/1")["schema"])
+        assert 1 == api.register("lenient", json.dumps(json.loads(wrong_default), indent=1))
+        assert "version 1 cannot be parsed" in api.refusal("POST", "/subjects/broken/versions", {"schema": ORDER})[1]
+        assert "records skipped" in registry.log()
+        assert "count=4" in registry.log()
+        assert "another kind of registry" not in registry.log()
+
+
+def test_a_foreign_writer_is_read_and_warned_of(broker, topic):
+    with RegistryProcess(broker.bootstrap_servers, "--topic", topic) as registry:
+        write(broker, topic, schema(confluent, "theirs", 1, 5, '"int"'))
+
+        eventually(lambda: "another kind of registry writes to the topic" in registry.log(), "the warning")
+        assert (6, 1) == (registry.api.register("ours", ORDER), registry.api.metric("foreign_batches_total"))
+
+
+@pytest.mark.parametrize(
+    ("partitions", "policy", "words"),
+    [(2, "compact", "has 2 partitions"), (1, "delete", "would delete"), (1, "compact,delete", "would delete")],
+)
+def test_a_topic_that_would_lose_schemas_or_their_order_is_refused(broker, partitions, policy, words):
+    topic = broker.create_topic(f"wrong-{partitions}-{len(policy)}", partitions, {"cleanup.policy": policy})
+
+    with pytest.raises(StartError, match=words):
+        SchemaRegistry(broker, topic=topic).start()
+
+
+def test_a_replaced_topic_is_read_anew_and_no_id_is_used_again(broker, topic):
+    with SchemaRegistry(broker, topic=topic) as registry:
+        api = Api(registry.url)
+        assert 1 == api.register("before", ORDER)
+        broker.delete_topic(topic)
+        assert ([], 2) == (api.get("/subjects"), api.register("after", ORDER_2))
+
+        broker.delete_topic(topic)
+        with suppress(KafkaError):  # the registry may be first
+            broker.create_topic(topic, config=COMPACTED)
+        write(broker, topic, schema(confluent, "restored", 1, 1, ORDER), schema(confluent, "restored", 2, 3, '"int"'))
+
+        assert [1, 2] == api.get("/subjects/restored/versions")
+        assert ["restored"] == api.get("/subjects")
