@@ -6,7 +6,7 @@ from functools import lru_cache
 
 from kbroker.registry.model import IMPORT, Version
 from kbroker.registry.registration import Case, Source, Submission, Verdict, candidates
-from kbroker.schemas import PROTOBUF, InvalidSchema, Schema, SchemaTooLarge, incompatibilities, parse
+from kbroker.schemas import InvalidSchema, Schema, SchemaTooLarge, incompatibilities, parse
 
 # Stored schemas whose digest is remembered, at about 300 bytes each. Another one is parsed again.
 IDENTITIES_KEPT_MAX = 20_000
@@ -28,7 +28,7 @@ def recognize(case: Case, submission: Submission) -> Verdict:
         schema.text.encode()
     except UnicodeEncodeError:
         raise InvalidSchema("it has half of a surrogate pair, which is no character") from None
-    if case.mode == IMPORT and (given.schema_type != PROTOBUF or ";" in given.text):
+    if case.mode == IMPORT and not given.is_descriptor:
         texts = [given.text]  # the GUID depends on the text; only a descriptor is printed
     elif submission.normalize or case.config.get("normalize"):
         texts.reverse()

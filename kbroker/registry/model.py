@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from typing import Any, NamedTuple
 
 import msgspec
 
-from kbroker.schemas import AVRO, Reference
+from kbroker.schemas import AVRO, PROTOBUF, Reference
 
 # An id takes four bytes in a record, and Java reads them with a sign. Versions have the same type.
 NUMBER_MAX = 2**31 - 1
@@ -29,6 +30,8 @@ READONLY_OVERRIDE = (
 )
 MODES = (READWRITE, READONLY, READONLY_OVERRIDE, IMPORT)
 
+_BASE64 = re.compile(r"[A-Za-z0-9+/=\s]+")
+
 # A JSON object as it came. A config is one, with `compatibilityLevel`, `normalize` and further fields.
 Document = dict[str, Any]
 
@@ -41,6 +44,11 @@ class Content(NamedTuple):
     references: tuple[Reference, ...] = ()
     metadata: bytes = b""
     rule_set: bytes = b""
+
+    @property
+    def is_descriptor(self) -> bool:
+        """Whether the text is a FileDescriptorProto in base64. A .proto file has a semicolon or a brace."""
+        return self.schema_type == PROTOBUF and _BASE64.fullmatch(self.text) is not None
 
     def guid(self) -> str:
         """Return the MD5 of the text, the references, the metadata and the rules, written as a UUID."""

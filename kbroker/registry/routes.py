@@ -58,14 +58,18 @@ class Call:
         allowed = await self.rights.allowed(Need.READ, [version.subject for version in versions])
         return [version for version in versions if version.subject in allowed]
 
-    async def formatted(self, content: Content) -> Content:
-        """Return a content in the format that the request asks for."""
-        is_serialized = self.request.text("format").lower() == "serialized"
+    async def formatted(self, content: Content, sent: Submission | None = None) -> Content:
+        """Return a content in the format that the request asks for, else in the one that it has sent.
+
+        Python's client caches the answer to its descriptor, and its deserializer reads only descriptors.
+        """
+        asked = self.request.text("format").lower()
+        is_serialized = asked == "serialized" if asked else sent is not None and sent.content.is_descriptor
         return await self.registry.serialized(content) if is_serialized else content
 
-    async def document(self, version: Version) -> Document:
+    async def document(self, version: Version, sent: Submission | None = None) -> Document:
         """Return a version as a response has it."""
-        fields = version._replace(content=await self.formatted(version.content)).document()
+        fields = version._replace(content=await self.formatted(version.content, sent)).document()
         return fields | {"deleted": True} if version.is_deleted else fields
 
 
@@ -98,8 +102,7 @@ async def _holders(call: Call, *, is_fresh: bool = False) -> list[Version]:
 
 async def get_schema(call: Call) -> Document:
     """Return the schema with an id or a GUID."""
-    version = (await _holders(call))[0]
-    fields = (await call.formatted(version.content)).document() | {"guid": version.guid}
+    fields = await call.document((await _holders(call))[0])
     if call.request.flag("fetchMaxId"):
         fields["maxId"] = call.registry.store.state.highest_id
     return fields
@@ -108,6 +111,11 @@ async def get_schema(call: Call) -> Document:
 async def get_schema_text(call: Call) -> bytes:
     """Return only the text of the schema with an id."""
     return (await call.formatted((await _holders(call))[0].content)).text.encode()
+
+
+async def list_ids_of_guid(call: Call) -> list[Document]:
+    """Return the ids that have a GUID."""
+    return [{"context": ".", "id": number} for number in sorted({each.id for each in await _holders(call)})]
 
 
 async def list_versions_of_id(call: Call) -> list[Document]:
@@ -210,15 +218,14 @@ async def register(call: Call) -> Document:
     subject, submission = await call.subject(Need.REGISTER), await call.submission()
     if submission.id:  # all subjects share the ids
         await require(call.rights, Need.REGISTER, None)
-    return await call.document(await call.registry.register(subject, submission))
+    return await call.document(await call.registry.register(subject, submission), submission)
 
 
 async def look_up(call: Call) -> Document:
     """Return the version of a subject that has a schema."""
     subject, submission = await call.subject(Need.READ), await call.submission()
-    return await call.document(
-        await call.registry.look_up(subject, submission, deleted=call.request.flag("deleted"))
-    )
+    version = await call.registry.look_up(subject, submission, deleted=call.request.flag("deleted"))
+    return await call.document(version, submission)
 
 
 async def check_compatibility(call: Call) -> Document:
@@ -324,6 +331,7 @@ _MODE: dict[str, Handler] = {"GET": get_mode, "PUT": set_mode, "DELETE": delete_
 ROUTES: dict[str, dict[str, Handler]] = {
     "/schemas/ids/{id}": {"GET": get_schema},
     "/schemas/guids/{guid}": {"GET": get_schema},
+    "/schemas/guids/{guid}/ids": {"GET": list_ids_of_guid},
     "/schemas/ids/{id}/schema": {"GET": get_schema_text},
     "/schemas/ids/{id}/subjects": {"GET": list_subjects_of_id},
     "/schemas/ids/{id}/versions": {"GET": list_versions_of_id},

@@ -3,8 +3,10 @@
 import hashlib
 import json
 import uuid
+from base64 import b64decode
 
 import pytest
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from tests.support.registry import optional, record
 
@@ -27,11 +29,8 @@ def test_a_registered_schema_is_found_by_id_guid_version_and_text(api):
 
     number = answer["id"]
     assert {"subject": "orders-value", "version": 1, "id": number, "guid": guid, "schema": ORDER} == answer
-    assert (
-        {"schema": ORDER, "guid": guid}
-        == api.get(f"/schemas/ids/{number}")
-        == api.get(f"/schemas/guids/{guid}")
-    )
+    assert answer == api.get(f"/schemas/ids/{number}") == api.get(f"/schemas/guids/{guid}")
+    assert [{"context": ".", "id": number}] == api.get(f"/schemas/guids/{guid}/ids")
     assert number == api.get(f"/schemas/ids/{number}?fetchMaxId=true")["maxId"]
     for version in ("1", "latest", "-1"):
         assert answer == api.get(f"/subjects/orders-value/versions/{version}")
@@ -182,6 +181,30 @@ def test_a_schema_of_the_largest_size_is_stored(api):
     api.register("b", ORDER)
 
     assert schema == api.get(f"/schemas/ids/{number}")["schema"]
+
+
+def test_a_protobuf_file_and_its_descriptor_are_one_schema_and_each_is_answered_in_its_form(api):
+    as_text = {"schemaType": "PROTOBUF", "schema": "message Empty {}"}
+    stored = api.ok("POST", "/subjects/a/versions", as_text)
+    descriptor = api.get(f"/schemas/ids/{stored['id']}?format=serialized")["schema"]
+
+    assert "Empty" == FileDescriptorProto.FromString(b64decode(descriptor)).message_type[0].name
+    assert "message Empty" in stored["schema"]
+    for path in ("/subjects/a/versions", "/subjects/a"):
+        assert stored | {"schema": descriptor} == api.ok("POST", path, as_text | {"schema": descriptor})
+    assert stored["id"] == api.register("b", descriptor, schemaType="PROTOBUF")
+    assert stored["schema"] == api.get("/subjects/b/versions/1/schema")
+
+
+def test_a_subject_changes_its_schema_type_only_at_the_level_none(api):
+    as_avro = api.register("a", '{"type":"array","items":"string"}')
+    body = {"schemaType": "JSON", "schema": '{"type":"array"}'}
+    assert 409 == api.code("POST", "/subjects/a/versions", body)
+
+    api.ok("PUT", "/config/a", {"compatibility": "NONE"})
+
+    assert "JSON" == api.get(f"/schemas/ids/{api.register('a', **body)}")["schemaType"]
+    assert "schemaType" not in api.get(f"/schemas/ids/{as_avro}")
 
 
 # -- compatibility
