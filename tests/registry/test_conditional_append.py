@@ -67,7 +67,9 @@ class Instance(Registry):
 
     async def delete(self, subject, *, permanent=False):
         await self.store.catch_up()
-        return await self.store.write(lambda state: changes.delete_subject(state, subject, permanent=permanent))
+        return await self.store.write(
+            lambda state: changes.delete_subject(state, subject, permanent=permanent)
+        )
 
     async def live(self):
         state = await self.store.catch_up()
@@ -151,7 +153,9 @@ async def test_a_subject_is_not_deleted_under_a_reference_that_won_the_race(star
         await slow.release(late)
 
 
-@pytest.mark.parametrize("fault", ["lose_response", "disconnect", "NOT_ENOUGH_REPLICAS_AFTER_APPEND", "REQUEST_TIMED_OUT"])
+@pytest.mark.parametrize(
+    "fault", ["lose_response", "disconnect", "NOT_ENOUGH_REPLICAS_AFTER_APPEND", "REQUEST_TIMED_OUT"]
+)
 async def test_an_append_without_a_clear_answer_is_sent_again_and_counts_once(broker, start, fault):
     instance = await start()
     if fault.isupper():
@@ -272,7 +276,9 @@ async def test_a_foreign_record_between_a_read_and_its_append_costs_no_id(broker
     late = await instance.hold(instance.add("ours", '"int"'))
 
     broker.produce(
-        TOPIC, '{"id":1,"schema":"\\"long\\""}', key='{"keytype":"SCHEMA","subject":"theirs","version":1,"magic":1}'
+        TOPIC,
+        '{"id":1,"schema":"\\"long\\""}',
+        key='{"keytype":"SCHEMA","subject":"theirs","version":1,"magic":1}',
     )
 
     assert (1, 2) == await instance.release(late)

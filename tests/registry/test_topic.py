@@ -15,7 +15,9 @@ COMPACTED = {"cleanup.policy": "compact"}
 
 def confluent(kind, subject=None, version=None):
     fields = {"keytype": kind, "subject": subject, "version": version, "magic": int(kind == "SCHEMA")}
-    return json.dumps({name: value for name, value in fields.items() if value is not None}, separators=(",", ":"))
+    return json.dumps(
+        {name: value for name, value in fields.items() if value is not None}, separators=(",", ":")
+    )
 
 
 def karapace(kind, subject=None, version=None):
@@ -55,7 +57,10 @@ def test_the_records_have_confluents_keys_and_values(broker, topic):
         ('{"keytype":"CONFIG","magic":0}', {"compatibilityLevel": "FULL"}),
         ('{"keytype":"MODE","subject":"other","magic":0}', {"subject": "other", "mode": "READONLY"}),
         (deletion, {"subject": "größe", "version": 1}),
-        ('{"keytype":"NOOP","subject":"kbroker.highest.id","magic":0}', {"subject": "kbroker.highest.id", "id": 1}),
+        (
+            '{"keytype":"NOOP","subject":"kbroker.highest.id","magic":0}',
+            {"subject": "kbroker.highest.id", "id": 1},
+        ),
         (key, None),
         (deletion, None),
     ] == [(each.key.decode(), each.value and json.loads(each.value)) for each in broker.records(topic)]
@@ -71,7 +76,9 @@ def test_another_registrys_topic_opens_with_its_ids_levels_and_deletions(broker,
         (key("NOOP"), None),
         schema(key, "orders", 1, 7, spaced, schemaType="AVRO", references=None, ts=1, offset=2),
         schema(key, "orders", 2, 9, ORDER_2, deleted=True),
-        schema(key, "lists", 1, 10, '{"type":"array","items":"Order"}', references=references, guid="their-guid"),
+        schema(
+            key, "lists", 1, 10, '{"type":"array","items":"Order"}', references=references, guid="their-guid"
+        ),
         schema(key, "hidden", 1, 11, '"int"'),
         (key("DELETE_SUBJECT", "hidden"), {"subject": "hidden", "version": 1}),
         schema(key, "cleared", 1, 12, '"long"', deleted=True),
@@ -88,9 +95,13 @@ def test_another_registrys_topic_opens_with_its_ids_levels_and_deletions(broker,
 
         assert ["lists", "orders"] == api.get("/subjects")
         assert ["hidden", "lists", "orders"] == api.get("/subjects?deleted=true")
-        assert [spaced, ORDER_2, '"int"'] == [api.get(f"/schemas/ids/{number}")["schema"] for number in (7, 9, 11)]
+        assert [spaced, ORDER_2, '"int"'] == [
+            api.get(f"/schemas/ids/{number}")["schema"] for number in (7, 9, 11)
+        ]
         assert references == api.get("/schemas/guids/their-guid")["references"]
-        assert ["FULL", "NONE"] == [api.get(path)["compatibilityLevel"] for path in ("/config", "/config/orders")]
+        assert ["FULL", "NONE"] == [
+            api.get(path)["compatibilityLevel"] for path in ("/config", "/config/orders")
+        ]
         assert {"mode": "READONLY"} == api.get("/mode/lists")
         assert 7 == api.register("orders", ORDER)
         assert 41 == api.register("orders", '"bytes"')
@@ -98,7 +109,12 @@ def test_another_registrys_topic_opens_with_its_ids_levels_and_deletions(broker,
 
 
 def test_a_permanent_deletion_leaves_no_spelling_of_a_key_for_compaction_to_keep(broker, topic):
-    write(broker, topic, schema(karapace, "a", 1, 1, ORDER), (karapace("CONFIG"), {"compatibilityLevel": "NONE"}))
+    write(
+        broker,
+        topic,
+        schema(karapace, "a", 1, 1, ORDER),
+        (karapace("CONFIG"), {"compatibilityLevel": "NONE"}),
+    )
 
     with SchemaRegistry(broker, topic=topic) as registry:
         api = Api(registry.url)
@@ -127,9 +143,15 @@ def test_records_that_cannot_be_read_or_parsed_stop_nothing(broker, topic):
     with RegistryProcess(broker.bootstrap_servers, "--topic", topic) as registry:
         api = registry.api
 
-        assert (["broken", "lenient"], wrong_default) == (api.get("/subjects"), api.get("/schemas/ids/1")["schema"])
+        assert (["broken", "lenient"], wrong_default) == (
+            api.get("/subjects"),
+            api.get("/schemas/ids/1")["schema"],
+        )
         assert 1 == api.register("lenient", json.dumps(json.loads(wrong_default), indent=1))
-        assert "version 1 cannot be parsed" in api.refusal("POST", "/subjects/broken/versions", {"schema": ORDER})[1]
+        assert (
+            "version 1 cannot be parsed"
+            in api.refusal("POST", "/subjects/broken/versions", {"schema": ORDER})[1]
+        )
         assert "records skipped" in registry.log()
         assert "count=4" in registry.log()
         assert "another kind of registry" not in registry.log()
@@ -145,7 +167,11 @@ def test_a_foreign_writer_is_read_and_warned_of(broker, topic):
 
 @pytest.mark.parametrize(
     ("partitions", "policy", "words"),
-    [(2, "compact", "has 2 partitions"), (1, "delete", "would delete"), (1, "compact,delete", "would delete")],
+    [
+        (2, "compact", "has 2 partitions"),
+        (1, "delete", "would delete"),
+        (1, "compact,delete", "would delete"),
+    ],
 )
 def test_a_topic_that_would_lose_schemas_or_their_order_is_refused(broker, partitions, policy, words):
     topic = broker.create_topic(f"wrong-{partitions}-{len(policy)}", partitions, {"cleanup.policy": policy})
@@ -164,7 +190,12 @@ def test_a_replaced_topic_is_read_anew_and_no_id_is_used_again(broker, topic):
         broker.delete_topic(topic)
         with suppress(KafkaError):  # the registry may be first
             broker.create_topic(topic, config=COMPACTED)
-        write(broker, topic, schema(confluent, "restored", 1, 1, ORDER), schema(confluent, "restored", 2, 3, '"int"'))
+        write(
+            broker,
+            topic,
+            schema(confluent, "restored", 1, 1, ORDER),
+            schema(confluent, "restored", 2, 3, '"int"'),
+        )
 
         assert [1, 2] == api.get("/subjects/restored/versions")
         assert ["restored"] == api.get("/subjects")

@@ -34,6 +34,8 @@ func (f franz) Perform(ask *Ask) (map[string]any, error) {
 		return f.produce(ctx, ask)
 	case "consume":
 		return f.consume(ctx, ask)
+	case "schemas":
+		return f.schemas(ctx, ask)
 	}
 	client, err := f.open(ask)
 	if err != nil {

@@ -1,0 +1,133 @@
+"""A running registry: what it answers without brokers, beside a slow comparison, and beside a second instance."""
+
+import asyncio
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+from kbroker.client.connection import Address
+from kbroker.client.sasl import Credentials
+from kbroker.client.settings import ClientSettings
+from kbroker.registry import access, judging, service, store
+from kbroker.registry.server import serving
+from kbroker.registry.site import Site
+from kbroker.testing import Broker, SchemaRegistry
+from kbroker.web.listening import listen
+from tests.support.raw_client import address_of
+from tests.support.registry import LIMIT_S, Api, optional, record
+
+ORDER = record("a")
+
+
+async def beside(broker, test, site=None, sasl=None, topic="_schemas"):
+    """Run `test(api)` on a thread, beside a registry in this process, where a test can change its limits."""
+    settings = ClientSettings((Address(*address_of(broker.bootstrap_servers)),), sasl=sasl)
+    with listen("127.0.0.1", 0, "the registry") as listener:
+        async with serving(site or Site(), settings, listener, topic=topic):
+            await asyncio.to_thread(test, Api(Site().url(listener.getsockname()[1])))
+
+
+async def test_known_ids_and_references_are_served_without_brokers_and_no_404_is_guessed(monkeypatch):
+    def test(api):
+        stored = api.ok("POST", "/subjects/a/versions", {"schema": ORDER})
+        broker.kill()
+        with monkeypatch.context() as patch:
+            patch.setattr(store, "WAIT_SECONDS_MAX", 0.3)
+
+            for path in (
+                "/schemas/ids/1",
+                f"/schemas/guids/{stored['guid']}",
+                "/subjects/a/versions/1?deleted=true",
+            ):
+                assert stored == api.get(path)
+            assert (
+                50002 == api.code("GET", "/schemas/ids/2") == api.code("GET", "/subjects/a/versions/latest")
+            )
+            assert {"status": "ok", "brokers": "failing"} == api.get("/health")
+
+        broker.start()
+        assert 2 == api.register("b", '"int"')
+
+    with Broker() as broker:
+        await beside(broker, test)
+
+
+async def test_comparisons_that_do_not_end_delay_no_look_up_and_no_deletion(broker, monkeypatch):
+    begun, may_end = threading.Semaphore(0), threading.Event()
+
+    def endless(*_):
+        begun.release()
+        assert may_end.wait(LIMIT_S)
+        return []
+
+    def test(api):
+        subjects = [f"slow-{number}" for number in range(service.COMPARING_THREADS + 1)]
+        [known] = {api.register(subject, ORDER) for subject in (*subjects, "other")}
+        monkeypatch.setattr(judging, "compare", endless)
+        with ThreadPoolExecutor() as threads:
+            try:
+                slow = [threads.submit(api.register, each, record("a", optional("b"))) for each in subjects]
+                assert all(begun.acquire(timeout=LIMIT_S) for _ in range(service.COMPARING_THREADS))
+
+                assert ORDER == api.get(f"/schemas/ids/{known}")["schema"]
+                assert known == api.ok("POST", "/subjects/slow-0", {"schema": f" {ORDER}"})["id"]
+                assert known == api.register("slow-0", f" {ORDER}")
+                assert [1] == api.ok("DELETE", "/subjects/other")
+                assert not any(each.done() for each in slow)
+            finally:
+                may_end.set()
+        assert {known + 1} == {each.result() for each in slow}
+
+    await beside(broker, test, topic="slow")
+
+
+async def test_comparisons_end_at_their_time_limit(broker, monkeypatch):
+    monkeypatch.setattr(service, "COMPARING_SECONDS_MAX", -1)
+
+    def test(api):
+        assert 50002 == api.code("POST", "/subjects/a/versions", {"schema": ORDER})
+
+    await beside(broker, test, topic="late")
+
+
+async def test_a_changed_password_ends_a_login_once_its_time_is_over(monkeypatch, tmp_path):
+    def broker_with(password, port=0):
+        options = {"listeners": f"SASL_PLAINTEXT://127.0.0.1:{port}", "sasl.enabled.mechanisms": "PLAIN"}
+        return Broker(options, data_dir=tmp_path, kbroker_sasl_users=f"own=own-password,anne={password}")
+
+    def test(api):
+        old, new = Api(api.url, login="anne:old-password"), Api(api.url, login="anne:new-password")
+        old.register("a", ORDER)
+        port = address_of(first.bootstrap_servers)[1]
+        first.stop()
+        assert (ORDER, 50001) == (old.get("/schemas/ids/1")["schema"], new.code("GET", "/schemas/ids/1"))
+
+        with broker_with("new-password", port):
+            later = time.monotonic() + access.SESSION_SECONDS
+            monkeypatch.setattr(access, "time", SimpleNamespace(monotonic=lambda: later))
+            assert (40101, ORDER) == (old.code("GET", "/schemas/ids/1"), new.get("/schemas/ids/1")["schema"])
+
+    with broker_with("old-password") as first:
+        await beside(first, test, Site(behind_proxy=True), Credentials("PLAIN", "own", "own-password"))
+
+
+def test_an_instance_knows_at_once_what_another_has_acknowledged(broker):
+    with SchemaRegistry(broker, topic="two") as one, SchemaRegistry(broker, topic="two") as other:
+        writer, reader = Api(one.url), Api(other.url)
+        for number in range(1, 6):
+            schema = record(optional(f"f{number}"))
+            assert schema == reader.get(f"/schemas/ids/{writer.register('a', schema)}")["schema"]
+            writer.ok("DELETE", f"/subjects/a/versions/{number}")
+            assert 40401 == reader.code("GET", "/subjects/a/versions/latest")
+
+
+def test_many_producers_of_one_subject_get_one_version_for_each_schema(broker):
+    schemas = [record(optional(f"f{number % 10}")) for number in range(40)]
+    with SchemaRegistry(broker, topic="many") as one, SchemaRegistry(broker, topic="many") as other:
+        apis = [Api(one.url), Api(other.url)]
+        with ThreadPoolExecutor(20) as threads:
+            ids = list(threads.map(lambda n: apis[n // 10 % 2].register("a", schemas[n]), range(40)))
+
+        assert ids[:10] * 4 == ids
+        assert list(range(1, 11)) == sorted(ids[:10]) == apis[0].get("/subjects/a/versions")
