@@ -30,7 +30,7 @@ from kbroker.protocol.records import split_batches
 from kbroker.protocol.wire import Message
 
 SEGMENT_BYTES = 100 * 10**6
-MESSAGE_BYTES_MAX = 1_048_588  # the default
+INDEX_INTERVAL_BYTES = 4096
 LOAD_S_MAX = 300
 CONFIG = {
     "offsets.topic.num.partitions": "1",
@@ -67,7 +67,6 @@ def loaded(
         [segment] = (bench.folder / name).glob(f"**/{asked.topic}-0/*.log")
         _fill(segment, list(asked.history(setting)), size_bytes)
         size_bytes = segment.stat().st_size
-        _rebuild_indexes(peer)
         peer.launch()
         _until(lambda: peer.plain.connect().close() is None, LOAD_S_MAX)
         meter = Meter(peer)
@@ -78,28 +77,23 @@ def loaded(
 
 
 def _fill(segment: Path, history: list[bytes], size_bytes: int) -> None:
-    """Append a history again and again. Delete the indexes, which lack it."""
+    """Append a history again and again, with the indexes and the producer snapshot that a clean stop leaves."""
     offset = split_batches(memoryview(segment.read_bytes()))[-1].next_offset
     batches = [
         (batch[8:12] + bytes(4) + batch[16:], int.from_bytes(batch[57:61], "big")) for batch in history
     ]
-    pack = struct.Struct(">q").pack
+    newest_ms, index, unindexed = history[0][35:43], [], 0
     with segment.open("ab") as file:
         for _ in range(max(1, size_bytes // sum(map(len, history)))):
             for rest, count in batches:
-                file.write(pack(offset) + rest)
+                if unindexed > INDEX_INTERVAL_BYTES:
+                    index.append(struct.pack(">ii", offset + count - 1, file.tell()))
+                    unindexed = 0
+                unindexed += file.write(offset.to_bytes(8, "big") + rest)
                 offset += count
-    for index in segment.parent.glob("*index"):
-        index.unlink()
-
-
-def _rebuild_indexes(peer: Kbroker) -> None:
-    """Start and stop. No record fits a batch meanwhile, so that the share coordinator cannot prune its log."""
-    peer.configure({"message.max.bytes": "100"})
-    peer.launch()
-    _until(lambda: bool(_topic_id(peer.plain)), LOAD_S_MAX)
-    peer.stop()
-    peer.configure({"message.max.bytes": str(MESSAGE_BYTES_MAX)})
+    segment.with_suffix(".index").write_bytes(b"".join(index))
+    segment.with_suffix(".timeindex").write_bytes(newest_ms + index[0][:4])
+    max(segment.parent.glob("*.snapshot")).rename(segment.with_name(f"{offset:020}.snapshot"))
 
 
 def _until(test: Callable[[], bool], seconds: float) -> None:

@@ -6,7 +6,7 @@ that is right on a compacted log is right on what is left here.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 NO_PRODUCER: Final = -1
@@ -16,14 +16,13 @@ TYPE_BYTES: Final = 2
 class KeyRules(NamedTuple):
     """The exceptions to compaction's rule: a value replaces that of its key, and a tombstone removes it."""
 
-    # Types whose keys name the same things as those of another type.
-    same_as: Mapping[int, int] = {}
+    # A type whose keys name the same things as those of another type, and that other type.
+    alias: tuple[int, int] | None = None
     # Types whose tombstones say more than that their key is gone. The machine gets them.
     tombstones_kept: frozenset[int] = frozenset()
     # Types whose values a transaction may hold.
     transactional: frozenset[int] = frozenset()
-    # The type, in `same_as`, whose values change the value of their key and do not replace it.
-    update_type: int | None = None
+    # With it, values of the alias type are updates: they change the value of their key, and do not replace it.
     # Tells of an update and an earlier one whether the earlier one makes no difference any more. Never raises.
     covers: Callable[[bytes, bytes], bool] | None = None
 
@@ -45,8 +44,9 @@ class NewestRecords:
         self.taken = 0
         self.misplaced = 0  # records in transactions that may not be there
         self._rules = rules
-        self._same_as = {old: new.to_bytes(TYPE_BYTES, "big") for old, new in rules.same_as.items()}
-        self._update_type = -1 if rules.update_type is None else rules.update_type
+        self._alias, alias_of = rules.alias or (-1, 0)
+        self._alias_of = alias_of.to_bytes(TYPE_BYTES, "big")
+        self._covers = rules.covers
         self._values: dict[bytes, bytes | None] = {}  # in the order in which they began to count
         self._updates: dict[bytes, list[bytes]] = {}  # behind the value of their key
         self._pending: dict[bytes, dict[int, _Pending]] = {}  # by key and producer, in the order of the log
@@ -56,8 +56,8 @@ class NewestRecords:
         """Take a record. `producer_id`: of the transaction that it is part of, or NO_PRODUCER."""
         self.taken += 1
         key_type = key[0] * 256 + key[1] if len(key) >= TYPE_BYTES else 0xFFFF
-        if key_type in self._same_as:
-            key = self._same_as[key_type] + key[TYPE_BYTES:]
+        if key_type == self._alias:
+            key = self._alias_of + key[TYPE_BYTES:]
         if producer_id != NO_PRODUCER:
             if value is not None and key_type in self._rules.transactional:
                 self._hold(key, value, producer_id)
@@ -65,8 +65,8 @@ class NewestRecords:
                 self.misplaced += 1
         elif value is None:
             self._remove(key, key_type)
-        elif key_type == self._update_type:
-            self._add_update(key, value)
+        elif key_type == self._alias and self._covers is not None:
+            self._add_update(key, value, self._covers)
         else:
             self._replace(key, value)
             if self._pending and key in self._pending:
@@ -106,7 +106,7 @@ class NewestRecords:
             key = keys.pop()
             yield key, values.pop(), NO_PRODUCER
             for update in self._updates.pop(key, ()):
-                yield self._update_type.to_bytes(TYPE_BYTES, "big") + key[TYPE_BYTES:], update, NO_PRODUCER
+                yield self._alias.to_bytes(TYPE_BYTES, "big") + key[TYPE_BYTES:], update, NO_PRODUCER
         yield from self._open_records(overwritten=False)
 
     def _open_records(self, *, overwritten: bool) -> Iterator[tuple[bytes, bytes | None, int]]:
@@ -131,19 +131,19 @@ class NewestRecords:
         if key_type in self._rules.tombstones_kept:
             self._values[key] = None
 
-    def _add_update(self, key: bytes, value: bytes) -> None:
+    def _add_update(self, key: bytes, value: bytes, covers: Callable[[bytes, bytes], bool]) -> None:
         """Keep an update, and drop the oldest ones that it covers. Looks at few, so that a long list costs no more."""
         updates = self._updates.get(key)
         if updates is None:
             if key in self._values:  # else its value was pruned, and a later one follows
                 self._updates[key] = [value]
             return
-        covers, covered = self._rules.covers, 0
-        while covers is not None and covered < len(updates) and covers(value, updates[covered]):
+        covered = 0
+        while covered < len(updates) and covers(value, updates[covered]):
             covered += 1
-        updates.append(value)
         if covered:
-            del updates[:covered]
+            updates = self._updates[key] = updates[covered:]
+        updates.append(value)
 
     def _hold(self, key: bytes, value: bytes, producer_id: int) -> None:
         by_producer = self._pending.get(key)

@@ -19,7 +19,10 @@ RECORDS_PER_STEP: Final = 1000
 BATCH_RECORDS_MAX: Final = 15_000
 
 _PLACE: Final = Struct(">qi4xbI2xi")  # base offset, length, magic, CRC, last offset delta
-_CONTENT: Final = Struct(">8xi9xh20xq6xi")  # length, attributes, producer id, number of records
+_PRODUCER_ID: Final = Struct(">43xq")
+_LENGTH_AT: Final = 8
+_FLAGS_AT: Final = 22  # the low byte of the attributes
+_COUNT_AT: Final = 57
 _COMMIT_KEY: Final = COMMIT.to_bytes(2, "big")  # behind the version
 
 
@@ -40,29 +43,34 @@ def offset_after(data: bytes, first: int, end: int) -> int:
 
 def take_plain(data: bytes, at: int, newest: NewestRecords) -> int:
     """Give `newest` some of the whole batches from position `at` on, as far as they are plain. Return the next position."""
-    size, left, unpack = len(data), RECORDS_PER_STEP, _CONTENT.unpack_from
+    size, left = len(data), RECORDS_PER_STEP
+    keys: list[bytes] = []
+    values: list[bytes | None] = []
     while at < size and left > 0:
-        content: tuple[int, int, int, int] = unpack(data, at)
-        length, attributes, producer_id, count = content
-        stop = at + LOG_OVERHEAD + length
-        if attributes & CODEC_MASK or count > BATCH_RECORDS_MAX:
+        flags, count = data[at + _FLAGS_AT], _uint32(data, at + _COUNT_AT)
+        stop = at + LOG_OVERHEAD + _uint32(data, at + _LENGTH_AT)
+        if flags & CODEC_MASK or count > BATCH_RECORDS_MAX:
             break
-        keys: list[bytes] = []
-        values: list[bytes | None] = []
+        first = len(keys)
         try:
             if _split(data, at + HEADER_BYTES, count, keys, values) != stop:
                 break
         except IndexError:
             break
-        if attributes & CONTROL:
-            newest.end_transaction(producer_id, count > 0 and keys[0][2:] == _COMMIT_KEY)
+        producer_id = NO_PRODUCER
+        if flags & (TRANSACTIONAL | CONTROL):
+            producer_id = _PRODUCER_ID.unpack_from(data, at)[0]
+        if flags & CONTROL:
+            newest.end_transaction(producer_id, count > 0 and keys[first][2:] == _COMMIT_KEY)
         else:
-            if not attributes & TRANSACTIONAL:
-                producer_id = NO_PRODUCER
-            for index in range(count):
+            for index in range(first, first + count):
                 newest.take(keys[index], values[index], producer_id)
         at, left = stop, left - count - 1
     return at
+
+
+def _uint32(data: bytes, at: int) -> int:
+    return ((data[at] * 256 + data[at + 1]) * 256 + data[at + 2]) * 256 + data[at + 3]
 
 
 def _split(data: bytes, at: int, count: int, keys: list[bytes], values: list[bytes | None]) -> int:

@@ -74,15 +74,22 @@ def covers(update: bytes, earlier: bytes) -> bool:
     end = _COUNT_AT + 1 + count * _SPAN_BYTES
     if count >= 0x7F or end >= len(earlier):
         return False
-    # Offsets that are not negative compare as their bytes do.
-    start = update[_START_AT:_COUNT_AT]
-    for at in range(_COUNT_AT + 1 + _LAST_IN_SPAN, end, _SPAN_BYTES):
-        if earlier[at : at + _OFFSET_BYTES] >= start or earlier[at + _SPAN_BYTES - _LAST_IN_SPAN - 1]:
+    for at in range(_COUNT_AT + 1, end, _SPAN_BYTES):
+        has_tags = earlier[at + _SPAN_BYTES - 1]
+        if has_tags or _compare(earlier, at + _LAST_IN_SPAN, update) >= 0:
             return False
-    return earlier[_START_AT] > 0x7F or earlier[_START_AT:_COUNT_AT] <= start
+    return earlier[_START_AT] > 0x7F or _compare(earlier, _START_AT, update) <= 0
 
 
-KEY_RULES = KeyRules(same_as={_UPDATE: _SNAPSHOT}, update_type=_UPDATE, covers=covers)
+def _compare(value: bytes, at: int, update: bytes) -> int:
+    """Return the sign of an offset minus the start offset of an update. Both are taken as not negative."""
+    for place in range(_OFFSET_BYTES):
+        if difference := value[at + place] - update[_START_AT + place]:
+            return difference
+    return 0
+
+
+KEY_RULES = KeyRules(alias=(_UPDATE, _SNAPSHOT), covers=covers)
 
 
 def snapshot_record(key: ShareKey, state: StoredState, now_ms: int) -> Record:
