@@ -29,6 +29,14 @@ from kbroker.storage.sifting import sift
 ROOM_MIN: Final = 1
 # A session may be replaced when it was not used for this long (min.incremental.fetch.session.eviction.ms).
 EVICTION_SECONDS = 120.0
+# A session ends when it was not used for this long: twice the default of max.poll.interval.ms.
+IDLE_SECONDS = 600.0
+# Partitions of all sessions: some 170 MB. A session that would exceed it ends, and its client sends full requests.
+ALL_PARTITIONS_MAX = 500_000
+# A partition counts once more for each so many characters of its topic's name, which the session keeps.
+CHARACTERS_PER_PARTITION: Final = 128
+# Partitions of idle sessions that are let go in one turn of the loop: a few milliseconds.
+PARTITIONS_PER_SWEEP = 10_000
 
 DEBUGGING_REPLICA_ID = -2  # of kafka-replica-verification, which reads every replica
 
@@ -265,6 +273,7 @@ class FetchSession:
         "rack",
         "reads_followers",
         "ready",
+        "size",
         "unsent_changes",
         "used",
     )
@@ -278,6 +287,7 @@ class FetchSession:
         self.used = 0.0  # monotonic seconds of the last request
         self.decided_only = False  # read_committed: up to the last stable offset, not the high watermark
         self.entries: dict[tuple[TopicKey, int], SessionPartition] = {}
+        self.size = 0  # the entries, as they count for ALL_PARTITIONS_MAX
         self.ready: dict[SessionPartition, None] = {}  # in the order in which they are read
         # read in an incremental request, without records, but with another watermark or start than the last response
         self.unsent_changes: dict[SessionPartition, None] = {}
@@ -312,6 +322,7 @@ class FetchSession:
         entry = self.entries.get(key)
         if entry is None:
             entry = self.entries[key] = SessionPartition(self, topic, asked.partition)
+            self.size += 1 + len(topic) // CHARACTERS_PER_PARTITION
         entry.update(asked)
         self.ready[entry] = None
 
@@ -319,6 +330,7 @@ class FetchSession:
         """Remove a partition."""
         entry = self.entries.pop((topic, index), None)
         if entry is not None:
+            self.size -= 1 + len(topic) // CHARACTERS_PER_PARTITION
             entry.unwatch()
             self.ready.pop(entry, None)
             self.unsent_changes.pop(entry, None)
@@ -421,12 +433,16 @@ class FetchSession:
         for entry in self.entries.values():
             entry.unwatch()
         self.entries.clear()
+        self.size = 0
         self.ready.clear()
         self.unsent_changes.clear()
 
 
 class FetchSessions:
-    """The sessions kept between requests, at most `slots`. A reader that finds none free sends full requests."""
+    """The sessions kept between requests: at most `slots`, of ALL_PARTITIONS_MAX partitions in all.
+
+    A reader that gets no session, or whose session has ended, sends full requests.
+    """
 
     def __init__(self, slots: int, *, clock: Clock, random: Random) -> None:
         self._slots = slots
@@ -434,6 +450,9 @@ class FetchSessions:
         self._random = random
         self._sessions: dict[int, FetchSession] = {}  # least recently used first
         self._reserved: set[int] = set()  # ids of sessions that a large request has to itself
+        self._sizes: dict[int, int] = {}  # by session id, as admitted last
+        self._size = 0  # their sum
+        self._sweeps = False  # the timer of `_end_idle` is set
 
     def __len__(self) -> int:
         return len(self._sessions) + len(self._reserved)
@@ -441,17 +460,33 @@ class FetchSessions:
     def open(self, access: Access | None = None) -> FetchSession | None:
         """Return a new session, or None if no slot is free."""
         now = self._clock.monotonic()
-        if len(self) >= self._slots:
-            oldest = next(iter(self._sessions.values()), None)
-            if oldest is None or now - oldest.used < EVICTION_SECONDS or oldest.on_ready is not None:
-                return None
-            self.close(oldest.id)
+        if len(self) >= self._slots and not self._end_oldest(EVICTION_SECONDS):
+            return None
+        self._sweep_at(now + IDLE_SECONDS)
         session_id = NO_SESSION
         while session_id == NO_SESSION or session_id in self._sessions or session_id in self._reserved:
             session_id = self._random.randrange(1, 1 << 31)
         session = self._sessions[session_id] = FetchSession(session_id, access)
         session.used = now
         return session
+
+    def admit(self, session: FetchSession) -> None:
+        """Count the partitions of a session after a request has changed them.
+
+        A session that is empty, or finds no room, loses its id: it serves that request and no other.
+        """
+        growth = session.size - self._sizes.get(session.id, 0)
+        if session.id == NO_SESSION or (session.size and not growth):
+            return
+        may_fit = 0 < session.size <= ALL_PARTITIONS_MAX
+        while may_fit and self._size + growth > ALL_PARTITIONS_MAX:
+            may_fit = self._end_oldest(EVICTION_SECONDS)
+        if may_fit:
+            self._sizes[session.id] = session.size
+            self._size += growth
+        else:
+            self._drop(session.id)
+            session.detach()
 
     def use(self, session_id: int, epoch: int, *, by_id: bool, access: Access | None = None) -> FetchSession:
         """Return the session of an incremental request.
@@ -476,7 +511,7 @@ class FetchSessions:
         """End a session, if there is one with this id."""
         session = self._sessions.get(session_id)
         if session is not None and session.belongs_to(access):
-            del self._sessions[session_id]
+            self._drop(session_id)
             session.end()
 
     def recheck(self) -> None:
@@ -496,4 +531,39 @@ class FetchSessions:
         if session_id in self._reserved:
             self._reserved.remove(session_id)
             if session.id == session_id:
+                session.used = self._clock.monotonic()
                 self._sessions[session_id] = session
+                self._sweep_at(session.used + IDLE_SECONDS)
+            else:
+                self._drop(session_id)
+
+    def _drop(self, session_id: int) -> None:
+        self._sessions.pop(session_id, None)
+        self._size -= self._sizes.pop(session_id, 0)
+
+    def _end_oldest(self, idle_seconds: float) -> bool:
+        """End the session that was used least recently, if that was so long ago. Tell whether one has ended."""
+        oldest = next(iter(self._sessions.values()), None)
+        if (
+            oldest is None
+            or oldest.on_ready is not None
+            or self._clock.monotonic() < oldest.used + idle_seconds
+        ):
+            return False
+        self.close(oldest.id)
+        return True
+
+    def _sweep_at(self, when: float) -> None:
+        if not self._sweeps:
+            self._sweeps = True
+            self._clock.call_at(when, self._end_idle)
+
+    def _end_idle(self) -> None:
+        self._sweeps = False
+        size_before = self._size
+        while self._end_oldest(IDLE_SECONDS):
+            if size_before - self._size >= PARTITIONS_PER_SWEEP:
+                return self._sweep_at(self._clock.monotonic())
+        oldest = next(iter(self._sessions.values()), None)
+        if oldest is not None:
+            self._sweep_at(max(oldest.used + IDLE_SECONDS, self._clock.monotonic() + 1.0))

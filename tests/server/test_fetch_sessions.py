@@ -6,7 +6,8 @@ import pytest
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.fetch import FetchPartition
-from kbroker.server.fetch_sessions import EVICTION_SECONDS, FetchSessions
+from kbroker.server import fetch_sessions
+from kbroker.server.fetch_sessions import EVICTION_SECONDS, IDLE_SECONDS, NO_SESSION, FetchSessions
 from tests.support.storage import ManualClock
 
 TOO_LONG_MS = int(EVICTION_SECONDS * 1000) + 1
@@ -94,3 +95,78 @@ def test_a_closed_session_frees_its_slot(sessions):
 
     assert 1 == len(sessions)
     assert sessions.open() is not None
+
+
+# -- the budget of partitions
+
+
+@pytest.fixture
+def budgeted(clock, monkeypatch) -> FetchSessions:
+    monkeypatch.setattr(fetch_sessions, "ALL_PARTITIONS_MAX", 10)
+    return FetchSessions(100, clock=clock, random=random.Random(1))
+
+
+def following(sessions: FetchSessions, partitions: int, topic: str = "t", session=None):
+    session = session or sessions.open()
+    for index in range(partitions):
+        session.follow(topic, FetchPartition(partition=index))
+    sessions.admit(session)
+    return session
+
+
+def test_a_session_beyond_the_budget_serves_one_request_and_takes_no_room(budgeted):
+    first, refused, last = (following(budgeted, partitions) for partitions in (6, 5, 4))
+
+    assert (NO_SESSION, 5, 2) == (refused.id, len(refused.entries), len(budgeted))
+    assert NO_SESSION not in (first.id, last.id)
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+def test_a_session_that_grows_beyond_the_budget_ends_and_frees_its_room(budgeted, is_large):
+    following(budgeted, 5)
+    session = following(budgeted, 5)
+    session_id = session.id
+
+    if is_large:
+        budgeted.reserve(session)
+    following(budgeted, 6, session=session)
+    budgeted.release(session_id, session)
+
+    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == refusal(budgeted, session_id, 1)
+    assert NO_SESSION != following(budgeted, 5).id
+
+
+def test_forgotten_partitions_and_closed_sessions_free_their_room(budgeted):
+    first, second = following(budgeted, 5), following(budgeted, 5)
+    first.forget("t", 0)
+    budgeted.admit(first)
+    budgeted.close(second.id)
+
+    assert [False, True] == [following(budgeted, partitions).id != NO_SESSION for partitions in (7, 6)]
+
+
+def test_unused_sessions_make_room_for_a_new_one_that_can_fit(budgeted, clock):
+    old = [following(budgeted, 3) for _ in range(3)]
+    clock.advance(TOO_LONG_MS)
+
+    assert (NO_SESSION, 3) == (following(budgeted, 11).id, len(budgeted))
+    assert NO_SESSION != following(budgeted, 7).id
+    assert [0, 0, 3] == [len(each.entries) for each in old]
+
+
+def test_a_long_name_of_a_topic_counts_for_more_partitions(budgeted):
+    assert NO_SESSION == following(budgeted, 1, "t" * 2000).id
+
+
+def test_idle_sessions_end_without_any_request(budgeted, clock, monkeypatch):
+    monkeypatch.setattr(fetch_sessions, "PARTITIONS_PER_SWEEP", 1)
+    *idle, busy = (following(budgeted, 3) for _ in range(3))
+    clock.advance(int(IDLE_SECONDS * 1000) - 5000)
+    budgeted.use(busy.id, 1, by_id=False)
+
+    clock.advance(5001)
+    clock.advance(0)
+    assert (1, [0, 0]) == (len(budgeted), [len(each.entries) for each in idle])
+    clock.advance(int(IDLE_SECONDS * 1000))
+    clock.advance(0)
+    assert (0, []) == (len(budgeted), clock.timers)

@@ -75,7 +75,7 @@ def handle_fetch(
             fetch.follow(topic, topic.partitions)
         for forgotten in request.forgotten_topics_data:
             fetch.forget(forgotten, forgotten.partitions)
-        fetch.end_if_empty()
+        fetch.admit()
         if len(session.ready) <= READ_AT_ONCE:
             found = fetch.read_ready(wait=False)
         else:
@@ -164,14 +164,11 @@ class _Fetch:
         for index in partitions:
             session.forget(key, index)
 
-    def end_if_empty(self) -> None:
-        """End the session if it follows nothing any more: there is nothing to wait for."""
-        session = self._session
-        if not session.entries:
+    def admit(self) -> None:
+        """Keep the session for later requests, if there is room. Without partitions there is nothing to wait for."""
+        if not self._session.entries:
             self._wait_ms = 0
-            if session.id != NO_SESSION:
-                self._services.sessions.close(session.id)
-                session.detach()
+        self._services.sessions.admit(self._session)
 
     # -- what is found, and whether it is an answer
 
@@ -249,7 +246,7 @@ class _Fetch:
         A session goes on, but one that would have begun with this answer; the client asks for it again.
         """
         session = self._session
-        if not self._incremental:
+        if not self._incremental or session.id == NO_SESSION:
             self._services.sessions.close(session.id)
             session.end()
             session.detach()
@@ -380,7 +377,7 @@ class _Fetch:
                 self.forget(forgotten, indexes)
                 yield len(indexes)
             yield 1
-        self.end_if_empty()
+        self.admit()
 
     def _read_many(self, waiter: _SessionWaiter, begun: Begun | None = None) -> Work[ReadResult]:
         found, unread = begun or (ReadResult(), list(self._session.ready))

@@ -14,6 +14,7 @@ from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
+from kbroker.server import fetch_sessions
 from kbroker.server.apis import APIS
 from kbroker.server.call import Call
 from kbroker.server.dispatch import Dispatcher, Peer
@@ -167,3 +168,24 @@ def test_a_session_taken_over_by_another_connection_corrupts_no_pipelined_produc
     assert [b"a", b"b", b"b", b"c", b"c"] == [
         each.value[:1] for one in batches for each in decode_records(one)
     ]
+
+
+def test_a_consumer_whose_session_finds_no_room_gets_its_records_and_no_session(house, monkeypatch):
+    monkeypatch.setattr(fetch_sessions, "ALL_PARTITIONS_MAX", 2)
+    house.produce("topic", b"a", partition=2)
+
+    def fetch(*indexes, **fields):
+        asked = [
+            FetchPartition(partition=index, fetch_offset=0, partition_max_bytes=1000) for index in indexes
+        ]
+        request = FetchRequest(topics=[FetchTopic(topic="topic", partitions=asked)], **fields)
+        response = handle_fetch(
+            house.services, Call(12, SimpleNamespace(**CALLER), FakeConnection()), request
+        )
+        return response.session_id, [each.high_watermark for each in response.responses[0].partitions]
+
+    session_id, _ = fetch(0, 1, session_epoch=0)
+
+    assert (0, [1]) == fetch(2, session_epoch=0)
+    assert (0, [1]) == fetch(2, session_id=session_id, session_epoch=1)
+    assert 0 == len(house.services.sessions)
