@@ -15,6 +15,8 @@ from kbroker.seams import Clock, Timer
 
 # Below so many entries a heap is not worth tidying.
 HEAP_TIDY_MIN = 64
+# Owners are called for so long in one turn of the loop. The others that are due follow in the next.
+SLICE_SECONDS = 0.005
 
 
 class AlarmOwner(Protocol):
@@ -75,14 +77,16 @@ class Alarms:
 
     def _ring_due(self) -> None:
         self._timer, self._timer_at = None, inf
-        now = self._clock.monotonic()
-        due = []
-        while self._heap and self._heap[0][0] <= now:
-            when, _, owner = heapq.heappop(self._heap)
-            if when == owner.armed_at:
-                self.cancel(owner)
-                due.append(owner)
-        if self._heap:
-            self._set_timer(self._heap[0][0])
-        for owner in due:
-            self._ring(owner)
+        now, newest = self._clock.monotonic(), self._number
+        try:
+            # An alarm that an owner sets meanwhile waits for the next turn.
+            while self._heap and self._heap[0][0] <= now and self._heap[0][1] <= newest:
+                when, _, owner = heapq.heappop(self._heap)
+                if when == owner.armed_at:
+                    self.cancel(owner)
+                    self._ring(owner)
+                if self._clock.monotonic() >= now + SLICE_SECONDS:
+                    break
+        finally:
+            if self._heap and self._heap[0][0] < self._timer_at:
+                self._set_timer(self._heap[0][0])

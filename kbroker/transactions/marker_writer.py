@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.cooperative import RoundRobin
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.replication.partition import COMMITTED
@@ -14,6 +16,8 @@ from kbroker.replication.transaction_rules import EndMarker, without_older_recor
 
 # A marker that is not committed by then is answered REQUEST_TIMED_OUT, and sent again.
 COMMIT_MS = 5000
+# Markers of one producer that are written in one turn of the loop: each may open a file.
+MARKERS_PER_STEP = 100
 
 Done = Callable[[ErrorCode], None]
 # Writes a marker to a partition of `__consumer_offsets`, by the shard that must see it. Raises KafkaError.
@@ -23,9 +27,12 @@ WriteToGroups = Callable[[int, EndMarker, Done], None]
 class MarkerWriter:
     """The partitions' end of the way of a marker."""
 
-    def __init__(self, partitions: Replicas, write_to_groups: WriteToGroups) -> None:
+    def __init__(self, partitions: Replicas, write_to_groups: WriteToGroups, work: RoundRobin) -> None:
         self._partitions = partitions
         self._write_to_groups = write_to_groups
+        self._work = work
+        # By producer id: the steps of its calls, in their order. An overtaken call could end the next transaction.
+        self._calls: dict[int, deque[Iterator[None]]] = {}
 
     def write_all(
         self,
@@ -34,6 +41,30 @@ class MarkerWriter:
         done: Callable[[list[ErrorCode]], None],
     ) -> None:
         """Write a marker to partitions in the given leader epochs (-1: any). `done` gets the outcome of each."""
+        waiting = self._calls.get(marker.producer_id)
+        if waiting is not None:
+            waiting.append(self._write_in_steps(marker, partitions, done))
+        elif len(partitions) <= MARKERS_PER_STEP:
+            for _ in self._write_in_steps(marker, partitions, done):
+                pass
+        else:
+            self._calls[marker.producer_id] = deque([self._write_in_steps(marker, partitions, done)])
+            self._work.add(self._write_waiting(marker.producer_id))
+
+    def _write_waiting(self, producer_id: int) -> Iterator[None]:
+        waiting = self._calls[producer_id]
+        try:
+            while waiting:
+                yield from waiting.popleft()
+        finally:
+            del self._calls[producer_id]
+
+    def _write_in_steps(
+        self,
+        marker: EndMarker,
+        partitions: Sequence[tuple[TopicPartition, int]],
+        done: Callable[[list[ErrorCode]], None],
+    ) -> Iterator[None]:
         errors: dict[int, ErrorCode] = {}
 
         def ended(number: int, error: ErrorCode) -> None:
@@ -42,8 +73,10 @@ class MarkerWriter:
                 done([errors[each] for each in range(len(partitions))])
 
         if not partitions:
-            return done([])
+            done([])
         for number, (tp, leader_epoch) in enumerate(partitions):
+            if number and number % MARKERS_PER_STEP == 0:
+                yield
             try:
                 self._write(marker, tp, leader_epoch, partial(ended, number))
             except KafkaError as error:

@@ -162,8 +162,9 @@ class TransactionShard:
     def loaded(self) -> None:
         """Go on with the open transactions: their time-outs are set, and all markers are sent again."""
         loaded, self._loaded_open = self._loaded_open, []
-        for hosted in loaded:
-            hosted.advance()
+        now = self._host.clock.monotonic()
+        for hosted in loaded:  # by alarms, which ring in slices
+            self._host.alarms.set(hosted, now)
 
     def failed(self, error: KafkaError) -> None:
         """Drop what was read. The `StateMachineLog` has logged the error."""

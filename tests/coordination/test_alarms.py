@@ -94,3 +94,21 @@ def test_after_a_stop_no_alarm_rings():
     setup.clock.advance(5_000)
 
     assert ([], []) == (setup.rung, setup.clock.timers)
+
+
+def test_many_alarms_that_are_due_together_ring_in_several_turns_and_in_order():
+    clock, rung = ManualClock(), []
+
+    def ring(owner):
+        rung.append(owner)
+        clock.now_ms += 2
+
+    alarms, owners = Alarms(clock, ring), [AlarmOwner() for _ in range(10)]
+    for owner in owners:
+        alarms.set(owner, clock.monotonic())
+
+    clock.advance(0)
+    assert owners[:3] == rung
+    for _ in range(3):
+        clock.advance(0)
+    assert owners == rung
