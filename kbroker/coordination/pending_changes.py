@@ -17,6 +17,7 @@ class PendingChange:
     """Records of one change, with the callbacks for its outcome."""
 
     __slots__ = (
+        "admitted",
         "answered",
         "committed",
         "divisible",
@@ -35,7 +36,9 @@ class PendingChange:
         committed: Callable[[], None],
         divisible: bool,
         transaction: Permit | EndMarker | None = None,
+        admitted: bool = False,
     ) -> None:
+        self.admitted = admitted  # written whatever its size
         self.records = records
         self.divisible = divisible  # each record is right without the others
         self.transaction = transaction  # the change is a batch of its own: of a transaction, or its marker

@@ -181,6 +181,7 @@ class StateMachineLog:
         committed: Callable[[], None],
         *,
         divisible: bool = False,
+        admitted: bool = False,
     ) -> None:
         """Write records to the log, together with all other changes of this turn.
 
@@ -188,8 +189,10 @@ class StateMachineLog:
         after that, or with the error that ended the wait: REQUEST_TIMED_OUT (they may still be committed),
         MESSAGE_TOO_LARGE (they are larger than the topic's max.message.bytes or segment), or the partition's error.
         `divisible`: each record is right without the others, so records that fit no batch together may take several.
+        `admitted`: the state that they describe has passed a check of its size, so they are written even where the
+        limit was lowered since. Then they are divisible, and a record that is too large is a batch of its own.
         """
-        self._add(PendingChange(records, done, committed, divisible))
+        self._add(PendingChange(records, done, committed, divisible, None, admitted))
 
     def append_in_transaction(
         self,
@@ -252,7 +255,7 @@ class StateMachineLog:
                 for key, value in change.records
             ]
             total = sum(sizes)
-            if total > room and (not change.divisible or max(sizes) > room):
+            if total > room and not change.admitted and (not change.divisible or max(sizes) > room):
                 change.answer(ErrorCode.MESSAGE_TOO_LARGE)
                 continue
             if change.transaction is not None:

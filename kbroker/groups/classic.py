@@ -54,7 +54,7 @@ from kbroker.groups.limits import (
     SESSION_GRAIN_S_MAX,
     GroupLimits,
 )
-from kbroker.groups.members import NEVER, NOBODY, Member, Roster
+from kbroker.groups.members import NEVER, NOBODY, Member, Roster, offered_bytes
 from kbroker.groups.records import Record, group_key
 from kbroker.groups.subscriptions import topics_of
 
@@ -311,6 +311,11 @@ class ClassicGroup:
             self._reply(event.to, JoinResult(error, event.member_id))
         else:
             self._rejoin(event, self._roster.members[event.member_id])
+
+    def offered_bytes_beside(self, event: Join) -> int:
+        """Return the bytes of metadata that the members offer, without the sender of a JoinGroup."""
+        member = self._roster.members.get(event.member_id) or self._roster.holder_of(event.instance_id)
+        return self._roster.offered_bytes - (0 if member is None else offered_bytes(member.protocols))
 
     def _join_error(self, event: Join) -> ErrorCode:
         """Return the error that refuses this JoinGroup whether its sender is a member or not."""

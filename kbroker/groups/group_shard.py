@@ -21,6 +21,7 @@ from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups import classic_kind, group_logging
 from kbroker.groups.answers import REPLIES_PER_SLICE, refusal, reply
+from kbroker.groups.classic import ClassicGroup
 from kbroker.groups.events import (
     Become,
     Commit,
@@ -43,6 +44,7 @@ from kbroker.groups.group import Group, GroupEnvironment, Kind, Opened
 from kbroker.groups.group_offsets import TOMBSTONES_PER_SLICE, GroupOffsets
 from kbroker.groups.kinds import CLASSIC, KINDS, SHARE, module_of
 from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
+from kbroker.groups.members import offered_bytes
 from kbroker.groups.records import (
     KEY_RULES,
     Entry,
@@ -51,6 +53,7 @@ from kbroker.groups.records import (
     group_value,
     read_record,
 )
+from kbroker.groups.refusals import RAISE_LIMIT
 from kbroker.groups.write_behind import Waiter, WriteBehind
 from kbroker.observe import logs
 from kbroker.protocol.wire import ZERO_UUID
@@ -67,6 +70,10 @@ GROUP_COST_IN_TOMBSTONES = 6
 # member's session ends, with or without its connection; that for the chosen protocol becomes part of the group's record.
 # Clients support one to four protocols. A member with more is refused.
 MEMBER_BATCHES_MAX = 4
+# The metadata of all members of a classic group, likewise. It leaves room for members that are gone and not yet removed.
+GROUP_BATCHES_MAX = 32
+# The least time between two lines of a shard about groups that are too large: their members try again at once.
+WARNING_SECONDS = 10.0
 
 
 class GroupContext(NamedTuple):
@@ -236,6 +243,10 @@ class HostedGroup:
         self.shard.state_log.append([record], partial(self._written, group, token), _nothing)
 
     def _written(self, group: Group, token: int, error: ErrorCode) -> None:
+        if error is ErrorCode.MESSAGE_TOO_LARGE:
+            self.shard.log_too_large(
+                group.group_id, "the subscriptions and assignments of its members fit no batch"
+            )
         if group is self.group and not self.gone:
             self.handle(Written(token, error))
 
@@ -309,6 +320,7 @@ class GroupShard:
         self._outdated: list[tuple[HostedGroup, set[str]]] = []
         self._deleting: list[frozenset[str]] = []  # deleted topics whose offsets are being removed
         self._last_removal_failed = False
+        self._warned_at = -inf  # of a group that is too large
         self.state_log = StateMachineLog(
             partition,
             self,
@@ -413,9 +425,10 @@ class GroupShard:
 
     def handle(self, group_id: str, request: Request, kind: str) -> None:
         """Hand a request of a kind's protocol to its group. The kind creates a group that is missing."""
-        if type(request) is Join and self._is_too_large(request):
-            return reply(request.to, refusal(request, ErrorCode.MESSAGE_TOO_LARGE))
         hosted = self.groups.get(group_id)
+        if type(request) is Join and (why := self._why_too_large(request, hosted)):
+            self.log_too_large(group_id, why)
+            return reply(request.to, refusal(request, ErrorCode.MESSAGE_TOO_LARGE))
         if hosted is not None and hosted.group.serves(kind, request):
             hosted.handle(request)
         else:
@@ -445,9 +458,27 @@ class GroupShard:
             return reply(request.to, DeleteOffsetsResult(ErrorCode.GROUP_ID_NOT_FOUND))
         hosted.delete_offsets(request)
 
-    def _is_too_large(self, join: Join) -> bool:
-        offered = sum([len(protocol.metadata) for protocol in join.protocols])
-        return offered > MEMBER_BATCHES_MAX * self.state_log.partition.config.max_message_bytes
+    def _why_too_large(self, join: Join, hosted: HostedGroup | None) -> str:
+        offered, batch = offered_bytes(join.protocols), self.state_log.partition.config.max_message_bytes
+        if offered > MEMBER_BATCHES_MAX * batch:
+            return f"a member offers {offered} bytes of metadata"
+        if join.protocols and min([len(protocol.metadata) for protocol in join.protocols]) > batch:
+            return "the subscription of a member fits no batch"
+        group = None if hosted is None else hosted.group
+        if (
+            isinstance(group, ClassicGroup)
+            and offered + group.offered_bytes_beside(join) > GROUP_BATCHES_MAX * batch
+        ):
+            return f"its members offer more than {GROUP_BATCHES_MAX * batch} bytes of metadata"
+        return ""
+
+    def log_too_large(self, group_id: str, why: str) -> None:
+        """Log why members of the classic protocol are refused: its responses have no message."""
+        now = self._clock.monotonic()
+        if now >= self._warned_at + WARNING_SECONDS:
+            self._warned_at = now
+            cure = f"use fewer members or topics in the group, or {RAISE_LIMIT}"
+            logger.warning("group too large", group=group_id, why=why, cure=cure)
 
     def tick(self, hosted: HostedGroup) -> None:
         """Give a group the `Tick` that it asked for."""

@@ -135,15 +135,21 @@ class Member:
         )
 
 
+def offered_bytes(protocols: tuple[Protocol, ...]) -> int:
+    """Return the bytes of a member's metadata in all its protocols."""
+    return sum([len(protocol.metadata) for protocol in protocols])
+
+
 class Roster:
     """All members of a group. Its leader, if it has one, is a member; a group with members has one."""
 
-    __slots__ = ("_instances", "_supporters", "joining", "leader", "members")
+    __slots__ = ("_instances", "_supporters", "joining", "leader", "members", "offered_bytes")
 
     def __init__(self) -> None:
         self.members: dict[str, Member] = {}  # by id, those longest here first
         self.leader: str | None = None
         self.joining = 0  # members who wait for the answer to their JoinGroup
+        self.offered_bytes = 0  # the metadata of all protocols of all members
         self._instances: dict[str, str] = {}  # instance id -> member id
         self._supporters: dict[str, int] = {}  # protocol -> how many members support it; never 0
 
@@ -256,6 +262,7 @@ class Roster:
         return max(0, max((member.rebalance_timeout_ms for member in self.members.values()), default=0))
 
     def _count(self, protocols: tuple[Protocol, ...], step: int) -> None:
+        self.offered_bytes += step * offered_bytes(protocols)
         for name in {protocol.name for protocol in protocols}:  # a list may name one twice
             supporters = self._supporters.get(name, 0) + step
             if supporters:

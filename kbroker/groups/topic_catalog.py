@@ -26,6 +26,7 @@ class TopicCatalog:
         self.names_version = 0  # rises when topics come or go
         self._state = state
         self._shapes: dict[str, TopicShape] = {}
+        self._names: dict[bytes, str] = {}  # by topic id: making a UUID costs microseconds
         self._subscriptions: WeakValueDictionary[int, frozenset[str]] = WeakValueDictionary()  # by hash
 
     def apply(self, change: Change) -> None:
@@ -35,6 +36,7 @@ class TopicCatalog:
             self.names_version += 1
         for topic in change.topics_deleted:
             self._shapes.pop(topic.name, None)
+            self._names.pop(topic.id.bytes, None)
         for topic, index in change.partitions_changed:
             shape = self._shapes.get(topic.name)
             if shape is not None and index >= shape.partitions:
@@ -47,12 +49,15 @@ class TopicCatalog:
         if shape is None and (topic := self._state.topics.get(name)) is not None:
             count = len(topic.partitions)
             shape = self._shapes[name] = TopicShape(topic.id.bytes, count, _digest(topic.id.int, count))
+            self._names[shape.id] = topic.name
         return shape
 
     def name_of(self, topic_id: bytes) -> str | None:
         """Return the name of a topic; None if it was deleted."""
-        topic = self._state.topics_by_id.get(UUID(bytes=topic_id))
-        return None if topic is None else topic.name
+        name = self._names.get(topic_id)
+        if name is None and (topic := self._state.topics_by_id.get(UUID(bytes=topic_id))) is not None:
+            name = self._names[topic_id] = topic.name
+        return name
 
     def names(self) -> list[str]:
         """Return the names of all topics."""

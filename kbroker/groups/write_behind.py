@@ -1,7 +1,8 @@
 """`WriteBehind`: writes the changes of a group whose memory runs ahead of the log, and holds its answers until then.
 
 One write is under way at a time, and a failed one is repeated before any later change. So the log always holds a state
-that the group has had, and no client hears of a state that the log lacks. Knows records as bytes.
+that the group has had, and no client hears of a state that the log lacks. Knows records as bytes:
+the group has checked that they fit.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ class WriteBehind:
             error = ErrorCode.NOT_COORDINATOR
         if error:
             return self._written(error)
-        self._log.append(records, self._written, _nothing, divisible=True)
+        self._log.append(records, self._written, _nothing, admitted=True)
 
     def _written(self, error: ErrorCode) -> None:
         count, self._writing = self._writing, 0
@@ -93,12 +94,12 @@ class WriteBehind:
                 waiter(error)
         if not error:
             self.flush()
-        elif self._log.state is LogState.SERVING and self._is_hopeless(error):
+        elif self._log.state is LogState.SERVING and self._is_overfull():
             self._log.read_anew()
 
-    def _is_hopeless(self, error: ErrorCode) -> bool:
+    def _is_overfull(self) -> bool:
         unwritten = sum(change.size_bytes for change in self._changes)
-        return error is ErrorCode.MESSAGE_TOO_LARGE or unwritten > UNWRITTEN_BATCHES_MAX * self._log.room
+        return unwritten > UNWRITTEN_BATCHES_MAX * self._log.room
 
 
 def _answer(replies: list[Reply], error: ErrorCode) -> Iterator[None]:

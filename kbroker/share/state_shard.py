@@ -160,7 +160,8 @@ class StateShard:
                 changing.discard(key)
             answer(StateAnswer(client_error_of(error), state if whole and not error else None))
 
-        self.state_log.append([record], done, committed)
+        # A state that could not be written anew would keep the log of all from being pruned.
+        self.state_log.append([record], done, committed, admitted=whole and key in unsaved)
 
     def topics_deleted(self, topic_ids: set[bytes]) -> None:
         """Drop the states of deleted topics. Loading leaves them out too, and pruning removes their records."""

@@ -79,6 +79,7 @@ class HostedId:
         "_host",
         "_key",
         "_proposed",
+        "_refused_epoch",
         "_retry_at",
         "_save_at",
         "_waiting",
@@ -101,6 +102,7 @@ class HostedId:
         self._delivery: Delivery | None = None
         self._save_at = inf  # of a completed state that the log lacks
         self._retry_at = 0.0
+        self._refused_epoch = -1  # in which a transaction was too large
         # when the transaction began or was loaded; counts only while the state is ONGOING
         self._began_at = host.clock.monotonic()
         self._advancing = False
@@ -108,7 +110,7 @@ class HostedId:
     @property
     def is_busy(self) -> bool:
         """Whether a record or a marker is on its way."""
-        return bool(self._writes) or self._delivery is not None
+        return bool(self._writes) or (self.state is not None and self.state.status in PREPARED)
 
     def partitions(self) -> frozenset[TopicPartition]:
         """Return the transaction's partitions; once it is decided, those that lack the marker."""
@@ -265,8 +267,21 @@ class HostedId:
         value = None if state is None else state_value(state)
         is_ongoing = state is not None and state.status is Status.ONGOING
         if is_ongoing and len(self._key) + len(value or b"") + SPARE_BYTES > self._host.log.room:
+            self._log_too_large()
             return done(ErrorCode.MESSAGE_TOO_LARGE)
-        self._host.log.append([(self._key, value)], done, committed)
+        # A transaction that could not end would keep read_committed consumers from all later records.
+        self._host.log.append([(self._key, value)], done, committed, admitted=self.state is not None)
+
+    def _log_too_large(self) -> None:
+        """Log the reason of a refusal, once for each epoch of the producer: the responses have no message for it."""
+        epoch = -1 if self.state is None else self.state.epoch
+        if epoch != self._refused_epoch:
+            self._refused_epoch = epoch
+            logger.warning(
+                "transaction too large: its list of partitions fits no batch",
+                transactional_id=self.transactional_id,
+                cure="write to fewer topics in one transaction, or raise max.message.bytes of __transaction_state",
+            )
 
     # -- the end of a transaction
 

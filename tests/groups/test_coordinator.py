@@ -337,14 +337,14 @@ def test_a_join_with_too_much_metadata_is_refused():
     """The metadata stays in memory until the member's session ends, with or without its connection."""
     house = GroupHouse(topic={"max.message.bytes": "1000"})
     most = 1000 * MEMBER_BATCHES_MAX
-    half = Protocol("range", bytes(most // 2))
+    small = Protocol("range", bytes(500))
 
     def join(rest: bytes) -> list[JoinResult]:
-        return house.join("g", protocols=(half, Protocol("sticky", rest)))
+        return house.join("g", protocols=(small, Protocol("sticky", rest)))
 
-    [refused] = join(bytes(most // 2 + 1))
+    [refused] = join(bytes(most - 499))
     assert (ErrorCode.MESSAGE_TOO_LARGE, (ErrorCode.NONE, [])) == (refused.error, house.listed())
-    [joined] = join(bytes(most // 2))
+    [joined] = join(bytes(most - 500))
     assert (ErrorCode.NONE, 1) == (joined.error, joined.generation)
 
 

@@ -193,6 +193,27 @@ def test_a_pruned_log_still_has_the_states_of_busy_and_of_idle_partitions(serve,
     assert (0, 2) == before[1]
 
 
+def test_a_state_that_fits_no_batch_does_not_keep_the_log_from_being_pruned(serve, monkeypatch):
+    monkeypatch.setattr(state_shard, "PRUNE_RECORDS", 5)
+    broker, queue = serve({"message.max.bytes": 1500}, kind=InsideBroker, partitions=2)
+    queue.produce(100, partition=1)
+    scattered = queue.worker()
+    scattered.take(partition=1)
+    for first in (0, 50):
+        assert E.NONE == scattered.acknowledge((first, first + 49, *[RELEASE, ACCEPT] * 25), partition=1)
+    busy = queue.worker()
+
+    def work():
+        queue.produce(1)
+        [(first, last, _)] = busy.take()
+        busy.acknowledge((first, last, ACCEPT))
+        return broker.call(lambda node: node.partitions.get("__share_group_state", 0).log.start)
+
+    until(work, lambda start: start > 0)
+
+    assert (0, 50) == restarted(broker, queue).progress(1)
+
+
 def test_a_huge_batch_is_acquired_in_parts_so_that_its_state_can_be_stored(serve):
     broker, queue = serve()
     queue.produce(60_000)

@@ -228,6 +228,17 @@ def test_no_transaction_begins_whose_abort_would_not_fit_a_record(scene):
         scene.producer("x" * length)  # aborts it
 
     assert {E.NONE, E.UNKNOWN_SERVER_ERROR} == outcomes
+    assert "transaction too large" in str(scene.sim.log)
+
+
+def test_a_transaction_ends_after_the_limit_was_lowered_below_its_record(scene):
+    producer = scene.producer("x" * 500)
+    scene.wait(producer.send("t", 0, b"x"))
+    scene.wait(scene.sim.client.set_config("__transaction_state", "max.message.bytes", "400"))
+
+    scene.wait(producer.end(commit=True))
+
+    assert [b"x"] == scene.committed()
 
 
 # -- partitions

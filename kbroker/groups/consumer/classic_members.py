@@ -86,6 +86,7 @@ def heartbeat(state: GroupState, request: Heartbeat, now: Now) -> HeartbeatResul
     member, _ = _member(state, request)
     state.renew_session(member, now)
     state.update_target(now)
+    state.refusals.check(member.id)
     if not _must_rejoin(state, member):
         return HeartbeatResult(ErrorCode.NONE)
     if member.id not in state.rebalances:

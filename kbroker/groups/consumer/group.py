@@ -87,8 +87,9 @@ class ConsumerGroup:
             if isinstance(event, Join) and event.instance_id is not None and state.name == "Stable":
                 successor = event
             downgrade = migration.downgrade(state, successor, now)
-        if downgrade is None and (answer is None or not answer.error):
-            state.advance_epoch()
+        if downgrade is None:
+            if answer is None or not answer.error:
+                state.advance_epoch()
             self._follow_state()
         effects = state.take_effects()
         if downgrade is not None:
@@ -100,6 +101,8 @@ class ConsumerGroup:
     def _decide(self, event: Any, now: Now) -> Answer | None:
         state = self._state
         try:
+            if isinstance(event, ConsumerHeartbeat | Heartbeat | Join | Sync):
+                state.refusals.check(event.member_id)
             match event:
                 case ConsumerHeartbeat():
                     return heartbeats.heartbeat(state, event, now)

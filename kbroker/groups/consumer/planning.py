@@ -34,6 +34,7 @@ class Planned(NamedTuple):
     plan: Plan
     changed: dict[str, Assignment]
     records: dict[str, Record]
+    held_bytes: dict[str, int]  # of the member's record once it holds its part
 
 
 def compute(plan: Plan, catalog: TopicCatalog) -> Work[Planned]:
@@ -53,11 +54,12 @@ def compute(plan: Plan, catalog: TopicCatalog) -> Work[Planned]:
         subscribers.append(Subscriber(member_id, profile.instance_id, topics, previous))
         if pace.over(1 + len(profile.topics) // 20):
             yield
-    planned = Planned(plan, {}, {})
+    planned = Planned(plan, {}, {}, {})
     for member_id, assignment in (yield from plan.assignor(subscribers, counts)).items():
         if assignment != plan.previous.get(member_id):
             planned.changed[member_id] = assignment
-            planned.records[member_id] = records.target(plan.group_id, member_id, assignment)
+            record = planned.records[member_id] = records.target(plan.group_id, member_id, assignment)
+            planned.held_bytes[member_id] = records.held_bytes(record, assignment)
         if pace.over(_RECORD_ITEMS + len(assignment)):
             yield
     return planned

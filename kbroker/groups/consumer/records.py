@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from struct import Struct
 from typing import Any
 
 from kbroker.cooperative import Pace, Work
+from kbroker.coordination.record_building import size_of
 from kbroker.groups.consumer.member import ClassicProfile, Current, Held, Member, MemberState, Profile
 from kbroker.groups.consumer.patterns import Matches
 from kbroker.groups.events import Protocol
-from kbroker.groups.records import Record, decoded, key_of, value_of
+from kbroker.groups.records import Record, assigned_topics, compact_count, decoded, int32s, key_of, value_of
 from kbroker.groups.target import FIRST_EPOCH, Assignment
 from kbroker.protocol.messages import consumer_group_records as m
 from kbroker.protocol.messages.group_records import GroupMetadataKey
@@ -17,6 +19,9 @@ from kbroker.protocol.messages.group_records import GroupMetadataKey
 _STATES = {state.value: state for state in MemberState}
 # Items of a `Pace` that decoding a record counts for, beside its size.
 _RECORD_ITEMS = 10
+_CURRENT_HEAD = Struct(">hiib")  # version, epoch, previous epoch, state
+_EPOCHS_TAG = b"\1\0"  # one tagged field, number 0; its size follows
+_EPOCHS_BYTES = 7  # of that field at most, beside the epochs
 
 
 def group_epoch(group_id: str, epoch: int, metadata_hash: int) -> Record:
@@ -57,20 +62,20 @@ def profile(group_id: str, member_id: str, of: Profile) -> Record:
 
 def target(group_id: str, member_id: str, assignment: Assignment) -> Record:
     """Return the record of a member's part of the target."""
-    topics = [m.TargetPartitions(topic_id=id, partitions=sorted(some)) for id, some in assignment.items()]
-    return _member_key(m.TARGET, group_id, member_id), value_of(m.TargetValue(topic_partitions=topics))
+    return _member_key(m.TARGET, group_id, member_id), b"\0\0" + assigned_topics(assignment) + b"\0"
 
 
 def current(group_id: str, member_id: str, of: Current) -> Record:
     """Return the record of a member's epoch and partitions."""
-    value = m.CurrentValue(
-        member_epoch=of.epoch,
-        previous_member_epoch=of.previous_epoch,
-        state=of.state,
-        assigned_partitions=_held_partitions(of.assigned),
-        partitions_pending_revocation=_held_partitions(of.revoking),
-    )
-    return _member_key(m.CURRENT, group_id, member_id), value_of(value)
+    head = _CURRENT_HEAD.pack(0, of.epoch, of.previous_epoch, of.state)
+    value = b"".join([head, *_held_partitions(of.assigned), *_held_partitions(of.revoking), b"\0"])
+    return _member_key(m.CURRENT, group_id, member_id), value
+
+
+def held_bytes(target: Record, assignment: Assignment) -> int:
+    """Return the bytes that `current` takes at most once a member holds a target: each partition has an epoch there."""
+    epochs = sum([_EPOCHS_BYTES + 4 * len(some) for some in assignment.values()])
+    return size_of([target]) + _CURRENT_HEAD.size + epochs
 
 
 def pattern(group_id: str, regex: str, matches: Matches | None) -> Record:
@@ -102,11 +107,13 @@ def _member_key(key_type: int, group_id: str, member_id: str) -> bytes:
     return key_of(key_type, m.MemberKey(group_id=group_id, member_id=member_id))
 
 
-def _held_partitions(held: Held) -> list[m.HeldPartitions]:
-    return [
-        m.HeldPartitions(topic_id=topic_id, partitions=list(some), assignment_epochs=list(some.values()))
-        for topic_id, some in held.items()
-    ]
+def _held_partitions(held: Held) -> list[bytes]:
+    """Return an array of `HeldPartitions`, in parts."""
+    parts = [compact_count(len(held))]
+    for topic_id, some in held.items():
+        epochs = int32s(list(some.values()))
+        parts += topic_id, int32s(list(some)), _EPOCHS_TAG, compact_count(len(epochs) - 1), epochs
+    return parts
 
 
 class StoredGroup:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from kbroker.cooperative import Work
+from kbroker.coordination.record_building import size_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer import assignors, patterns, planning, records
 from kbroker.groups.consumer.events import JOIN_EPOCH, STATIC_LEAVE_EPOCH, Partitions
@@ -20,10 +21,13 @@ from kbroker.groups.deadlines import Deadlines
 from kbroker.groups.events import Effect, Log, Now, Run, Save
 from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.records import Record
+from kbroker.groups.refusals import RAISE_LIMIT, Refusals
 from kbroker.groups.target import NOTHING, Assignment, Target
 
 # Slices of a computation that are done within the heartbeat that needs it. The rest follows between other requests.
 SLICES_AT_ONCE = 4
+# Topics that all patterns of a group match, each pattern's counted: some 50 MB. A member beyond it is refused.
+MATCHES_MAX = 1_000_000
 
 _NO_PROFILE = Profile()
 
@@ -50,6 +54,7 @@ class GroupState:
             assigned_ms=stored.assigned_ms,
             assignments=stored.targets,
         )
+        self.refusals = Refusals()
         self.sessions = Deadlines()
         self.rebalances = Deadlines()  # to give up partitions; of a classic member also to join and to sync
         self._subscriptions = Subscriptions(self.target, stored.patterns)
@@ -108,13 +113,12 @@ class GroupState:
             )
 
     def check_size(self, member_id: str, profile: Profile) -> None:
-        """Raise INVALID_REQUEST if a member's record would take more than half of a batch."""
-        _, value = records.profile(self.group_id, member_id, profile)
-        if len(value or b"") > (bytes_max := self.env.batch_bytes() // 2):
+        """Raise INVALID_REQUEST if the key or the value of a member's record would take more than half of a batch."""
+        record = records.profile(self.group_id, member_id, profile)
+        if max(map(len, filter(None, record))) > (bytes_max := self.env.batch_bytes() // 2):
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST,
-                f"The subscription takes more than {bytes_max} bytes: subscribe by a pattern, or raise "
-                "max.message.bytes of __consumer_offsets.",
+                f"The subscription takes more than {bytes_max} bytes: subscribe by a pattern, or {RAISE_LIMIT}.",
             )
 
     def set_profile(self, member_id: str, profile: Profile) -> Member:
@@ -167,6 +171,14 @@ class GroupState:
         if not self.roster.members:  # the group may be deleted before work for it ends
             self._plan = None
             self._matching.clear()
+
+    def _refuse(self, members: list[Member], reason: str) -> None:
+        """Remove members whose records would fit no batch. Each hears the reason at its next request."""
+        for member in members:
+            self.remove(member)
+            self.refusals.add(member.id, reason)
+            self.log("member removed", member=member.id, client_id=member.profile.client_id, why=reason)
+        self.advance_epoch()
 
     def renew_session(self, member: Member, now: Now) -> None:
         """Let a member's session begin again."""
@@ -230,9 +242,30 @@ class GroupState:
     def take_matches(self, matched: Matched) -> None:
         """Subscribe the members with a pattern to the topics that it matched."""
         self._matching.discard(matched.pattern)
-        if self._subscriptions.set_matches(*matched):
-            self._records.append(records.pattern(self.group_id, *matched))
+        pattern, matches = matched
+        if matches.topics == self._subscriptions.matched(pattern):
+            self._subscriptions.set_matches(pattern, matches)
+            return
+        record = records.pattern(self.group_id, pattern, matches)
+        if reason := self._why_too_many(matched, record):
+            self._refuse(
+                [each for each in self.roster.members.values() if each.profile.pattern == pattern], reason
+            )
+        elif self._subscriptions.set_matches(pattern, matches):
+            self._records.append(record)
             self._new_cause = "a pattern matches other topics"
+
+    def _why_too_many(self, matched: Matched, record: Record) -> str | None:
+        count, bytes_max = len(matched.matches.topics), self.env.batch_bytes()
+        if size_of([record]) > bytes_max:
+            why = f"The names of the {count} topics that the pattern matches take more than {bytes_max} bytes"
+            return f"{why}: use a narrower pattern, or {RAISE_LIMIT}."
+        others = [
+            len(each.topics) for name, each in self._subscriptions.matches.items() if name != matched.pattern
+        ]
+        if count + sum(others) > MATCHES_MAX:
+            return f"The patterns of the group match over {MATCHES_MAX} topics in all: let members use the same pattern."
+        return None
 
     # -- epochs and assignments
 
@@ -263,18 +296,26 @@ class GroupState:
             self.take_target(planned, now)
 
     def take_target(self, planned: planning.Planned, now: Now) -> None:
-        """Install a computed target, without the members that have left meanwhile."""
+        """Install a computed target, without the members that have left meanwhile.
+
+        A target that is too large for some members refuses these, and the next heartbeat computes another.
+        """
         if planned.plan is not self._plan:
             return
         self._plan = None
         members = self.roster.members
         changed = {id: assignment for id, assignment in planned.changed.items() if id in members}
+        bytes_max = self.env.batch_bytes()
+        if refused := [members[id] for id in changed if planned.held_bytes[id] > bytes_max]:
+            why = f"The partitions that the member would get take more than {bytes_max} bytes"
+            return self._refuse(refused, f"{why}: subscribe to fewer topics, or {RAISE_LIMIT}.")
         self.target.install(planned.plan.epoch, changed, now.wall_ms)
         self._records += [planned.records[member_id] for member_id in changed]
         self._records.append(records.target_epoch(self.group_id, self.target.epoch, now.wall_ms))
 
     def reconcile(self, member: Member, owned: Partitions | None, now: Now) -> Member:
-        """Move a member one step towards the target."""
+        """Move a member one step towards the target. KafkaError if the steps before have refused it."""
+        self.refusals.check(member.id)
         current, target = member.current, self.target
         if member.id in self._recalled:
             self._recalled.remove(member.id)

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 from typing import Any
 
+from kbroker.cooperative import run_now
 from kbroker.coordination.record_building import Record, size_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.deadlines import Deadlines
 from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Log, Now, Reply, Run, Save, Tick
 from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.kinds import SHARE
+from kbroker.groups.refusals import RAISE_LIMIT, Refusals
 from kbroker.groups.share import planning, records
 from kbroker.groups.share.events import (
     JOIN_EPOCH,
@@ -26,10 +28,15 @@ from kbroker.groups.share.events import (
     ShareHeartbeatResult,
 )
 from kbroker.groups.share.planning import Planned
-from kbroker.groups.target import NOTHING, Assignment, Target
+from kbroker.groups.target import NOTHING, Target
 
 # A member whose group awaits a new target asks again this long after it can be computed.
 TARGET_MARGIN_MS = 50
+
+_LIST_TOO_LARGE = (
+    "The list of the share group's topics and partitions would take more than {} bytes: use fewer topics in one group, "
+    f"delete its offsets of topics that it reads no more, or {RAISE_LIMIT}."
+)
 
 
 class ShareGroup:
@@ -54,6 +61,7 @@ class ShareGroup:
             assignments=stored.targets,
         )
         self._sessions = Deadlines()
+        self._refusals = Refusals()
         self._planning = False
         self._records: list[Record] = []  # of the event at hand
         self._effects: list[Effect] = []
@@ -118,6 +126,7 @@ class ShareGroup:
     # -- members
 
     def _heartbeat(self, beat: ShareHeartbeat, now: Now) -> ShareHeartbeatResult:
+        self._refusals.check(beat.member_id)
         before = self._members.get(beat.member_id)
         self._check_sender(beat, before)
         if before is not None and beat.epoch == LEAVE_EPOCH:
@@ -171,7 +180,7 @@ class ShareGroup:
         member = member._replace(profile=profile)
         record = records.profile(self.group_id, member)
         if size_of([record]) > self._env.batch_bytes():
-            why = "The subscription is larger than the max.message.bytes of __consumer_offsets."
+            why = f"The subscription fits no batch: subscribe to fewer topics, or {RAISE_LIMIT}."
             raise KafkaError(ErrorCode.INVALID_REQUEST, why)
         self._records.append(record)
         self._members[member.id] = member
@@ -207,36 +216,50 @@ class ShareGroup:
         if not self._planning:
             self._planning = True
             target, members = self._target, sorted(self._members.values())
-            previous = dict(target.assignments)
-            self._effects.append(
-                Run(planning.compute(self.group_id, target.group_epoch, members, previous, self._env.topics))
+            previous, batch_bytes = dict(target.assignments), self._env.batch_bytes()
+            plan = planning.Plan(
+                self.group_id, target.group_epoch, members, previous, self.partitions, batch_bytes
             )
+            self._effects.append(Run(planning.compute(plan, self._env.topics)))
 
     def _take_target(self, planned: Planned, now: Now) -> None:
+        """Install a target. Without one, or if an admin has changed the partitions, the next heartbeat plans again."""
         self._planning = False
-        new = {id: n for id, n in sorted(planned.counts.items()) if len(self.partitions.get(id, ())) < n}
-        if new:  # before the target: a leader creates a state only for a partition that is listed
-            self._list_partitions({id: frozenset(range(count)) for id, count in new.items()})
+        if planned.plan.partitions is not self.partitions:
+            return
+        if planned.refused:
+            return self._refuse(planned.refused, _LIST_TOO_LARGE.format(planned.plan.batch_bytes))
+        if planned.listed:  # before the target: a leader creates a state only for a partition that is listed
+            self.partitions, record = planned.listed
+            self._records.append(record)
         changed = {id: assignment for id, assignment in planned.changed.items() if id in self._members}
-        self._target.install(planned.epoch, changed, now.wall_ms)
+        self._target.install(planned.plan.epoch, changed, now.wall_ms)
         self._records += [planned.records[member_id] for member_id in changed]
         self._records.append(records.target_epoch(self.group_id, self._target))
+
+    def _refuse(self, members: tuple[Member, ...], reason: str) -> None:
+        for planned in members:
+            member = self._members.get(planned.id)
+            if member is not None and member.profile.topics == planned.profile.topics:
+                self._remove(member, reason)
+                self._refusals.add(member.id, reason)
 
     # -- the partitions that it may have states for
 
     def _change_partitions(self, change: ChangePartitions) -> PartitionsChanged:
         if self._members:
             raise KafkaError(ErrorCode.NON_EMPTY_GROUP, "The group has members: stop its consumers first.")
-        self._records.append(records.group_epoch(self.group_id, self._target))
-        self._list_partitions(change.add, change.remove)
+        listed, topics = records.PartitionList(self.group_id), self._env.topics
+        run_now(
+            listed.add({id: some for id, some in self.partitions.items() if id not in change.remove}, topics)
+        )
+        size_before, batch_bytes = listed.size_bytes, self._env.batch_bytes()
+        run_now(listed.add(change.add, topics))
+        if listed.size_bytes > max(size_before, batch_bytes):
+            raise KafkaError(ErrorCode.INVALID_REQUEST, _LIST_TOO_LARGE.format(batch_bytes))
+        self.partitions = listed.partitions
+        self._records += records.group_epoch(self.group_id, self._target), listed.record()
         return PartitionsChanged(ErrorCode.NONE, None, self.partitions)
-
-    def _list_partitions(self, add: Assignment, remove: frozenset[bytes] = frozenset()) -> None:
-        """Add partitions and remove topics. Deleted topics are removed too: their states have gone with them."""
-        topics = self._env.topics
-        listed = {id: some for id, some in self.partitions.items() if id not in remove and topics.name_of(id)}
-        self.partitions = listed | {id: some | listed.get(id, frozenset()) for id, some in add.items()}
-        self._records.append(records.partitions(self.group_id, self.partitions, topics))
 
     # -- requests that all kinds get
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from struct import Struct
 from typing import Any
 
 from kbroker.cooperative import Pace, Work
-from kbroker.coordination.record_building import Record
-from kbroker.groups.records import decoded, key_of, value_of
+from kbroker.coordination.record_building import RECORD_OVERHEAD_MAX, Record
+from kbroker.groups.records import assigned_topics, compact_count, decoded, int32s, key_of, value_of
 from kbroker.groups.share.events import Member, Profile
 from kbroker.groups.target import FIRST_EPOCH, Assignment, Target
 from kbroker.groups.topic_catalog import TopicCatalog
@@ -16,12 +17,14 @@ from kbroker.protocol.messages.consumer_group_records import (
     MemberKey,
     TargetEpochValue,
     TargetPartitions,
-    TargetValue,
 )
 from kbroker.protocol.messages.group_records import GroupMetadataKey
 
 # Items of a `Pace` that decoding a record counts for, beside its size.
 _RECORD_ITEMS = 10
+_CURRENT_HEAD = Struct(">hiib")  # version, epoch, previous epoch, state
+_ID_BYTES = 16
+_LIST_BYTES = 10  # of a list of partitions, beside its topics
 
 
 def group_epoch(group_id: str, of: Target) -> Record:
@@ -36,13 +39,51 @@ def target_epoch(group_id: str, of: Target) -> Record:
     return _group_key(m.TARGET_EPOCH, group_id), value_of(value)
 
 
-def partitions(group_id: str, of: Assignment, topics: TopicCatalog) -> Record:
-    """Return the record of the partitions that the group may have states for."""
-    listed = [
-        m.TopicPartitionsInfo(topic_id=id, topic_name=topics.name_of(id) or "", partitions=sorted(some))
-        for id, some in of.items()
-    ]
-    return _group_key(m.PARTITIONS, group_id), value_of(m.SharePartitionsValue(initialized_topics=listed))
+def listed_bytes(name: str, partitions: int) -> int:
+    """Return the bytes that so many partitions of a topic take in a `PartitionList`."""
+    if not partitions:
+        return 0
+    return (
+        _ID_BYTES
+        + len(compact_count(len(name)))
+        + len(name)
+        + len(compact_count(partitions))
+        + 4 * partitions
+        + 1
+    )
+
+
+class PartitionList:
+    """The partitions that a group may have states for, and their record. It is built in slices."""
+
+    def __init__(self, group_id: str) -> None:
+        self.partitions: dict[bytes, frozenset[int]] = {}
+        self._key = _group_key(m.PARTITIONS, group_id)
+        self._entries: dict[bytes, bytes] = {}  # by topic id
+
+    @property
+    def size_bytes(self) -> int:
+        """The bytes that the record takes in a batch at most."""
+        return len(self._key) + _LIST_BYTES + RECORD_OVERHEAD_MAX + sum(map(len, self._entries.values()))
+
+    def add(self, partitions: Mapping[bytes, Iterable[int]], topics: TopicCatalog) -> Work[None]:
+        """Add partitions. Those of deleted topics are left out: their states have gone with them."""
+        pace = Pace()
+        for id, some in partitions.items():
+            if name := topics.name_of(id):
+                listed = self.partitions[id] = self.partitions.get(id, frozenset()).union(some)
+                self._entries[id] = (
+                    id + compact_count(len(name)) + name.encode() + int32s(sorted(listed)) + b"\0"
+                )
+                if pace.over(1 + len(listed) // 20):
+                    yield
+
+    def record(self) -> Record:
+        """Return the record. Its version is 0, and all topics are initialized: none is initializing or being deleted."""
+        entries = self._entries.values()
+        return self._key, b"".join(
+            [b"\0\0", compact_count(0), compact_count(len(entries)), *entries, compact_count(0), b"\0"]
+        )
 
 
 def profile(group_id: str, member: Member) -> Record:
@@ -56,18 +97,13 @@ def profile(group_id: str, member: Member) -> Record:
 
 def target(group_id: str, member_id: str, assignment: Assignment) -> Record:
     """Return the record of a member's part of the target."""
-    value = TargetValue(topic_partitions=_listed(assignment))
-    return _member_key(m.TARGET, group_id, member_id), value_of(value)
+    return _member_key(m.TARGET, group_id, member_id), b"\0\0" + assigned_topics(assignment) + b"\0"
 
 
 def current(group_id: str, member: Member) -> Record:
     """Return the record of a member's epoch and partitions."""
-    value = m.ShareCurrentValue(
-        member_epoch=member.epoch,
-        previous_member_epoch=member.previous_epoch,
-        assigned_partitions=_listed(member.assigned),
-    )
-    return _member_key(m.CURRENT, group_id, member.id), value_of(value)
+    head = _CURRENT_HEAD.pack(0, member.epoch, member.previous_epoch, 0)
+    return _member_key(m.CURRENT, group_id, member.id), head + assigned_topics(member.assigned) + b"\0"
 
 
 def member_tombstones(group_id: str, member_id: str) -> list[Record]:
@@ -90,10 +126,6 @@ def _group_key(key_type: int, group_id: str) -> bytes:
 
 def _member_key(key_type: int, group_id: str, member_id: str) -> bytes:
     return key_of(key_type, MemberKey(group_id=group_id, member_id=member_id))
-
-
-def _listed(assignment: Assignment) -> list[TargetPartitions]:
-    return [TargetPartitions(topic_id=id, partitions=sorted(some)) for id, some in assignment.items()]
 
 
 def _assignment_of(topics: Iterable[TargetPartitions | m.TopicPartitionsInfo]) -> Assignment:
