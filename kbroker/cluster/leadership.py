@@ -51,9 +51,26 @@ class Leadership:
 
     def fenced(self, broker: int) -> None:
         """Elect other leaders, and take the broker out of every set that stays large enough (rule 4a)."""
+        outcomes: dict[
+            object, tuple[tuple[int, ...], int]
+        ] = {}  # partitions are many, ways to place them few
         for topic, _, partition in self._changing(broker):
+            is_plain = partition.condition is None and partition.reassignment is None
+            case = (
+                partition.replicas,
+                partition.isr,
+                partition.leader,
+                self._state.configured_min_insync(topic.name),
+            )
+            if is_plain and (outcome := outcomes.get(case)) is not None:
+                partition.isr, leader = outcome
+                if leader != partition.leader:
+                    _begin_epoch(partition, leader)
+                continue
             self._shrink(partition, (broker,), floor=self._state.in_sync_floor(topic.name, partition))
             self._keep_led(partition)
+            if is_plain:
+                outcomes[case] = partition.isr, partition.leader
 
     def unfenced(self, broker: int) -> None:
         """Let the broker lead its partitions that have no leader."""

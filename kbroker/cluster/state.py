@@ -63,6 +63,7 @@ class ClusterState:
         self.level_in_use = 0  # the highest feature level of any command so far
         # equal sets of replicas are one object: partitions are many, ways to place them few
         self._shared_tuples: dict[tuple[int, ...], tuple[int, ...]] = {}
+        self._min_insync_of_brokers: int | None = None  # the highest that is set for one
         # collision key -> the topics that have it: one, or several adopted ones
         self._collisions: dict[str, list[str]] = {}
 
@@ -122,12 +123,15 @@ class ClusterState:
         """Return the `min.insync.replicas` of a topic, else the highest that is set for a broker, else None."""
         if own := self.topic_config(topic).get(_MIN_INSYNC):
             return int(own)
+        return self._min_insync_of_brokers
+
+    def _derive_min_insync(self) -> None:
         shared = self.config(ResourceType.BROKER, "").get(_MIN_INSYNC)
         values = [
             self.config(ResourceType.BROKER, str(id)).get(_MIN_INSYNC) or shared or broker.min_insync_replicas
             for id, broker in self.brokers.items()
         ]
-        return max((int(value) for value in values if value), default=None)
+        self._min_insync_of_brokers = max((int(value) for value in values if value), default=None)
 
     def colliding(self, name: str) -> str | None:
         """Return another topic with which a topic of this name would collide in metrics; None without one."""
@@ -236,6 +240,7 @@ class ClusterState:
         change.brokers_changed += map(BrokerId, _differing(self.brokers, brokers))
         self.brokers = dict(sorted(brokers.items()))
         self.unfenced = {id: broker for id, broker in self.brokers.items() if not broker.fenced}
+        self._derive_min_insync()
 
     def _alter_in_sync(self, command: c.AlterInSync, change: Change) -> list[KafkaError | None]:
         return _outcomes(partial(Leadership(self, change).alter_in_sync, command.leader), command.changes)
@@ -404,6 +409,8 @@ class ClusterState:
             self.configs[key] = after
         else:
             del self.configs[key]
+        if wanted.type == ResourceType.BROKER:
+            self._derive_min_insync()
         change.configs_changed.append(key)
         return None
 
@@ -531,6 +538,7 @@ class ClusterState:
         configs = {(type, name): of for type, name, of in saved.configs}
         change.configs_changed = _differing(self.configs, configs)
         self.configs = configs
+        self._derive_min_insync()
         quotas = dict(saved.quotas)
         change.quotas_changed = quotas != self.quotas
         self.quotas = quotas

@@ -14,6 +14,7 @@ from kbroker.config.alter import SET, ConfigOp
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication import frames
+from kbroker.replication.leader import reviews, session
 from tests.sim.client import EARLIEST, records_in
 from tests.sim.cluster import SimCluster
 from tests.support.storage import region_bytes
@@ -574,3 +575,28 @@ def test_a_follower_that_leaves_the_set_sends_its_consumers_back(racks):
 
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refusal(racks, reading)
     assert -1 == racks.wait(racks.client.fetch("t", 0, 1, rack="c")).preferred_read_replica
+
+
+def test_a_follower_of_more_partitions_than_begin_in_one_turn_joins_all_sets_by_several_commands(
+    sim, monkeypatch
+):
+    count, sizes, command = session.BEGINS_MAX + 20, [], reviews.AlterInSync
+    monkeypatch.setattr(reviews, "CHANGES_MAX", 50)
+    monkeypatch.setattr(
+        reviews, "AlterInSync", lambda leader, changes: sizes.append(len(changes)) or command(leader, changes)
+    )
+    create(sim, partitions=count)
+    sim[2].kill()
+    until_in_sync(sim, (0, 1))
+    for index in range(count):
+        sim[0].node.partitions.get("t", index).append(memoryview(bytearray(build_batch([record(b"a")]))), 1)
+
+    sim[2].start()
+
+    sim.until(
+        lambda: all(len(view(sim, index).isr) == 3 for index in range(count)), 60, "all sets are complete"
+    )
+    sim.until(
+        lambda: [1] * count == [each.log.end for each in sim[2].node.partitions if each.tp.topic == "t"]
+    )
+    assert 50 == max(sizes)

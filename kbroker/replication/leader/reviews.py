@@ -1,4 +1,4 @@
-"""`Reviews`: looks at the in-sync sets that may have to change, and proposes all changes of a review in one command.
+"""`Reviews`: looks at the in-sync sets that may have to change, and proposes the changes of a review together.
 
 Runs only while a partition asks for it. A partition that was never opened has no records: followers join it as soon as
 they are connected, and no broker opens it for that.
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 from functools import partial
+from itertools import islice
 from math import ceil
 from typing import NamedTuple
 from uuid import UUID
@@ -32,6 +33,8 @@ BARRED_SECONDS_MAX = 8.0
 FORGIVEN_SECONDS = 60.0
 # Partitions without records that one review looks at: some ten milliseconds.
 UNOPENED_PER_REVIEW = 2000
+# Changes in one command, which every broker applies in one turn. The others follow when it is decided.
+CHANGES_MAX = 500
 
 _Key = tuple[UUID, int]
 
@@ -135,7 +138,7 @@ class Reviews:
         for broker, count in leaving.items():
             self._bar(broker, count, facts.now)
         self._send()
-        if self._unopened or self._barred:
+        if self._unopened or self._barred or self._unsent:
             self._schedule()
 
     def _facts(self) -> Review:
@@ -213,9 +216,11 @@ class Reviews:
     # -- proposals
 
     def _send(self) -> None:
-        proposals, self._unsent = self._unsent, {}
+        self._undecided |= self._unsent
+        proposals = dict(islice(self._unsent.items(), CHANGES_MAX))
+        for key in proposals:
+            del self._unsent[key]
         if proposals:
-            self._undecided |= proposals
             changes = [
                 InSyncChange(*key, each.version, each.members, each.joining)
                 for key, each in proposals.items()
@@ -224,6 +229,8 @@ class Reviews:
 
     def _ended(self, proposals: dict[_Key, Proposal], result: object, error: BaseException | None) -> None:
         """Send again what is not decided: its members count until the partition's version has moved (rule 21)."""
+        if error is None and not self._stopped:
+            self._send()
         joined: Counter[int] = Counter()
         for key, proposal in proposals.items():
             view = self._context.replicas.view_of(key[0].bytes, key[1])

@@ -47,6 +47,8 @@ WATERMARK_SECONDS: Final = 0.025
 # A move gets as many records beyond its throttle as producers add, so that it ends at any rate. It gets them in portions
 # of this size, and so is ahead of the throttle by one portion at most.
 KEEP_UP_BYTES: Final = 256 << 10
+# Fetches that begin in one turn: each reads epochs and headers. After a change of the leader thousands come at once.
+BEGINS_MAX: Final = 200
 
 
 class FollowerSession:
@@ -60,6 +62,8 @@ class FollowerSession:
         self._feeds: dict[int, Feed] = {}  # by number
         # the follower's cluster state is newer, or the log could not be read
         self._early: dict[int, Fetch] = {}
+        self._queued: dict[int, None] = {}  # those of `_early` that begin in the next turns
+        self._begun = 0  # since the last turn that was left to `_queued`
         self._ready: dict[Feed, None] = {}  # with something to send, in the order of their turns
         self._later: dict[Feed, None] = {}  # with a new watermark alone
         self._held: dict[Feed, None] = {}  # throttled, or their logs could not be read
@@ -113,7 +117,7 @@ class FollowerSession:
             self._forget(FORGET.unpack_from(frame, at)[0])
             at += FORGET.size
         for _ in range(fetches):
-            self._begin(Fetch(*FETCH.unpack_from(frame, at)))
+            self._begin_soon(Fetch(*FETCH.unpack_from(frame, at)))
             at += FETCH.size
         for _ in range(reports):
             number, flushed, start, has_readers = PROGRESS.unpack_from(frame, at)
@@ -142,7 +146,31 @@ class FollowerSession:
         """Try the fetches again that came before this broker knew their epoch."""
         early, self._early = self._early, {}
         for fetch in early.values():
-            self._begin(fetch)
+            self._begin_soon(fetch)
+
+    def _begin_soon(self, fetch: Fetch) -> None:
+        if self._begun < BEGINS_MAX:
+            self._begun += 1
+            return self._begin(fetch)
+        if not self._queued:
+            self._context.clock.call_at(self._context.clock.monotonic(), self._begin_queued)
+        self._early[fetch.number] = fetch
+        self._queued[fetch.number] = None
+
+    def _begin_queued(self) -> None:
+        self._begun = self._quiet_reviews = 0  # the follower is not to blame for this wait
+        numbers = list(islice(self._queued, BEGINS_MAX))
+        for number in numbers:
+            del self._queued[number]
+        if self._queued:
+            self._context.clock.call_at(self._context.clock.monotonic(), self._begin_queued)
+        try:
+            for number in numbers:
+                if (fetch := self._early.pop(number, None)) is not None:
+                    self._begun += 1
+                    self._begin(fetch)
+        except Exception as error:  # noqa: BLE001 - a door: the follower connects again
+            self.failed(error)
 
     def _begin(self, fetch: Fetch) -> None:
         """Serve a fetch, correct the follower's log, or keep the fetch until the follower forgets it."""
