@@ -23,6 +23,7 @@ from kbroker.replication.partition import Partition, ValidationLimits
 from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock, Timer
 from kbroker.storage.directory import LogDirectory
+from kbroker.storage.partition_folders import DELETIONS_PER_TURN
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
@@ -230,8 +231,13 @@ class Replicas:
 
     def apply(self, change: Change) -> None:
         """Lead, reconfigure or drop partitions after a change of the cluster state."""
+        removed = [
+            (topic, index) for topic in change.topics_deleted for index in range(len(topic.partitions))
+        ]
         for topic in change.topics_deleted:
-            self._drop(topic)
+            self.traffic.pop(topic.name, None)
+        self._remove(removed, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        moved: list[tuple[Topic, int]] = []
         for topic, index in change.partitions_changed:
             partition = self._by_name.get((topic.name, index))
             if partition is None or partition.topic_id != topic.id:
@@ -239,8 +245,12 @@ class Replicas:
             if self._node_id in topic.partitions[index].replicas:
                 self._take_role(partition, topic)
             else:
-                logger.info("replica removed: it has moved to other brokers", partition=str(partition.tp))
-                self._remove(topic, index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+                if len(moved) < DELETIONS_PER_TURN:
+                    logger.info("replica removed: it has moved to other brokers", partition=str(partition.tp))
+                moved.append((topic, index))
+        if len(moved) > DELETIONS_PER_TURN:
+            logger.info("further replicas removed", partitions=len(moved) - DELETIONS_PER_TURN)
+        self._remove(moved, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         for kind, name in change.configs_changed:
             if kind == ResourceType.TOPIC:
                 self._reconfigure(name)
@@ -266,11 +276,6 @@ class Replicas:
                 if partition.leading is not None:  # min.insync.replicas
                     self._take_role(partition, topic)
 
-    def _drop(self, topic: Topic) -> None:
-        self.traffic.pop(topic.name, None)
-        for index in range(len(topic.partitions)):
-            self._remove(topic, index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-
     def replace(self, topic: Topic, index: int) -> None:
         """Close a damaged replica, and put its files aside. Its next use opens an empty log. OSError."""
         self._directory.replace(self._close(topic, index, ErrorCode.NOT_LEADER_OR_FOLLOWER))
@@ -285,12 +290,13 @@ class Replicas:
             partition.drop(why)
         return tp
 
-    def _remove(self, topic: Topic, index: int, why: ErrorCode) -> None:
-        tp = self._close(topic, index, why)
-        try:
-            self._directory.delete(tp)
-        except OSError as error:  # the next start, or a topic of the name, tries again
-            logger.error("folder of a deleted topic not removed", partition=str(tp), error=str(error))
+    def _remove(self, partitions: list[tuple[Topic, int]], why: ErrorCode) -> None:
+        for number, (topic, index) in enumerate(partitions):
+            tp = self._close(topic, index, why)
+            try:
+                self._directory.delete(tp, later=number >= DELETIONS_PER_TURN)
+            except OSError as error:  # the next start, or a topic of the name, tries again
+                logger.error("folder of a deleted topic not removed", partition=str(tp), error=str(error))
 
     def note_watermarks(self) -> None:
         """Put the high watermarks of replicated partitions into the next checkpoint: consumers read on after a restart."""

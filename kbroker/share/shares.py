@@ -104,8 +104,9 @@ class Shares:
         """Follow a change of the cluster state. `Replicas` and the groups must have applied it before."""
         self.shards.load_led(change)
         if change.topics_deleted:
+            deleted = {topic.id.bytes for topic in change.topics_deleted}
             for shard in self.shards:
-                shard.topics_deleted({topic.id.bytes for topic in change.topics_deleted})
+                shard.topics_deleted(deleted)
         if change.configs_changed:
             for group_id, led in list(self._led.items()):
                 config = self._groups.config_of(group_id)

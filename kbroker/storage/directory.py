@@ -355,8 +355,9 @@ class LogDirectory:
 
     @property
     def idle(self) -> bool:
-        """Whether nothing is being written, flushed or saved."""
-        return self.all_flushed and self.journal.idle and self._checkpointer.idle and self.checkpoints.idle
+        """Whether nothing is being written, flushed, saved or deleted."""
+        saved = self.journal.idle and self._checkpointer.idle and self.checkpoints.idle
+        return self.all_flushed and saved and self.folders.idle
 
     def save(self, done: Callable[[], None]) -> None:
         """Save all logs in threads, so that `close`, which follows `done`, hardly waits for the disk.
@@ -409,6 +410,7 @@ class LogDirectory:
         """Release the directory and leave its files as they are, as a crash would."""
         self.journal.release()
         self.checkpoints.release()
+        self.folders.release()
         self.removals.release()
         self.health.reserve.resize(0)
         for each in self.logs.values():
@@ -428,13 +430,19 @@ class LogDirectory:
         self.checkpoints.write_without_deleted()
         self.disk.sync_dir(self.path)
 
-    def delete(self, tp: TopicPartition) -> None:
-        """Delete a partition: gone at once under its name, its files after `file.delete.delay.ms`."""
+    def delete(self, tp: TopicPartition, *, later: bool = False) -> None:
+        """Delete a partition: gone at once under its name, its files after `file.delete.delay.ms`.
+
+        With `later`, its folder is renamed in one of the next turns: a change may delete thousands.
+        """
         gone = self.logs.pop(tp, None)
         if gone is not None:
             gone.delete()
         self._unchecked.done(tp)
-        self.folders.delete(tp, gone)
+        if later:
+            self.folders.delete_later(tp, gone)
+        else:
+            self.folders.delete(tp, gone)
 
     # -- state
 

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING
 from uuid import UUID
 
@@ -24,12 +25,14 @@ from kbroker.storage.log_folder import name_beside
 from kbroker.storage.recovery.last_run import NAMED_MAX
 
 if TYPE_CHECKING:
+    from kbroker.seams import Timer
     from kbroker.storage.context import LogContext
     from kbroker.storage.log import PartitionLog
 
 logger = logs.get_logger("storage")
 
 FOLDERS_PER_SLICE = 100  # looked at in one go when the directory is opened: some milliseconds
+DELETIONS_PER_TURN = 50  # each renames a folder and removes a marker
 
 Key = tuple[UUID, int]  # a topic id and a partition's number
 
@@ -54,6 +57,14 @@ class PartitionFolders:
         self._nameless: list[TopicPartition] = []  # folders without a topic id, as a power cut may leave them
         self._doomed: set[TopicPartition] = set()  # deleted, and their folders could not be renamed
         self._holders: dict[str, TopicPartition] = {}  # by a folder's name in lower case, if case is ignored
+        # closed, and on the disk as a crash just before their deletion would have left them
+        self._to_delete: dict[TopicPartition, PartitionLog | None] = {}
+        self._delete_timer: Timer | None = None
+
+    @property
+    def idle(self) -> bool:
+        """Whether no folder waits for its deletion."""
+        return not self._to_delete
 
     # -- a start
 
@@ -139,6 +150,7 @@ class PartitionFolders:
 
     def claim(self, tp: TopicPartition, topic_id: UUID) -> bool:
         """Free the partition's name for this topic id, and tell whether its folder exists. OSError."""
+        self._finish_deletion(tp)
         if (holder := self._holder(tp)) != tp:
             raise FileExistsError(
                 errno.EEXIST,
@@ -242,8 +254,43 @@ class PartitionFolders:
 
     # -- deleting
 
+    def delete_later(self, tp: TopicPartition, log: PartitionLog | None) -> None:
+        """Call `delete` in one of the next turns, or before the name is claimed."""
+        if self.ignores_case:  # another name may claim the folder
+            return self.delete(tp, log)
+        self._finish_deletion(tp)
+        self._to_delete[tp] = log
+        self._schedule_deletions()
+
+    def release(self) -> None:
+        """Leave the folders that wait for their deletion to the next start."""
+        for log in filter(None, self._to_delete.values()):
+            log.release()
+        self._to_delete.clear()
+
+    def _schedule_deletions(self) -> None:
+        if self._to_delete and self._delete_timer is None:
+            clock = self._context.clock
+            self._delete_timer = clock.call_at(clock.monotonic(), self._delete_some)
+
+    def _delete_some(self) -> None:
+        self._delete_timer = None
+        try:
+            for tp in list(islice(self._to_delete, DELETIONS_PER_TURN)):
+                self._finish_deletion(tp)
+        finally:
+            self._schedule_deletions()
+
+    def _finish_deletion(self, tp: TopicPartition) -> None:
+        if tp in self._to_delete:
+            try:
+                self.delete(tp, self._to_delete.pop(tp))
+            except OSError as error:  # the next start, or a topic of the name, tries again
+                logger.error("folder of a deleted topic not removed", partition=str(tp), error=str(error))
+
     def delete(self, tp: TopicPartition, log: PartitionLog | None) -> None:
         """Free a partition's name at once. The files of an open `log` go after `file.delete.delay.ms`."""
+        self._finish_deletion(tp)
         if log is not None:
             self._unmark(log.topic_id, tp.partition)
         self._checkpoints.remove(tp)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
@@ -18,6 +19,8 @@ logger = logs.get_logger("storage")
 
 # A removal that lacked space or descriptors is tried again after this time.
 RETRY_MS = 5000
+# Removals that begin in one turn. Those of a deleted topic are due together.
+BEGINS_MAX = 100
 
 
 class _Removal:
@@ -40,6 +43,8 @@ class Removals:
         self._threads = threads
         self._reserve = reserve
         self._waiting: dict[_Removal, Timer] = {}
+        self._due: deque[_Removal] = deque()
+        self._begun = 0  # since the last turn that was left to `_due`
         self._released = False
 
     def add_files(self, paths: list[str], delay_ms: int, segments: Sequence[Segment]) -> None:
@@ -64,6 +69,7 @@ class Removals:
     def release(self) -> None:
         """Try no failed removal again: another broker may have the directory now."""
         self._released = True
+        self._due.clear()  # the next start removes them
 
     def _wait(self, removal: _Removal, delay_ms: int) -> None:
         when = self._clock.monotonic() + delay_ms / 1000
@@ -71,11 +77,23 @@ class Removals:
 
     def _begin(self, removal: _Removal) -> None:
         self._waiting.pop(removal, None)
+        if self._begun >= BEGINS_MAX:
+            if not self._due:
+                self._clock.call_at(self._clock.monotonic(), self._begin_due)
+            return self._due.append(removal)
+        self._begun += 1
         try:
             removal.prepare()
         except OSError as error:
             return self._ended(removal, None, error)
         self._threads.run(partial(self._remove, removal), partial(self._ended, removal))
+
+    def _begin_due(self) -> None:
+        self._begun = 0
+        for _ in range(min(BEGINS_MAX, len(self._due))):
+            self._begin(self._due.popleft())
+        if self._due:
+            self._clock.call_at(self._clock.monotonic(), self._begin_due)
 
     def _remove(self, removal: _Removal) -> None:
         self._reserve.spend(removal.remove)

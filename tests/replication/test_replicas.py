@@ -19,6 +19,8 @@ from kbroker.config import ResourceType
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.replication.partition import COMMITTED, Partition
+from kbroker.storage import removal
+from kbroker.storage.partition_folders import DELETIONS_PER_TURN
 from tests.support.hosted import NODE, HostedReplicas
 from tests.support.partitions import Bell
 from tests.support.storage import batch, region_bytes
@@ -302,3 +304,50 @@ def test_the_validation_of_batches_follows_the_settings():
     hosted.create("orders")
 
     assert not hosted.get("orders")._limits.walk
+
+
+def delete_a_large_topic(hosted) -> int:
+    """Delete a topic with a record in each partition, and return their number."""
+    count = 3 * DELETIONS_PER_TURN
+    topic = hosted.create("orders", count)
+    for index in range(count):
+        hosted.send(hosted.get("orders", index), "old")
+    hosted.broker.settle()
+    hosted.do(DeleteTopics([topic.id]))
+    return count
+
+
+def folders_of_orders(hosted, *, renamed: bool) -> int:
+    names = [name for name in hosted.disk.list("/data") if name.startswith("orders")]
+    return sum(name.endswith("-delete") == renamed for name in names)
+
+
+def test_the_folders_of_a_large_topic_are_renamed_and_removed_over_several_turns(hosted):
+    count = delete_a_large_topic(hosted)
+    assert (0, False) == (len(hosted.replicas), hosted.broker.directory.idle)
+
+    for turns in (1, 2, 3):
+        assert turns * DELETIONS_PER_TURN == folders_of_orders(hosted, renamed=True)
+        hosted.broker.clock.advance(0)
+    hosted.broker.settle()
+    assert hosted.broker.directory.idle
+    hosted.broker.clock.advance(60_000)
+    hosted.broker.settle()
+    assert count - removal.BEGINS_MAX == folders_of_orders(hosted, renamed=True)
+    hosted.broker.clock.advance(0)
+    hosted.broker.settle()
+    assert 0 == folders_of_orders(hosted, renamed=True) + folders_of_orders(hosted, renamed=False)
+
+
+def test_a_new_partition_keeps_its_folder_although_the_deleted_one_of_its_name_was_not_renamed_yet(hosted):
+    count = delete_a_large_topic(hosted)
+    hosted.create("orders", count)
+    partition = hosted.get("orders", count - 1)
+    hosted.send(partition, "new")
+
+    for _ in range(5):
+        hosted.broker.settle()
+        hosted.broker.clock.advance(60_000)
+
+    assert (1, 1) == (partition.high_watermark, folders_of_orders(hosted, renamed=False))
+    assert b"new" in region_bytes(partition.read(0, 1000, at_least_one=True))
