@@ -12,6 +12,7 @@ from kbroker.security.sasl.scram import SHA_512, ScramClient
 
 SCRAM_SHA_512 = 2
 ITERATIONS = 4096
+CREDENTIALS_MAX = 1000  # in one request
 ANY_NAME = 2  # a match type of DescribeClientQuotas
 
 
@@ -94,15 +95,18 @@ def client_quotas(stage: Stage) -> None:
 
 
 def logins(stage: Stage) -> None:
-    names, salted = stage.names("user"), hashlib.pbkdf2_hmac("sha512", b"secret", b"salt", ITERATIONS)
+    names, salted = (
+        stage.names("user")[:CREDENTIALS_MAX],
+        hashlib.pbkdf2_hmac("sha512", b"secret", b"salt", ITERATIONS),
+    )
     upsertions = [
         security.ScramCredentialUpsertion(
             name=name, mechanism=SCRAM_SHA_512, iterations=ITERATIONS, salt=b"salt", salted_password=salted
         )
         for name in names
     ]
-    stage.measure("# users", security.AlterUserScramCredentialsRequest(upsertions=upsertions))
-    stage.measure("# users", security.DescribeUserScramCredentialsRequest(users=None))
+    stage.measure(f"{len(names):,} users", security.AlterUserScramCredentialsRequest(upsertions=upsertions))
+    stage.measure(f"{len(names):,} users", security.DescribeUserScramCredentialsRequest(users=None))
     connection, login = stage.connect(Address(stage.login_port)), ScramClient(SHA_512, names[0], "nonce")
     stage.measure("", security.SaslHandshakeRequest(mechanism=SHA_512.name), on=connection)
     first = stage.measure(

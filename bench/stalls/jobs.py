@@ -46,11 +46,10 @@ def checkpoints(stage: Stage) -> None:
 
 def scrubber(stage: Stage) -> None:
     stage.ask(production(stage.wide, stage.batch(1)))
-    with stage.measuring("a pass of the scrubber over # partitions"):
+    with stage.measuring("a pass of the scrubber over # partitions, and scrapes"):
         stage.configure(BROKER, "", {"kbroker.scrub.bytes.per.second": str(1 << 40)})
         stage.probe.advance(MINUTE_SECONDS)
-    if b"\nkbroker_scrub_passes_total 1" not in _page(stage):
-        raise RuntimeError("the scrubber has not ended a pass")
+        until("a pass has ended", lambda: b"\nkbroker_scrub_passes_total 0" not in _page(stage))
     stage.configure(BROKER, "", {"kbroker.scrub.bytes.per.second": "0"})
 
 

@@ -34,7 +34,7 @@ from kbroker.server.apis import APIS, OWN_APIS
 from tools.kafka import free_port
 
 SERVED = APIS | OWN_APIS
-WAIT_S_MAX = 120
+WAIT_S_MAX = 300
 TIMEOUT_MS = WAIT_S_MAX * 1000
 CONNECTIONS = 200  # for many small requests: those that are in flight together share their syncs
 # A broker is at rest when its loop makes no more turns than the probe's own in this time.
