@@ -7,8 +7,9 @@ topics never needs it.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
+from heapq import nlargest
 from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker import cooperative
@@ -86,6 +87,9 @@ class Cleaner:
         self._backoff_ms = 0  # as the timer was set
         self._recheck_timer: Timer | None = None  # the check after a checkpoint
         self._waits_for_checkpoint = False
+        self._wants_recheck = False  # a check has begun, and may ask for the one after a checkpoint
+        self._turns = cooperative.RoundRobin(clock, partial(logger.exception, "check for dirty logs broke"))
+        self._choosing = self._choose_again = False
         self._rounds: dict[Partition, _Cleaning] = {}
         # the disk was full, or nothing could be removed
         self._skipped_until_next_check: set[Partition] = set()
@@ -135,11 +139,8 @@ class Cleaner:
                 cleaning.stop()
         self._uncleanable = {each for each in self._uncleanable if each.gone is None}
         self._waits_for_checkpoint = False
+        self._wants_recheck = True
         self._start_rounds()
-        if self._waits_for_checkpoint and self._recheck_timer is None:
-            self._recheck_timer = self._clock.call_at(
-                self._clock.monotonic() + CHECKPOINT_S, self._check_again
-            )
 
     def _check_again(self) -> None:
         self._recheck_timer = None
@@ -147,32 +148,57 @@ class Cleaner:
 
     def _start_rounds(self) -> None:
         """Start a round for each dirty log, the dirtiest first, while `log.cleaner.threads` allows it."""
-        if self._timer is None or self._directory.health.failed is not None:
-            return
-        free = self._settings.log_cleaner_threads - len(self._rounds)
-        if free <= 0:
-            return
-        now_ms = self._clock.wall_ms()
-        due = [
-            found for each in self._candidates() if (found := self._part_to_clean(each, now_ms)) is not None
-        ]
-        due.sort(key=lambda found: found.ratio, reverse=True)
-        for found in due[:free]:
-            self._start_round(found, now_ms)
+        self._choose_again = True
+        if not self._choosing:
+            self._choosing = True
+            self._turns.add(self._choose())
 
-    def _candidates(self) -> list[Partition]:
-        # by name: the round of a deleted topic still works in the folder of a new topic of the same name
-        in_progress = {each.tp for each in self._rounds}
-        return [
-            each
-            for each in self._partitions
-            if each.config.compacted
-            and each.gone is None
-            and each.tp not in in_progress
-            and each not in self._skipped_until_next_check
-            and each not in self._uncleanable
-            and not (each.is_replicated and self._directory.health.is_damaged(each.tp))
-        ]
+    def _choose(self) -> Iterator[None]:
+        try:
+            while self._choose_again:
+                self._choose_again = False
+                if self._free_threads() > 0:
+                    yield from self._start_dirtiest()
+        finally:
+            self._choosing = False
+        wanted, self._wants_recheck = self._wants_recheck and self._waits_for_checkpoint, False
+        if wanted and self._timer is not None and self._recheck_timer is None:
+            self._recheck_timer = self._clock.call_at(
+                self._clock.monotonic() + CHECKPOINT_S, self._check_again
+            )
+
+    def _free_threads(self) -> int:
+        if self._timer is None or self._directory.health.failed is not None:
+            return 0
+        return self._settings.log_cleaner_threads - len(self._rounds)
+
+    def _start_dirtiest(self) -> Iterator[None]:
+        now_ms, pace = self._clock.wall_ms(), cooperative.Pace()
+        ratios: dict[Partition, float] = {}
+        for partition in self._partitions:
+            if (found := self._due_part(partition, now_ms)) is not None:
+                ratios[partition] = found.ratio
+            if pace.over(2 if partition.config.compacted else 1):
+                yield
+                if self._free_threads() <= 0:
+                    return
+        for partition in nlargest(self._free_threads(), ratios, key=ratios.__getitem__):
+            if (
+                found := self._due_part(partition, now_ms)
+            ) is not None:  # the log may have changed in a pause
+                self._start_round(found, now_ms)
+
+    def _due_part(self, partition: Partition, now_ms: int) -> DirtyLog | None:
+        is_candidate = (
+            partition.config.compacted
+            and partition.gone is None
+            # by name: the round of a deleted topic still works in the folder of a new topic of the same name
+            and all(each.tp != partition.tp for each in self._rounds)
+            and partition not in self._skipped_until_next_check
+            and partition not in self._uncleanable
+            and not (partition.is_replicated and self._directory.health.is_damaged(partition.tp))
+        )
+        return self._part_to_clean(partition, now_ms) if is_candidate else None
 
     def _part_to_clean(self, partition: Partition, now_ms: int) -> DirtyLog | None:
         """Return the part of a partition's log to compact now, if there is one. Ask for a checkpoint if it needs one first.

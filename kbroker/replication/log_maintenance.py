@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from kbroker.config import Settings
+from kbroker.cooperative import STEP_SECONDS
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
@@ -65,7 +66,7 @@ class LogMaintenance:
         self._retain_some()
 
     def _retain_some(self) -> None:
-        now_ms = self._clock.wall_ms()
+        now_ms, until = self._clock.wall_ms(), self._clock.monotonic() + STEP_SECONDS
         for _ in range(PARTITIONS_PER_SLICE):
             partition = next(self._round, None)
             if partition is None:
@@ -75,6 +76,8 @@ class LogMaintenance:
                 )
             if partition.gone is None:
                 self._retain(partition, now_ms)
+            if self._clock.monotonic() >= until:
+                break
         self._schedule("retention", SLICE_PAUSE_SECONDS, self._retain_some)
 
     def _retain(self, partition: Partition, now_ms: int) -> None:

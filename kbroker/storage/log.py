@@ -161,7 +161,7 @@ class PartitionLog:
     @property
     def active_path(self) -> str | None:
         """Path of the last segment, if that was written lately."""
-        return None if self._active is None else self._active.paths[0]
+        return None if self._active is None else self._active.log_path
 
     @property
     def size(self) -> int:

@@ -8,6 +8,7 @@ import pytest
 
 from kbroker.cluster.commands import DeleteTopics
 from kbroker.config import ResourceType
+from kbroker.cooperative import SLICE
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from kbroker.replication.cleaner import CHECKPOINT_S, Cleaner
 from kbroker.replication.partition import COMMITTED, Partition
@@ -512,3 +513,19 @@ def test_cleanup_policy_compact_delete_does_both(hosted):
 
     assert [] == offsets(partition)
     assert 12 == partition.log.start
+
+
+def test_a_check_of_very_many_compacted_logs_takes_several_turns(hosted):
+    hosted.create("orders", SLICE, configs=COMPACTED)
+    *_, last = (hosted.get("orders", index) for index in range(SLICE))
+    fill(hosted, last, 3)
+    saved(hosted)
+    cleaner(hosted)
+
+    look(hosted)
+    assert compacted_to(hosted) is None
+    for _ in range(3):
+        hosted.broker.clock.advance(0)
+        hosted.broker.settle()
+
+    assert last.log.segments[-1].base == compacted_to(hosted)

@@ -120,6 +120,11 @@ class Segment:
         return file
 
     @property
+    def log_path(self) -> str:
+        """Path of the `.log` file."""
+        return self._stem + ".log"
+
+    @property
     def paths(self) -> tuple[str, str, str, str]:
         """Paths of the `.log`, `.index`, `.timeindex` and `.txnindex` files.
 
