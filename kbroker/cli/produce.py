@@ -148,7 +148,6 @@ async def produce(
     kbroker produce orders -K : < key-and-value.txt
     kbroker produce orders -k k1 order.json
     echo k1: | kbroker produce orders -K : -Z
-    kbroker produce orders --value-schema orders-value < orders.jsonl
     kbroker consume orders -e -o json | kbroker produce copy -i json --repartition
     """
     from kbroker.cli.progress import Progress
