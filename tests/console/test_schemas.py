@@ -86,7 +86,7 @@ def test_a_record_and_its_topic_lead_to_the_schema_and_its_versions(reader, app,
     by_guid = reader.get(record.link("Schema of the value"))
     difference = reader.get(f"/schemas/{topic}-value/difference")
 
-    assert '"note"' in by_guid.text
+    assert f"{topic}-value , version 2" in by_guid.text
     assert f"{topic}-value , version 1" in by_id.text
     assert f"{topic}-value AVRO 2" in reader.get(f"/topics/{topic}/schemas").text
     assert (
