@@ -31,7 +31,7 @@ ROOM_MIN: Final = 1
 EVICTION_SECONDS = 120.0
 # A session ends when it was not used for this long: twice the default of max.poll.interval.ms.
 IDLE_SECONDS = 600.0
-# Partitions of all sessions: some 170 MB. A session that would exceed it ends, and its client sends full requests.
+# Partitions of all sessions: some 200 MB. A session that would exceed it ends, and its client sends full requests.
 ALL_PARTITIONS_MAX = 500_000
 # A partition counts once more for each so many characters of its topic's name, which the session keeps.
 CHARACTERS_PER_PARTITION: Final = 128
