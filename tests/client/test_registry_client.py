@@ -99,6 +99,7 @@ async def serve(monkeypatch):
     ("given", "shown", "login"),
     [
         ("localhost", "http://localhost:8081", None),
+        ("http://ann:12,x@a,http://b", "http://a,http://b", ("ann", "12,x")),
         (" a:1 , HTTP://B/ ", "http://a:1,http://b", None),
         ("https://ann:p%40ss@[::1]:443/apis/ccompat/v7/", "https://[::1]/apis/ccompat/v7", ("ann", "p@ss")),
     ],
@@ -108,7 +109,16 @@ def test_an_address_is_read_as_people_type_it_and_shown_without_its_login(given,
 
 
 @pytest.mark.parametrize(
-    "given", ["", "ftp://a", "http://a:port", "a b", "http://ann:secret/x@a", "ann:secret@a:x"]
+    "given",
+    [
+        "",
+        "ftp://a",
+        "http://a:port",
+        "a b",
+        "http://ann:secret/x@a",
+        "ann:secret@a:x",
+        "http://ann:secret,x@a:x",
+    ],
 )
 def test_a_wrong_address_is_refused_without_its_password(given):
     with pytest.raises(ClientError, match=r"^--schema-registry") as refusal:

@@ -60,7 +60,10 @@ def registry_settings(
         url, by = options.get(URL), URL
     if url is None:
         return None
-    parsed = [_endpoint_of(each.strip(), by) for each in url.split(",")]
+    # A password may have a comma: beside a login, only one before a scheme begins the next address.
+    pieces = re.split(r",(?=\s*https?://)" if "@" in url else ",", url, flags=re.IGNORECASE)
+    may_be_secret = any(mark in url for mark in "@?=")
+    parsed = [_endpoint_of(each.strip(), by, may_be_secret=may_be_secret) for each in pieces]
     endpoints = tuple(endpoint for endpoint, _ in parsed)
 
     def option(name: str) -> str:
@@ -75,7 +78,7 @@ def registry_settings(
     return RegistrySettings(endpoints, login, option(TOKEN), inherits, tls)
 
 
-def _endpoint_of(text: str, by: str) -> tuple[Endpoint, Login | None]:
+def _endpoint_of(text: str, by: str, *, may_be_secret: bool) -> tuple[Endpoint, Login | None]:
     if not text:
         raise ClientError(
             f"{by} is empty: give an address such as http://localhost:{DEFAULT_PORT}, or leave it out"
@@ -90,7 +93,7 @@ def _endpoint_of(text: str, by: str) -> tuple[Endpoint, Login | None]:
     except ValueError:
         is_address = False
     if not is_address or port == 0 or not re.fullmatch(r"[\w.:-]+", host):
-        shown = "it" if "@" in text or "?" in text or "=" in text else repr(text[:100])
+        shown = "it" if may_be_secret else repr(text[:100])
         raise ClientError(
             f"{by}: {shown} is not of the form http://HOST:PORT or https://HOST; "
             "a login in it stands as USER:PASSWORD@ before the host, with %-escapes"
