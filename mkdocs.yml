@@ -52,6 +52,7 @@ nav:
           - Quotas: quotas.md
       - Operate:
           - Web console: console.md
+          - Schema compatibility: schema-compatibility.md
           - Records with schemas: records-with-schemas.md
           - Monitoring: monitoring.md
           - Alerts and log lines: operating.md

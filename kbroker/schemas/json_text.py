@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from collections.abc import Iterator
 from typing import Any
 
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
@@ -51,10 +52,29 @@ def too_deep() -> SchemaTooLarge:
 
 def shown(value: Any) -> str:
     """Return a value as a message quotes it: as JSON, and cut if it is long."""
-    if isinstance(value, str):
-        value = value[:SHOWN_CHARACTERS_MAX]
-    text = json.dumps(value, ensure_ascii=False).encode(errors="replace").decode()
-    return text if len(text) <= SHOWN_CHARACTERS_MAX else f"{text[:SHOWN_CHARACTERS_MAX]}..."
+    text = ""
+    for piece in _pieces(value):
+        text += piece.encode(errors="replace").decode()
+        if len(text) > SHOWN_CHARACTERS_MAX:
+            return f"{text[:SHOWN_CHARACTERS_MAX]}..."
+    return text
+
+
+def _pieces(value: Any) -> Iterator[str]:
+    """Yield the JSON of a value bit by bit, so that a message about a large value costs no more than one about a small."""
+    if not isinstance(value, dict | list):
+        yield json.dumps(
+            value[:SHOWN_CHARACTERS_MAX] if isinstance(value, str) else value, ensure_ascii=False
+        )
+        return
+    yield "{" if isinstance(value, dict) else "["
+    for index, each in enumerate(value):
+        yield ", " if index else ""
+        yield from _pieces(each)
+        if isinstance(value, dict):
+            yield ": "
+            yield from _pieces(value[each])
+    yield "}" if isinstance(value, dict) else "]"
 
 
 def _number(text: str) -> float:

@@ -9,6 +9,8 @@ REFERENCES_MAX = 200
 REFERENCED_CHARACTERS_MAX = 4_000_000
 # Arrays and objects inside each other in the JSON of a schema. The libraries recurse, and Python's stack is limited.
 NESTING_MAX = 100
+# Characters of a type's full name in Avro and Protobuf. Each type repeats its namespace or package.
+NAME_CHARACTERS_MAX = 1000
 # Steps of one comparison. A step compares two types, or looks at one field, branch or symbol.
 COMPARISON_STEPS_MAX = 500_000
 # Types that a comparison enters one inside the other. Named types and `$ref` reach deeper than the text is nested.

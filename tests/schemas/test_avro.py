@@ -154,6 +154,7 @@ def test_a_union_of_two_thousand_events_is_compared_within_the_limit():
     assert [] == reasons(events[::-1], events)
 
 
+@pytest.mark.long
 def test_a_comparison_of_too_many_steps_is_refused():
     """Each of the reader's records has the name of each of the writer's, and all pairs fail at the last field."""
     wide = {f"f{number}": "int" for number in range(40)}

@@ -7,6 +7,7 @@ import pytest
 
 from kbroker import schemas
 from kbroker.schemas import InvalidSchema, Reference, SchemaTooLarge, limits, parse, resolve
+from kbroker.schemas.comparison import Comparison
 
 
 def run_python(code):
@@ -43,6 +44,15 @@ def test_texts_beyond_the_limits_are_refused_unread(schema_type):
         parse(schema_type, longest + " ")
     with pytest.raises(SchemaTooLarge, match="references have more than 4,000,000 characters"):
         parse(schema_type, "", dict.fromkeys("abcde", longest))
+
+
+def test_a_comparison_stops_at_its_limit_of_steps():
+    comparison = Comparison()
+    comparison.steps.take(limits.COMPARISON_STEPS_MAX - 1)
+
+    assert [] == comparison.judge("the last pair", list)
+    with pytest.raises(SchemaTooLarge, match="more than 500,000 steps"):
+        comparison.judge("one more", list)
 
 
 def test_an_unknown_schema_type_is_invalid():

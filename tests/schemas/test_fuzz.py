@@ -103,7 +103,6 @@ def descriptors(rng):
 def test_a_damaged_schema_is_refused_or_whole(schema_type, texts, count):
     accepted = 0
     for _, text in zip(range(rounds(count)), texts(random.Random(SEED)), strict=False):
-        print(text)
         try:
             first = parse(schema_type, text)
         except (InvalidSchema, SchemaTooLarge):
@@ -111,6 +110,9 @@ def test_a_damaged_schema_is_refused_or_whole(schema_type, texts, count):
         accepted += 1
         again, normalized = parse(schema_type, first.text), parse(schema_type, first.normalized_text)
         assert (first.text, first.identity) == (again.text, normalized.identity)
-        assert [] == incompatibilities(reader=normalized, writer=first)
+        # A record cannot read its own data if one field's alias is the name of another.
+        assert {each.kind for each in incompatibilities(reader=normalized, writer=first)} <= {
+            "AMBIGUOUS_ALIAS"
+        }
 
     assert 0 < accepted < rounds(count)

@@ -236,6 +236,12 @@ def test_a_comparison_of_too_many_steps_is_refused():
         reasons({"oneOf": events[::-1]}, {"oneOf": events})
 
 
+def test_a_large_value_costs_a_comparison_no_more_than_a_small_one():
+    branches = [{"const": [number]} for number in range(1000)]
+
+    assert ("#", "SUM_TYPE_NARROWED") == reasons({"anyOf": branches}, {"const": [0] * 20_000})[0]
+
+
 def test_a_long_chain_of_refs_is_read_but_not_compared():
     chain = {str(number): opened(next={"$ref": f"#/definitions/{number + 1}"}) for number in range(1000)}
     parsed = schema({"definitions": {**chain, "1000": {}}, "$ref": "#/definitions/0"})

@@ -3,6 +3,7 @@
 import base64
 import os
 import signal
+import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
@@ -152,7 +153,7 @@ def test_an_import_is_never_read_from_a_file(tmp_path, monkeypatch):
         ("message A { optional int32 a = 1; optional int32 b = 1; }", "Field number 1 has already been used"),
         ('import "bad";', 'line 1 of the reference "bad": Expected'),
         ('import "circle";', "recursively imports itself"),
-        ("message A {" * 5000, "nest|recursion"),
+        ("message A {" * 5000, "line 1 of the schema"),
         ("// \ud800\n;", "half of a surrogate pair"),
         (
             encoded(FileDescriptorProto(message_type=[{"name": "A {} message B"}])),
@@ -197,6 +198,18 @@ def test_a_parser_that_takes_too_long_is_ended(tmp_path):
 
     with pytest.raises(SchemaTooLarge, match="protoc needs more than 1 s"):
         Protoc(seconds_max=1)._run(job.encode())
+
+
+@pytest.mark.parametrize(
+    "length, fields, message",
+    [(2000, 1, "full name has more than 1000"), (60_000, 10_000, "more than 256 MiB")],
+)
+@pytest.mark.skipif(sys.platform != "linux", reason="limits the memory of a process")
+def test_a_long_name_that_each_field_would_repeat_is_refused(length, fields, message):
+    body = "".join(f"B b{number} = {number + 1};" for number in range(fields))
+
+    with pytest.raises(SchemaTooLarge, match=message):
+        proto(f"message {'A' * length} {{ message B {{}} {body} }}")
 
 
 def test_a_missing_temporary_folder_names_the_fix(tmp_path, monkeypatch):

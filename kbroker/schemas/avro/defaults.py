@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from kbroker.schemas.avro.types import NO_DEFAULT, Type
+from kbroker.schemas.avro.types import NO_DEFAULT, Field, Type
 from kbroker.schemas.comparison import Steps
 from kbroker.schemas.errors import InvalidSchema
 from kbroker.schemas.json_text import shown
@@ -18,12 +18,19 @@ def check_defaults(named: Iterable[Type]) -> None:
     steps = Steps("the check of the defaults")
     for record in named:
         for field in record.fields.values():
-            if field.default is not NO_DEFAULT and not _is_value(field.default, field.type, steps):
+            if field.default is not NO_DEFAULT and not _has_valid_default(field, steps):
                 fix = ': make the type a union with "null"' if field.default is None else ""
                 raise InvalidSchema(
                     f"the default {shown(field.default)} of the field {shown(f'{record.name}.{field.name}')} "
                     f"is no value of its type {shown(field.type.label)}{fix}"
                 )
+
+
+def _has_valid_default(field: Field, steps: Steps) -> bool:
+    try:
+        return _is_value(field.default, field.type, steps)
+    except RecursionError:  # the default lacks a field whose default is the same again
+        return False
 
 
 def _is_value(value: Any, of: Type, steps: Steps) -> bool:
@@ -37,8 +44,6 @@ def _is_value(value: Any, of: Type, steps: Steps) -> bool:
             return type(value) is int and -(2 ** _BITS[of.kind]) <= value < 2 ** _BITS[of.kind]
         case "float" | "double":
             return type(value) in (int, float) or value in _NO_NUMBERS
-        case "enum":
-            return isinstance(value, str) and value in of.symbols
         case "union":  # any branch, since Avro 1.12
             parts = [(value, branch) for branch in of.inner]
         case "array" if isinstance(value, list):
@@ -46,11 +51,10 @@ def _is_value(value: Any, of: Type, steps: Steps) -> bool:
         case "map" if isinstance(value, dict):
             parts = [(each, of.inner[0]) for each in value.values()]
         case "record" if isinstance(value, dict):
-            steps.take(len(of.fields))
-            fields = [each for each in of.fields.values() if each.name in value or each.default is NO_DEFAULT]
-            parts = [(value.get(each.name, NO_DEFAULT), each.type) for each in fields]
+            parts = [(value.get(each.name, each.default), each.type) for each in of.fields.values()]
         case _:
-            return of.kind in ("string", "bytes", "fixed") and isinstance(value, str)
+            # As in Java's library, the default of an enum need not be a symbol.
+            return of.kind in ("string", "bytes", "fixed", "enum") and isinstance(value, str)
     steps.take(len(parts))
     one_is_enough = of.kind == "union"
     for part, part_type in parts:

@@ -8,9 +8,8 @@ from typing import Any
 from kbroker.schemas.avro.types import NAMED, NO_DEFAULT, PRIMITIVES, Field, Type, full_name
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
 from kbroker.schemas.json_text import shown
+from kbroker.schemas.limits import NAME_CHARACTERS_MAX
 
-# A namespace is repeated in the full name of each type inside it.
-NAME_CHARACTERS_MAX = 1000
 _TYPE_KEYS = frozenset(
     {"type", "name", "namespace", "doc", "fields", "items", "values", "size", "symbols", "aliases"}
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import starmap
 
 from kbroker.schemas.comparison import Comparison, Reasons, below
 from kbroker.schemas.json_schema import patterns, scalars
@@ -85,7 +86,9 @@ class _Inclusion:
         return [Incompatibility("SUM_TYPE_NARROWED", path, reason), *min(close, key=len, default=[])]
 
     def _own(self, reader: Node, writer: Writer, path: str) -> Found:
-        self._steps.take(4 + 2 * len(writer.nodes))  # a step is to take as long as one of Avro
+        self._steps.take(
+            8 + 2 * len(writer.nodes) + len(writer.values or ()) // 20
+        )  # a step is to take as long as one of Avro
         for kind, reason in scalars.reasons(reader, writer):
             yield Incompatibility(kind, path, reason)
         if "array" in writer.kinds & reader.kinds:
@@ -234,7 +237,9 @@ class _Inclusion:
 def _cases(reader: Node, writer: Writer) -> Iterable[Node]:
     """Return the nodes that split a writer without unions: its values, or the kinds that a reader's union tells apart."""
     if writer.values is not None:
-        return () if any(each.is_one_value for each in writer.nodes) else map(node_of, writer.values.values())
+        return (
+            () if any(each.is_one_value for each in writer.nodes) else starmap(node_of, writer.values.items())
+        )
     if reader.branches is not None and len(writer.kinds) > 1:
         return [OF_KIND[kind] for kind in sorted(writer.kinds)]
     return ()

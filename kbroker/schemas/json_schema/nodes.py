@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+import hashlib
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any
@@ -29,7 +30,8 @@ class Node:
     branches: list[Node] | None = None  # a node with branches has no other constraint
     kinds: frozenset[str] = KINDS
     implied_kinds: frozenset[str] = frozenset()  # those that its keywords are about
-    values: dict[Hashable, Any] | None = None  # enum and const, by `key_of`
+    values: dict[bytes, Any] | None = None  # enum and const, by `key_of`
+    value_kinds: frozenset[str] = KINDS
     has_default: bool = False
     is_only_ref: bool = False
     is_one_value: bool = False  # made by `node_of`
@@ -88,21 +90,22 @@ def kind_of(value: Any) -> str:
     }[type(value)]
 
 
-def key_of(value: Any) -> Hashable:
-    """Return a key that is equal for values that JSON Schema takes as equal: 1 and 1.0, but not 1 and true."""
-    if isinstance(value, dict):
-        return "object", frozenset((name, key_of(each)) for name, each in value.items())
-    if isinstance(value, list):
-        return "array", tuple(map(key_of, value))
+def key_of(value: Any) -> bytes:
+    """Return a short key that is equal for values that JSON Schema takes as equal: 1 and 1.0, but not 1 and true."""
     kind = kind_of(value)
-    # As text, since numbers can be chosen so that all their hashes collide.
-    return kind, str(int(value) if kind == "integer" else value)
+    if isinstance(value, dict):
+        content = b"".join(sorted(key_of(name) + key_of(each) for name, each in value.items()))
+    elif isinstance(value, list):
+        content = b"".join(map(key_of, value))
+    else:
+        content = ascii(int(value) if kind == "integer" else value).encode()
+    return hashlib.blake2b(content, digest_size=16, person=kind.encode()).digest()
 
 
-def node_of(value: Any) -> Node:
+def node_of(key: bytes, value: Any) -> Node:
     """Return the node that accepts just this value."""
     kind = kind_of(value)
-    node = Node(kinds=frozenset({kind}), values={key_of(value): value}, is_one_value=True)
+    node = Node(kinds=frozenset({kind}), values={key: value}, is_one_value=True)
     if kind in NUMBERS:
         node.lower["number"] = node.upper["number"] = Bound("const", value)
         node.multiple_of = Fraction(str(value))

@@ -13,7 +13,7 @@ from referencing.exceptions import Unresolvable
 from kbroker.schemas.comparison import Steps, below
 from kbroker.schemas.errors import InvalidSchema
 from kbroker.schemas.json_schema.documents import MALFORMED, SPECIFICATIONS, draft_of
-from kbroker.schemas.json_schema.nodes import ANYTHING, KINDS, NOTHING, NUMBERS, Bound, Node, key_of
+from kbroker.schemas.json_schema.nodes import ANYTHING, KINDS, NOTHING, NUMBERS, Bound, Node, key_of, kind_of
 from kbroker.schemas.json_text import shown
 
 _TYPES = {kind: frozenset({kind}) for kind in KINDS - {"fraction"}} | {"number": NUMBERS}
@@ -172,6 +172,9 @@ class _Keywords:
         if "const" in value:
             key = key_of(value["const"])
             node.values = {key: value["const"]} if node.values is None or key in node.values else {}
+        if node.values is not None:
+            node.values = {key: each for key, each in node.values.items() if kind_of(each) in node.kinds}
+            node.value_kinds = frozenset(map(kind_of, node.values.values()))
         node.pattern = self._typed("pattern", str, "a string")
 
     def _read_bounds(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from fractions import Fraction
+from itertools import islice
 
 from kbroker.schemas.json_schema.nodes import NUMBERS, Bound, Node, kinds_in_words
 from kbroker.schemas.json_schema.writer import Writer
@@ -50,8 +51,8 @@ def reasons(reader: Node, writer: Writer) -> Found:
 
 def described(writer: Writer) -> str:
     if writer.values is not None:
-        return f"values {shown(list(writer.values.values())[:10])}"
-    names = [name for each in writer.plain for name in list(each.properties)[:10]]
+        return f"values {shown(list(islice(writer.values.values(), 10)))}"
+    names = [name for each in writer.plain for name in islice(each.properties, 10)]
     return kinds_in_words(writer.kinds) + (f" with the properties {shown(names)}" if names else "")
 
 

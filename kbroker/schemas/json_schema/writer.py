@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from kbroker.schemas.comparison import Steps
@@ -31,10 +31,16 @@ class Writer:
         self.plain = tuple(each for each in nodes if each.branches is None)
         self._steps = steps
         self.kinds = KINDS.intersection(*(each.kinds for each in nodes))
-        self.values: dict[Hashable, Any] | None = None
-        if lists := [each.values for each in nodes if each.values is not None]:
+        self.values: dict[bytes, Any] | None = None
+        lists = [each.values for each in nodes if each.values is not None]
+        listed_kinds = KINDS.intersection(*(each.value_kinds for each in nodes))
+        if (
+            len(lists) == 1 and listed_kinds <= self.kinds
+        ):  # a large enum that many properties use is not copied
+            self.values, self.kinds = lists[0], listed_kinds
+        elif lists:
             shortest = min(lists, key=len)
-            steps.take(len(shortest) * len(lists) // 4)
+            steps.take(len(shortest) * len(lists) // 2)
             self.values = {
                 key: value
                 for key, value in shortest.items()

@@ -16,10 +16,11 @@ from pathlib import Path
 
 from kbroker.schemas.errors import InvalidSchema, ParserFailed, SchemaTooLarge
 from kbroker.schemas.limits import PARSER_SECONDS_MAX
+from kbroker.schemas.protobuf.protoc_process import FILE_BYTES_MAX, MEMORY_BYTES_MAX, OUT_OF_MEMORY
 
 ERRORS_SHOWN_MAX = 3
 _ERROR_BYTES_MAX = 64 * 1024
-_SCRIPT = Path(__file__).with_name("protoc_process.py")
+_SCRIPT = Path(__file__).with_stem("protoc_process")  # the image has it as bytecode
 
 Process = subprocess.Popen[bytes]
 
@@ -49,6 +50,10 @@ class Protoc:
                     arguments.append("--descriptor_set_in=in")
                 if self._run(json.dumps([name, self._seconds_max, arguments]).encode() + b"\n"):
                     return (folder / "out").read_bytes()
+                if (folder / "out").exists() and (folder / "out").stat().st_size >= FILE_BYTES_MAX:
+                    raise SchemaTooLarge(
+                        f"the schema's descriptors have more than {FILE_BYTES_MAX >> 20} MiB"
+                    )
                 with (folder / "errors").open("rb") as errors:
                     raise InvalidSchema(_first_errors(errors.read(_ERROR_BYTES_MAX)))
         except OSError as error:
@@ -79,6 +84,10 @@ class Protoc:
         status = _end(process)
         if status == -signal.SIGALRM:
             raise SchemaTooLarge(f"protoc needs more than {self._seconds_max} s for the schema")
+        if status in (OUT_OF_MEMORY, -signal.SIGABRT, -signal.SIGSEGV):
+            raise SchemaTooLarge(
+                f"protoc crashes on the schema, or needs more than {MEMORY_BYTES_MAX >> 20} MiB for it"
+            )
         raise ParserFailed(f"the process of protoc ended with the status {status}")
 
     def _exchange(self, process: Process | None) -> Process | None:

@@ -6,28 +6,47 @@ exit status. The process ends when stdin closes, and when it has been idle for a
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
+import resource
 import select
 import signal
 import sys
 
 IDLE_SECONDS_MAX = 60
+# Each field repeats the full name of its type, so a small text can need gigabytes.
+MEMORY_BYTES_MAX = 256 << 20
+FILE_BYTES_MAX = 16 << 20
+OUT_OF_MEMORY = 3  # an exit status
 
 
 def serve() -> None:
     sys.path[:] = sys.argv[1:]
     from grpc_tools import _protoc_compiler  # type: ignore[import-untyped]
 
+    limits = {
+        resource.RLIMIT_DATA: MEMORY_BYTES_MAX,
+        resource.RLIMIT_FSIZE: FILE_BYTES_MAX,
+        resource.RLIMIT_CORE: 0,
+    }
+    for kind, limit in limits.items():
+        with contextlib.suppress(ValueError, OSError):  # it is lower already, or the system lacks it
+            resource.setrlimit(kind, (limit, limit))
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    while select.select([sys.stdin], [], [], IDLE_SECONDS_MAX)[0] and (line := sys.stdin.readline()):
+    jobs = select.poll()
+    jobs.register(sys.stdin, select.POLLIN)
+    while jobs.poll(IDLE_SECONDS_MAX * 1000) and (line := sys.stdin.readline()):
         folder, seconds_max, arguments = json.loads(line)
         os.chdir(folder)
         with open("errors", "wb") as errors:
             os.dup2(errors.fileno(), sys.stderr.fileno())
         signal.alarm(seconds_max)  # ends the process, also inside protoc
-        status = _protoc_compiler.run_main([each.encode() for each in arguments])
+        try:
+            status = _protoc_compiler.run_main([each.encode() for each in arguments])
+        except MemoryError:
+            os._exit(OUT_OF_MEMORY)
         signal.alarm(0)
         os.write(sys.stdout.fileno(), b"%d\n" % status)
 

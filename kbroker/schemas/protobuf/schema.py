@@ -11,7 +11,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
-from kbroker.schemas.limits import TEXT_CHARACTERS_MAX
+from kbroker.schemas.limits import NAME_CHARACTERS_MAX, TEXT_CHARACTERS_MAX
 from kbroker.schemas.model import PROTOBUF, Incompatibility, Schema
 from kbroker.schemas.protobuf import evolution
 from kbroker.schemas.protobuf.compiling import compile_files, is_descriptor
@@ -56,6 +56,11 @@ class ProtobufSchema(Schema):
 
     def _load(self, text: str, references: Mapping[str, str]) -> None:
         self._files = compile_files(text, references)
+        for file in self._files:
+            if any(
+                len(file.package) + len(name) > NAME_CHARACTERS_MAX for name, _ in evolution.descriptors(file)
+            ):
+                raise SchemaTooLarge(f"a message's full name has more than {NAME_CHARACTERS_MAX} characters")
         self._pool = DescriptorPool()
         try:
             for file in self._files:
