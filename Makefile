@@ -147,13 +147,14 @@ aimed: $(DEV_STAMP)
 seeds: $(DEV_STAMP)
 	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) nice -n 19 $(BIN)/python -m tests.sim --seeds $(SEEDS) $(SEED_OPTIONS)
 
-fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, patterns beside RE2, decoders of records, and kcat's lines (ROUNDS=200000; SEED=N repeats a run)
+fuzz: $(DEV_STAMP)  ## mutated input for all that runs before authentication, patterns beside RE2, decoders of records, schemas, and kcat's lines (ROUNDS=200000; SEED=N repeats a run)
 	KBROKER_FUZZ_SEED=$(or $(SEED),$(shell date +%s)) KBROKER_FUZZ_ROUNDS=$(or $(ROUNDS),200000) \
 		KBROKER_FUZZ_EXAMPLES=$$(($(or $(ROUNDS),200000) / 10)) \
 		$(PYTEST) tests/security/test_fuzz.py tests/peers/test_hello.py tests/peers/test_calls.py tests/groups/test_patterns.py \
 		tests/client/test_decoding.py tests/console/test_shown_is_found.py tests/cli/records/test_json_lines.py \
 		tests/security/test_acl_hosts.py tests/cli/test_moving_fuzz.py \
 		tests/schemas/test_avro_data.py tests/schemas/test_protobuf_data.py \
+		tests/schemas/test_fuzz.py tests/schemas/test_json_schema_reads.py tests/schemas/test_protobuf_reads.py \
 		--timeout 0 --show-capture=no $(PYTEST_ARGS)
 
 compiled: $(COMPILED_STAMP)  ## the path of a Produce, a Fetch and a commit as extensions, as in a wheel (needs a C compiler)
@@ -182,10 +183,10 @@ oldest: $(DEV_STAMP)  ## the lower bounds of pyproject.toml in an environment of
 docs: $(DOCS_STAMP)  ## the manual as a site in .cache/manual/site; a broken link fails (ARGS=--serve: show it on 127.0.0.1:8000)
 	$(BIN)/python -m tools.manual $(ARGS)
 
-image: $(RUN_STAMP)  ## the container image, as kbroker:test (needs Docker; ARGS=--source: not compiled)
+image: $(RUN_STAMP)  ## the container images kbroker:test and kbroker:test-full (needs Docker; ARGS=--source: not compiled)
 	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(BIN)/python -m tools.image build $(ARGS)
 
-containers: $(DEV_STAMP)  ## what `make image` built, under docker run, compose and testcontainers (ports 9088 to 9094 must be free)
+containers: $(DEV_STAMP)  ## what `make image` built, under docker run, compose and testcontainers (ports 8081 and 9088 to 9094 must be free)
 	$(if $(LIMIT),$(LIMIT) $(CONTAINERS_LIMIT)) $(PYTEST) tests/image $(SELECTED) -rfEs $(PYTEST_ARGS)
 
 kubernetes: $(DEV_STAMP)  ## the Helm chart on a real Kubernetes (tests/kubernetes/README.md)

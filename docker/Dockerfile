@@ -1,5 +1,5 @@
 # From the root of a clone:  docker build -f docker/Dockerfile -t kbroker .
-# docs/container.md describes the build arguments and the secret `ca`.
+# docs/container.md describes the target `full`, the build arguments and the secret `ca`.
 
 FROM debian:trixie-slim AS debian
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends \
@@ -28,7 +28,19 @@ RUN /venv/bin/pip install --constraint constraints.txt --no-compile --target /pa
 COPY docker docker
 RUN PYTHONPATH=/packages python3 -B docker/assemble.py /packages docker/root /image
 
-FROM scratch
+# Needs no source, so it runs beside the compiler. The protoc of grpcio-tools uses neither grpcio nor setuptools.
+FROM debian AS extras
+COPY pyproject.toml .
+RUN python3 -c 'import sys, tomllib; extras = tomllib.load(sys.stdin.buffer)["project"]["optional-dependencies"]; \
+        print(*sum(extras.values(), []), sep="\n")' <pyproject.toml >extras.txt \
+    && /venv/bin/pip install --constraint constraints.txt --no-compile --target /extras --requirement extras.txt \
+    && cd /extras && rm -rf grpc grpcio-*.dist-info setuptools* _distutils_hack distutils-precedence.pth
+
+FROM files AS full-files
+RUN --mount=from=extras,source=/extras,target=/extras \
+    PYTHONPATH=/packages python3 -B docker/assemble.py --layer /extras /image /layer
+
+FROM scratch AS base
 LABEL org.opencontainers.image.title="kbroker" \
     org.opencontainers.image.description="A log broker that existing Kafka clients use unchanged" \
     org.opencontainers.image.licenses="Apache-2.0"
@@ -41,3 +53,10 @@ VOLUME /var/lib/kafka/data
 EXPOSE 9092
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["/usr/libexec/kbroker/health-check"]
 CMD ["/etc/kafka/docker/run"]
+
+# With all extras, as one more layer: for the schema registry, and for tracing.
+FROM base AS full
+COPY --from=full-files /layer /
+
+# The last stage is the default target.
+FROM base

@@ -1,6 +1,7 @@
 """Assemble the file system of the image in a folder. Runs in the build stage of the Dockerfile, on Debian.
 
 assemble.py PYTHON_PACKAGES SCRIPTS IMAGE
+assemble.py --layer PYTHON_PACKAGES IMAGE LAYER    the files that further packages add to an image
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from kbroker.cli.kafka_tools import NAMES
 USER = 1000
 STDLIB = Path(sysconfig.get_path("stdlib"))
 SITE = Path(sysconfig.get_path("purelib"))
+BILL = Path("usr/share/kbroker/sbom.cdx.json")
 
 # busybox's nc lacks -z, which health checks use. The Helm chart signs certificates with openssl.
 PROGRAMS = ("python3", "bash", "busybox", "nc", "openssl")
@@ -83,11 +85,26 @@ def main(packages: Path, scripts: Path, root: Path) -> None:
     image = Image(root)
     add_scripts(image, scripts)
     add_system(image)
-    add_python(image, packages)
+    add_standard_library(image)
+    add_packages(image, packages)
     add_shared_libraries(image)
     add_kafka_tools(image)
-    add_bill_of_materials(image)
+    add_bill_of_materials(image, [])
     set_owners(image)
+
+
+def make_layer(packages: Path, base: Path, root: Path) -> None:
+    layer = Image(root)
+    add_packages(layer, packages)
+    add_shared_libraries(layer)
+    add_bill_of_materials(layer, json.loads((base / BILL).read_text())["components"])
+    for path in [each.relative_to(root) for each in root.rglob("*") if each.is_file()]:
+        if path != BILL and (base / path).exists():
+            (root / path).unlink()
+    if (root / "lib").exists():  # in the image it is a link
+        shutil.copytree(root / "lib", root / "usr/lib", dirs_exist_ok=True)
+    for folder in ("lib", "lib64"):
+        shutil.rmtree(root / folder, ignore_errors=True)
 
 
 def add_scripts(image: Image, scripts: Path) -> None:
@@ -119,22 +136,15 @@ def add_system(image: Image) -> None:
     shutil.copytree(zones, image.at(zones), symlinks=True, ignore=shutil.ignore_patterns("*.*", "localtime"))
 
 
-def add_python(image: Image, packages: Path) -> None:
-    """Add the standard library and the packages as bytecode: the image's user could not write it at the start."""
+def add_standard_library(image: Image) -> None:
     unused = shutil.ignore_patterns(*UNUSED_STDLIB.split())
     shutil.copytree(STDLIB, image.at(STDLIB), ignore=unused, copy_function=lambda path, _: image.copy(path))
+    keep_only_bytecode(image, STDLIB)
+
+
+def add_packages(image: Image, packages: Path) -> None:
     shutil.copytree(packages, image.at(SITE), ignore=shutil.ignore_patterns(*UNUSED_PACKAGES))
-    for folder in (STDLIB, SITE):
-        if not compileall.compile_dir(
-            image.at(folder),
-            ddir=str(folder),
-            legacy=True,
-            quiet=1,
-            invalidation_mode=PycInvalidationMode.UNCHECKED_HASH,
-        ):
-            raise SystemExit(f"a module in {folder} does not compile")
-        for source in list(image.at(folder).rglob("*.py")):
-            source.unlink()
+    keep_only_bytecode(image, SITE)
     for pattern in (
         "kbroker*.so",
         "kbroker/**/*.so",
@@ -142,9 +152,24 @@ def add_python(image: Image, packages: Path) -> None:
         "msgspec/*.so",
         "cryptography/**/*.so",
         "_cffi*.so",
+        "grpc_tools/*.so",
     ):
         for extension in image.at(SITE).glob(pattern):
             output("strip", "--strip-unneeded", extension)
+
+
+def keep_only_bytecode(image: Image, folder: Path) -> None:
+    """Compile a folder's modules: the image's user could not write their bytecode at the start."""
+    if not compileall.compile_dir(
+        image.at(folder),
+        ddir=str(folder),
+        legacy=True,
+        quiet=1,
+        invalidation_mode=PycInvalidationMode.UNCHECKED_HASH,
+    ):
+        raise SystemExit(f"a module in {folder} does not compile")
+    for source in list(image.at(folder).rglob("*.py")):
+        source.unlink()
 
 
 def add_shared_libraries(image: Image) -> None:
@@ -165,9 +190,9 @@ def add_kafka_tools(image: Image) -> None:
             image.link(path, f"/usr/bin/{name}")
 
 
-def add_bill_of_materials(image: Image) -> None:
-    """List every package that the image has files of, in CycloneDX."""
-    components = [add_debian_package(image, name) for name in debian_packages(image)]
+def add_bill_of_materials(image: Image, below: list[dict[str, str]]) -> None:
+    """List every package that the image has files of, and those of the layers below it, in CycloneDX."""
+    components = [*below, *(add_debian_package(image, name) for name in debian_packages(image))]
     for path in sorted(image.at(SITE).glob("*.dist-info/METADATA")):
         metadata = message_from_string(path.read_text())
         name, version = re.sub(r"[-_.]+", "-", metadata["Name"]).lower(), metadata["Version"]
@@ -177,9 +202,9 @@ def add_bill_of_materials(image: Image) -> None:
         "specVersion": "1.5",
         "version": 1,
         "metadata": {"component": {"type": "container", "name": "kbroker", "version": __version__}},
-        "components": components,
+        "components": list({each["purl"]: each for each in components}.values()),
     }
-    image.at("/usr/share/kbroker/sbom.cdx.json").write_text(json.dumps(bill, indent=1))
+    image.at("/" / BILL).write_text(json.dumps(bill, indent=1))
     for licence in Path("/usr/share/common-licenses").iterdir():  # Debian's copyright files refer to them
         if not licence.is_symlink():
             add_compressed(image, licence)
@@ -228,4 +253,7 @@ def output(*command: str | Path) -> str:
 
 
 if __name__ == "__main__":
-    main(*map(Path, sys.argv[1:]))
+    if sys.argv[1] == "--layer":
+        make_layer(*map(Path, sys.argv[2:]))
+    else:
+        main(*map(Path, sys.argv[1:]))

@@ -1,5 +1,5 @@
-# Three brokers on localhost:9092 to 9094, the console on localhost:9088, Prometheus on localhost:9090, and Grafana with
-# kbroker's dashboard on localhost:3000:
+# Three brokers on localhost:9092 to 9094, the schema registry on localhost:8081, the console on localhost:9088, Prometheus on
+# localhost:9090, and Grafana with kbroker's dashboard on localhost:3000:
 #
 #   docker compose -f docker/compose.yaml up --build --wait
 #   docker compose -f docker/compose.yaml logs console     # its link
@@ -53,12 +53,35 @@ services:
     ports: ["127.0.0.1:9094:9094"]
     volumes: ["data-3:/var/lib/kafka/data"]
 
+  registry:
+    <<: *broker
+    image: kbroker:full
+    pull_policy: build
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
+      target: full
+    # As the brokers do, it admits everybody. --host-name keeps web pages from reaching it by DNS rebinding.
+    command: >-
+      kbroker registry -b kbroker:19092,kbroker-2:19092,kbroker-3:19092
+      --listen 0.0.0.0 --insecure --host-name registry
+    depends_on:
+      kbroker: {condition: service_healthy}
+      kbroker-2: {condition: service_healthy}
+      kbroker-3: {condition: service_healthy}
+    ports: ["127.0.0.1:8081:8081"]
+    healthcheck:
+      test: [CMD, wget, -q, -O, /dev/null, "http://127.0.0.1:8081/health"]
+
   console:
     <<: *broker
+    image: kbroker:full # decodes Protobuf
     # The proxy is Docker's: it publishes the port on the host's loopback alone.
     command: >-
       kbroker console -b kbroker:19092,kbroker-2:19092,kbroker-3:19092
       --listen 0.0.0.0 --behind-proxy --url http://localhost:9088
+    environment:
+      KBROKER_SCHEMA_REGISTRY: http://registry:8081
     depends_on: [kbroker, kbroker-2, kbroker-3] # all three, so that they stop together
     ports: ["127.0.0.1:9088:9088"]
     healthcheck:

@@ -1,6 +1,6 @@
-"""Build the image that the tests use, or run a command beside its engine.
+"""Build the images that the tests use, or run a command beside their engine.
 
-python -m tools.image build [--source] [--extras NAMES]    kbroker:test, also saved as .cache/image/kbroker.tar
+python -m tools.image build [--source] [--extras NAMES]    kbroker:test and kbroker:test-full, saved in .cache/image
 python -m tools.image run COMMAND...                       COMMAND reaches the engine and its published ports
 """
 
@@ -15,11 +15,12 @@ from tools import engine
 
 ROOT = Path(__file__).resolve().parent.parent
 IMAGE = "kbroker:test"
+FULL_IMAGE = f"{IMAGE}-full"
 ARCHIVE = ROOT / ".cache" / "image" / "kbroker.tar"
 
 
 def build(*, compiled: bool = True, extras: str = "") -> None:
-    """Build IMAGE and save it as ARCHIVE. pip trusts the certificate authorities that this machine trusts."""
+    """Build both images and save them as ARCHIVE. pip trusts the certificate authorities that this machine trusts."""
     options = [f"--build-arg=COMPILE={str(compiled).lower()}", f"--build-arg=EXTRAS={extras}"]
     authorities = Path(os.environ.get("PIP_CERT") or "/etc/ssl/certs/ca-certificates.crt")
     if authorities.is_file():
@@ -28,19 +29,11 @@ def build(*, compiled: bool = True, extras: str = "") -> None:
     with engine.running(for_build=True) as docker:
         if docker.is_private:
             options.append("--network=host")
-        words = [
-            "DOCKER_BUILDKIT=1",
-            "docker",
-            "build",
-            "-f",
-            "docker/Dockerfile",
-            "-t",
-            IMAGE,
-            *options,
-            ".",
-        ]
-        subprocess.run(docker.command(*words), cwd=ROOT, check=True)
-        subprocess.run(docker.command("docker", "save", "-o", ARCHIVE, IMAGE), check=True)
+        words = ["DOCKER_BUILDKIT=1", "docker", "build", "-f", "docker/Dockerfile", *options]
+        # The first build makes all layers of the second.
+        for target in (["--target=full", "-t", FULL_IMAGE], ["-t", IMAGE]):
+            subprocess.run(docker.command(*words, *target, "."), cwd=ROOT, check=True)
+        subprocess.run(docker.command("docker", "save", "-o", ARCHIVE, IMAGE, FULL_IMAGE), check=True)
 
 
 def main() -> None:

@@ -63,7 +63,7 @@ jobs:
       - name: Give the image to the cluster
         run: |
           make image
-          kind load docker-image --name kbroker kbroker:test
+          kind load docker-image --name kbroker kbroker:test kbroker:test-full
       - run: .ci/run containers
 
   macos:

@@ -1,4 +1,4 @@
-# A tag vX.Y.Z publishes the files of `make dist` as a release, and the image in the repository's container registry.
+# A tag vX.Y.Z publishes the files of `make dist` as a release, and both images in the repository's container registry.
 name: release
 
 on:
@@ -47,16 +47,19 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Build and push the image of this architecture
+      - name: Build and push the images of this architecture
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
           version=$(python3 -m tools.version)
           image="ghcr.io/${GITHUB_REPOSITORY,,}:$version-$(dpkg --print-architecture)"
+          full="ghcr.io/${GITHUB_REPOSITORY,,}:$version-full-$(dpkg --print-architecture)"
           docker build -f docker/Dockerfile -t "$image" --label "org.opencontainers.image.version=$version" .
+          docker build -f docker/Dockerfile -t "$full" --label "org.opencontainers.image.version=$version" --target full .
           test "kbroker $version (compiled)" = "$(docker run --rm "$image" kbroker --version)"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           docker push "$image"
+          docker push "$full"
 
   publish:
     needs: image
@@ -73,11 +76,12 @@ jobs:
         with:
           path: dist
           merge-multiple: true
-      - name: Tag the image for both architectures, and create the release
+      - name: Tag the images for both architectures, and create the release
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
           image="ghcr.io/${GITHUB_REPOSITORY,,}:$(python3 -m tools.version)"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+          docker buildx imagetools create --tag "$image-full" "$image-full-amd64" "$image-full-arm64"
           python3 -m tools.version --notes | gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --notes-file -

@@ -7,14 +7,14 @@ import shlex
 import pytest
 
 from tests.image.docker import eventually
-from tools.image import IMAGE, ROOT
+from tools.image import FULL_IMAGE, IMAGE, ROOT
 
 DATA = "/var/lib/kafka/data"
 LOCKED_DOWN = ("--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges")
 
 
-def shell(docker, script, *options):
-    return docker.output("docker", "run", "--rm", "--network=none", *options, IMAGE, "bash", "-ec", script)
+def shell(docker, script, *options, image=IMAGE):
+    return docker.output("docker", "run", "--rm", "--network=none", *options, image, "bash", "-ec", script)
 
 
 def refusal(container):
@@ -42,11 +42,27 @@ def test_every_module_that_the_source_imports_is_in_the_image(docker):
     """Imports inside functions count: a part of Python that was left out would fail long after the start."""
     source = "\n".join(path.read_text() for path in (ROOT / "kbroker").rglob("*.py"))
     found = re.findall(r"^ *(?:from ([\w.]+) import |import ([\w.]+)$)", source, re.MULTILINE)
-    optional = re.compile("pytest|opentelemetry|_typeshed|kbroker|mypy_extensions|typing_extensions")
-    names = sorted({name for name in map("".join, found) if not optional.search(name)})
+    never = re.compile("pytest|_typeshed|kbroker|mypy_extensions|typing_extensions")
+    of_extras = re.compile("opentelemetry|google|grpc_tools|jsonschema|referencing")
+    names = sorted({name for name in map("".join, found) if not never.search(name)})
+    basic = [name for name in names if not of_extras.match(name)]
 
-    assert {"ssl", "rich.progress", "cramjam"} <= set(names)
-    assert "" == shell(docker, f"python3 -c 'import {', '.join(names)}'")
+    assert {"ssl", "rich.progress", "cramjam"} <= set(basic)
+    assert "" == shell(docker, f"python3 -c 'import {', '.join(basic)}'")
+    assert "" == shell(docker, f"python3 -c 'import {', '.join(names)}'", image=FULL_IMAGE)
+
+
+def test_the_image_full_is_one_more_layer_with_the_extras_in_its_bill_of_materials(docker):
+    layers = docker.output("docker", "inspect", "--format={{json .RootFS.Layers}}", IMAGE, FULL_IMAGE)
+    bills = [
+        shell(docker, "cat /usr/share/kbroker/sbom.cdx.json", image=each) for each in (IMAGE, FULL_IMAGE)
+    ]
+    default, full = map(json.loads, layers.splitlines())
+    below, above = ({each["name"] for each in json.loads(bill)["components"]} for bill in bills)
+
+    assert default == full[:-1]
+    assert below < above
+    assert {"grpcio-tools", "jsonschema", "opentelemetry-sdk"} <= above - below
 
 
 def test_the_bill_of_materials_has_the_versions_that_run(docker):

@@ -1,6 +1,7 @@
 """docker/compose.yaml. The tests pull no image: this machine's Prometheus runs in its service, and Grafana does not run."""
 
 import json
+import re
 import sys
 from pathlib import Path
 
@@ -9,7 +10,7 @@ import pytest
 from tests.image.docker import eventually
 from tests.support.clients import require
 from tests.support.console import visit_command
-from tools.image import IMAGE, ROOT
+from tools.image import FULL_IMAGE, IMAGE, ROOT
 
 COMPOSE = ROOT / "docker" / "compose.yaml"
 BROKERS = ("kbroker", "kbroker-2", "kbroker-3")
@@ -22,19 +23,34 @@ def test_every_mounted_file_exists(docker):
     assert {True} == {Path(mount["source"]).is_file() for mount in mounts if mount["type"] == "bind"}
 
 
-def test_the_link_in_the_consoles_log_shows_three_brokers_and_their_records(docker, tmp_path):
+def test_the_link_in_the_consoles_log_shows_three_brokers_and_records_by_the_registrys_schemas(
+    docker, tmp_path
+):
+    images = {**dict.fromkeys(BROKERS, IMAGE), "registry": FULL_IMAGE, "console": FULL_IMAGE}
     services = {
-        name: {"image": IMAGE, "pull_policy": "never", "restart": "no"} for name in (*BROKERS, "console")
+        name: {"image": image, "pull_policy": "never", "restart": "no"} for name, image in images.items()
     }
     (tmp_path / "override.json").write_text(json.dumps({"services": services}))
     project = docker.compose(COMPOSE, tmp_path / "override.json")
     project.run("up", "--wait", "--no-build", *services)
     link = project.run("logs", "console").split()[-1]
 
-    docker.kcat("-P", "-t", "orders", input="order 1\n")
+    project.container("console").shell("""
+        echo 'import "google/type/money.proto"; message Order { optional string greeting = 1; }' >$TMPDIR/order.proto
+        kbroker schema register orders-value $TMPDIR/order.proto
+        echo '{"greeting": "order 1"}' | kbroker produce orders -b kbroker:19092 --value-schema orders-value
+    """)
 
+    subjects = docker.output(
+        sys.executable, "-m", "kbroker", "schema", "list", "--schema-registry=localhost:8081"
+    )
+    assert "orders-value" in subjects
     assert link.startswith("http://localhost:9088/?token=")
-    eventually(lambda: "order 1" in docker.output(*visit_command(link, "/topics/orders")))
+    eventually(
+        lambda: re.search(
+            "greeting.*order 1", docker.output(*visit_command(link, "/topics/orders")), re.DOTALL
+        )
+    )
     eventually(lambda: 3 == docker.output(*visit_command(link, "/")).count(" serving "))
 
 
