@@ -204,7 +204,7 @@ rbac:
 
 networkPolicy:
   enabled: true
-  # false: port 9092 admits only clientsFrom, and pods of the namespace with the label FULLNAME-client: "true".
+  # false: port 9092 and the schema registry admit only clientsFrom, and pods of the namespace with the label FULLNAME-client: "true".
   allowExternal: true
   clientsFrom: []  # peers as in a NetworkPolicy
   metricsFrom: []  # peers that reach the admin port; default: all
@@ -233,6 +233,21 @@ console:
   tokenSecret: ""  # a secret with the key `token`; default: a random token, in the pod's log
   resources:
     requests: {cpu: 20m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+# The schema registry of docs/schema-registry.md, as the service FULLNAME-registry on port 8081.
+# With SASL on listeners.client it serves HTTPS to the brokers' users, and is itself the user schema-registry. Else it admits everybody.
+schemaRegistry:
+  enabled: false
+  replicaCount: null  # default: 2, or 1 beside one broker
+  # The Dockerfile's target `full`; the console then runs it too. Default: `image`, with -full behind its tag.
+  image:
+    repository: ""
+    tag: ""
+    digest: ""
+  extraNames: []  # more DNS names and IPv4 addresses for its certificate
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 512Mi}
 
 # Additions to the broker's container and pod.

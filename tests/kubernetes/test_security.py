@@ -21,6 +21,7 @@ pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 PROVIDER = ECKey.generate_key("P-256", {"kid": "one", "alg": "ES256"})
 ALL_MECHANISMS = "sasl.enabledMechanisms={SCRAM-SHA-512,SCRAM-SHA-256,PLAIN,OAUTHBEARER}"
 TOKENS = "sasl.oauthbearer.jwksSecret=provider,sasl.oauthbearer.expectedAudience=kafka"
+REGISTRY = "schemaRegistry.enabled=true,schemaRegistry.replicaCount=1"
 
 # kcat takes no token.
 LIST_TOPICS_WITH_TOKEN = """
@@ -42,7 +43,7 @@ def release(cluster, tmp_path_factory):
         made.kubectl("create", "secret", "generic", "provider", f"--from-literal=jwks.json={keys}")
         (made.folder / "values.yaml").write_text(example("authorization: true"))
         outside = f"{EXTERNAL},externalAccess.service.type={cluster.reachable[0]}"
-        made.install(made.folder / "values.yaml", outside, ALL_MECHANISMS, TOKENS)
+        made.install(made.folder / "values.yaml", outside, ALL_MECHANISMS, TOKENS, REGISTRY)
         yield made
 
 
@@ -111,6 +112,22 @@ def test_the_declared_quota_and_the_prefixed_acl_exist(release, servers):
     assert "prefixed" in line.lower()
 
 
+def test_the_schema_registry_gives_each_user_the_rights_that_they_have_on_the_topic(release):
+    def register(user):
+        script = f"""
+            echo 'message Order {{ optional string id = 1; }}' >$TMPDIR/order.proto
+            export KBROKER_SCHEMA_REGISTRY_LOGIN={user}:$(cat /mnt/users/{user})
+            kbroker schema register orders-value $TMPDIR/order.proto --output=json \\
+                --schema-registry https://kbroker-registry:8081 --ca /mnt/pod/ca.crt
+        """
+        return json.loads(release.inside("sh", "-ec", script))
+
+    with pytest.raises(CommandFailed, match="the right Write on the topic orders"):
+        register("billing")
+    assert 1 == register("shop")["id"]
+    assert "_schemas" in release.as_admin("acl", "list")
+
+
 def test_an_upgrade_adds_a_user_without_a_restart_and_keeps_the_passwords(release, kcat):
     before = password_of(release, "shop"), release.containers()
 
@@ -125,5 +142,5 @@ def test_a_rollback_takes_the_user_away_and_leaves_a_changed_password(release):
 
     release.helm("rollback", "kbroker", "1")
 
-    assert ["admin", "billing", "shop"] == sorted(release.secrets()["kbroker-users"])
+    assert ["admin", "billing", "schema-registry", "shop"] == sorted(release.secrets()["kbroker-users"])
     assert "changed" == password_of(release, "billing")

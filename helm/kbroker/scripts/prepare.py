@@ -5,7 +5,6 @@ container gets neither the token for the Kubernetes API nor the authority's key.
 """
 
 import functools
-import ipaddress
 import json
 import os
 import shlex
@@ -23,8 +22,6 @@ RESULTS = Path("/mnt/pod")
 
 # Clouds take a minute or two. After this time the container fails with the cause, and Kubernetes runs it again.
 LOAD_BALANCER_WAIT_S = 240
-# The longest that macOS accepts. Every new pod gets a new certificate.
-CERTIFICATE_DAYS = 825
 
 
 def main() -> None:
@@ -99,18 +96,11 @@ def service(name: str) -> Any:
 def sign_certificate(pod: str, names: list[str]) -> None:
     # Brokers admit each other by this URI.
     alternatives = [
-        *map(alternative_name, dict.fromkeys(names)),
+        *map(signing.alternative_name, dict.fromkeys(names)),
         f"URI:urn:kbroker:broker:{pod.rpartition('-')[2]}",
     ]
     extensions = ["extendedKeyUsage=serverAuth,clientAuth", "subjectAltName=" + ",".join(alternatives)]
-    signing.issue(RESULTS, pod, authority=AUTHORITY, days=CERTIFICATE_DAYS, extensions=extensions)
-
-
-def alternative_name(name: str) -> str:
-    try:
-        return f"IP:{ipaddress.ip_address(name)}"
-    except ValueError:
-        return f"DNS:{name}"
+    signing.issue(RESULTS, pod, authority=AUTHORITY, days=signing.POD_DAYS, extensions=extensions)
 
 
 if __name__ == "__main__":

@@ -1,11 +1,14 @@
 """Makes keys and certificates with the image's openssl. Each pair is the files tls.key and tls.crt of a folder."""
 
+import ipaddress
 import os
 import subprocess
 from pathlib import Path
 
 from kube import Failure
 
+# The longest that macOS accepts. Every new pod gets a new certificate.
+POD_DAYS = 825
 LEAF = [
     "basicConstraints=critical,CA:FALSE",
     "keyUsage=critical,digitalSignature",
@@ -28,6 +31,13 @@ def issue(folder: Path, name: str, *, authority: Path, days: int, extensions: li
     (folder / "ca.crt").write_bytes(chain)
     with (folder / "tls.crt").open("ab") as certificates:
         certificates.write(chain)
+
+
+def alternative_name(name: str) -> str:
+    try:
+        return f"IP:{ipaddress.ip_address(name)}"
+    except ValueError:
+        return f"DNS:{name}"
 
 
 def _openssl(folder: Path, name: str, days: int, extensions: list[str], *signer: str) -> None:

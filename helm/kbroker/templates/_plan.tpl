@@ -23,6 +23,7 @@ sasl, auth        these values, with their defaults
 mechanisms        the SASL mechanisms; empty where no listener has SASL
 usersSecret       the secret with the passwords, or ""
 secrets           the names of those that the chart creates, each or "": authority, client and users; and userNames
+registry          the values of schemaRegistry, its `host` and `url`, whether it has `logins`, and then its own `user`
 maintenance       whether pods without a broker hold the volumes
 unbalanced        whether an earlier upgrade has changed the number of brokers and not begun the balance
 */}}
@@ -44,6 +45,9 @@ sasl:
   oauthbearer: {}
 auth: {superUsers: []}
 maintenance: {enabled: false}
+schemaRegistry:
+  enabled: false
+  resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 512Mi}}
 {{- end }}
 
 {{- define "kbroker.decide" -}}
@@ -153,6 +157,13 @@ maintenance: {enabled: false}
   {{- $issuesClient = empty $tls.authoritySecret | ternary "chart" "" }}
   {{- $signs = true }}
 {{- end }}
+
+{{- $registry := $values.schemaRegistry }}
+{{- $_ := set $registry "logins" (and $registry.enabled $listeners.client.sasl) }}
+{{- $_ := set $registry "user" ($registry.logins | ternary "schema-registry" "") }}
+{{- $_ := set $registry "host" (printf "%s-registry.%s.svc.%s" $name .Release.Namespace $values.clusterDomain) }}
+{{- $_ := set $registry "url" (printf "%s://%s:8081" ($registry.logins | ternary "https" "http") $registry.host) }}
+{{- $signs = or $signs $registry.logins }}
 {{- $usersSecret := without $mechanisms "OAUTHBEARER" | empty | ternary "" ($values.sasl.existingSecret | default (print $name "-users")) }}
 
 {{- dict
@@ -183,7 +194,8 @@ maintenance: {enabled: false}
     "authority" (and $signs (not $tls.authoritySecret) | ternary $signer "")
     "client" (eq $issuesClient "chart" | ternary (print $name "-client") "")
     "users" (empty $values.sasl.existingSecret | ternary $usersSecret "")
-    "userNames" (prepend $values.sasl.client.users $values.sasl.adminUser | uniq))
+    "userNames" (append (prepend $values.sasl.client.users $values.sasl.adminUser) $registry.user | compact | uniq))
+  "registry" $registry
   "maintenance" $values.maintenance.enabled
   "unbalanced" $unbalanced
   | toYaml }}

@@ -19,13 +19,31 @@ imagePullSecrets:
 {{- end }}
 
 {{- define "kbroker.container" -}}
-{{- $image := .Values.image }}
+{{ include "kbroker.containerOf" (list . .Values.image) }}
+{{- end }}
+
+{{/* The start of a container with the Dockerfile's target `full`. */}}
+{{- define "kbroker.fullContainer" -}}
+{{- $image := omit .Values.image "tag" "digest" }}
+{{- $tag := include "kbroker.text" (.Values.image.tag | default .Chart.AppVersion) | trimSuffix "-full" }}
+{{- $_ := set $image "tag" (print $tag "-full") }}
+{{- range $field, $value := (.Values.schemaRegistry).image }}
+  {{- if $value }}{{ $_ := set $image $field $value }}{{ end }}
+{{- end }}
+{{- include "kbroker.containerOf" (list . $image) }}
+{{- end }}
+
+{{/* Takes (list ROOT IMAGE). */}}
+{{- define "kbroker.containerOf" -}}
+{{- $image := last . }}
+{{- with first . }}
 {{- $version := print ":" (include "kbroker.text" ($image.tag | default .Chart.AppVersion)) }}
 {{- with $image.digest }}{{ $version = print "@" . }}{{ end -}}
 image: {{ print (list ($image.registry | default (.Values.global).imageRegistry) $image.repository | compact | join "/") $version | quote }}
 imagePullPolicy: {{ $image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{- toYaml .Values.containerSecurityContext | nindent 2 }}
+{{- end }}
 {{- end }}
 
 {{/*
@@ -112,9 +130,6 @@ The spec of a pod that is a client of the brokers. Takes a dict: `root`, the con
 */}}
 {{- define "kbroker.clientPod" -}}
 {{- $root := .root }}
-{{- $name := include "kbroker.fullname" $root }}
-{{- $plan := include "kbroker.plan" $root | fromYaml }}
-{{- $optional := not (empty .account) }}
 {{- include "kbroker.pod" $root }}
 {{- with .account }}
 serviceAccountName: {{ . }}
@@ -136,28 +151,37 @@ volumes:
   {{- if .account }}
   {{- include "kbroker.accountVolume" $root | nindent 2 }}
   {{- end }}
-  - name: chart
-    projected:
-      sources:
-        - configMap: {name: {{ .files }}}
-        {{- with $plan.listeners.client }}
-        {{- if .sasl }}
-        - secret:
-            name: {{ quote $plan.usersSecret }}
-            items: [{key: {{ quote $plan.sasl.adminUser }}, path: password}]
-            optional: {{ $optional }}
-        {{- end }}
-        {{- if .tls }}
-        - secret:
-            name: {{ quote .authority.secret }}
-            items: [{key: {{ .authority.key }}, path: ca.crt}]
-            optional: {{ $optional }}
-        {{- if eq .sslClientAuth "required" }}
-        - secret:
-            name: {{ $root.Values.tls.clientSecret | default (print $name "-client") | quote }}
-            items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
-            optional: {{ $optional }}
-        {{- end }}
-        {{- end }}
-        {{- end }}
+  {{- include "kbroker.clientVolume" (list $root .files (not (empty .account))) | nindent 2 }}
+{{- end }}
+
+{{/* Takes (list ROOT CONFIGMAP OPTIONAL): the volume with the files and the secrets of scripts/commands.py. */}}
+{{- define "kbroker.clientVolume" -}}
+{{- $root := first . }}
+{{- $optional := last . }}
+{{- $name := include "kbroker.fullname" $root }}
+{{- $plan := include "kbroker.plan" $root | fromYaml -}}
+- name: chart
+  projected:
+    sources:
+      - configMap: {name: {{ index . 1 }}}
+      {{- with $plan.listeners.client }}
+      {{- if .sasl }}
+      - secret:
+          name: {{ quote $plan.usersSecret }}
+          items: [{key: {{ quote $plan.sasl.adminUser }}, path: password}]
+          optional: {{ $optional }}
+      {{- end }}
+      {{- if .tls }}
+      - secret:
+          name: {{ quote .authority.secret }}
+          items: [{key: {{ .authority.key }}, path: ca.crt}]
+          optional: {{ $optional }}
+      {{- if eq .sslClientAuth "required" }}
+      - secret:
+          name: {{ $root.Values.tls.clientSecret | default (print $name "-client") | quote }}
+          items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
+          optional: {{ $optional }}
+      {{- end }}
+      {{- end }}
+      {{- end }}
 {{- end }}

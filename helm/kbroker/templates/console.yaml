@@ -2,7 +2,9 @@
 {{- $console := .Values.console | default dict }}
 {{- if $console.enabled }}
 {{- $name := include "kbroker.fullname" . }}
-{{- $listener := (include "kbroker.plan" . | fromYaml).listeners.client }}
+{{- $plan := include "kbroker.plan" . | fromYaml }}
+{{- $listener := $plan.listeners.client }}
+{{- $registry := $plan.registry }}
 {{- if and $listener.tls (eq $listener.sslClientAuth "required") }}
 {{- fail "console.enabled: the console has no client certificate, and listeners.client.sslClientAuth is required. Use SASL_SSL without client certificates, or run `kbroker console` with your own certificate" }}
 {{- end -}}
@@ -25,7 +27,7 @@ spec:
       {{- include "kbroker.pod" . | nindent 6 }}
       containers:
         - name: console
-          {{- include "kbroker.container" . | nindent 10 }}
+          {{- include ($registry.enabled | ternary "kbroker.fullContainer" "kbroker.container") . | nindent 10 }}
           command:
             - kbroker
             - console
@@ -39,6 +41,12 @@ spec:
             {{- if $console.readOnly }}
             - --read-only
             {{- end }}
+            {{- if $registry.enabled }}
+            - --schema-registry={{ $registry.url }}
+            {{- end }}
+            {{- if $registry.logins }}
+            - --command-config=/mnt/registry/console.properties
+            {{- end }}
           {{- with $console.tokenSecret }}
           env:
             - name: KBROKER_CONSOLE_TOKEN
@@ -51,14 +59,32 @@ spec:
             tcpSocket: {port: http}
             periodSeconds: 5
           resources: {{- $console.resources | default dict | toYaml | nindent 12 }}
-          {{- if $listener.tls }}
+          {{- if or $listener.tls $registry.logins }}
           volumeMounts:
+            {{- if $listener.tls }}
             - {name: authority, mountPath: /mnt/authority, readOnly: true}
+            {{- end }}
+            {{- if $registry.logins }}
+            - {name: registry, mountPath: /mnt/registry, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if $listener.tls }}
         - name: authority
           secret:
             secretName: {{ quote $listener.authority.secret }}
             items: [{key: {{ $listener.authority.key }}, path: ca.crt}]
+        {{- end }}
+        {{- if $registry.logins }}
+        - name: registry
+          projected:
+            sources:
+              - configMap:
+                  name: {{ $name }}-registry
+                  items: [{key: console.properties, path: console.properties}]
+              - secret:
+                  name: {{ quote $plan.signer }}
+                  items: [{key: tls.crt, path: ca.crt}]
+        {{- end }}
           {{- end }}
 ---
 apiVersion: v1

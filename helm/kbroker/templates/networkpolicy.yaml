@@ -1,3 +1,16 @@
+{{- define "kbroker.fromClients" }}
+{{- if not .Values.networkPolicy.allowExternal }}
+from:
+  - podSelector:
+      matchLabels: { {{- include "kbroker.fullname" . }}-client: "true"}
+  {{- range list "broker" "client" }}
+  - podSelector:
+      matchLabels: {{- include "kbroker.selector" (list $ .) | nindent 8 }}
+  {{- end }}
+  {{- with .Values.networkPolicy.clientsFrom }}{{ toYaml . | nindent 2 }}{{ end }}
+{{- end }}
+{{- end }}
+
 {{- $policy := .Values.networkPolicy }}
 {{- if $policy.enabled }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
@@ -11,16 +24,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 9092}]
-      {{- if not $policy.allowExternal }}
-      from:
-        - podSelector:
-            matchLabels: { {{- include "kbroker.fullname" . }}-client: "true"}
-        {{- range list "broker" "client" }}
-        - podSelector:
-            matchLabels: {{- include "kbroker.selector" (list $ .) | nindent 14 }}
-        {{- end }}
-        {{- with $policy.clientsFrom }}{{ toYaml . | nindent 8 }}{{ end }}
-      {{- end }}
+      {{- include "kbroker.fromClients" . | indent 6 }}
     {{- if $plan.external }}
     - ports: [{port: 9094}]
       {{- if eq $plan.external "SharedLoadBalancer" }}
@@ -39,4 +43,18 @@ spec:
       {{- with $policy.metricsFrom }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
+{{- if $plan.registry.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "kbroker.metadata" (list . "-registry") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "kbroker.selector" (list . "registry") | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 8081}]
+      {{- include "kbroker.fromClients" . | indent 6 }}
+{{- end }}
 {{- end }}

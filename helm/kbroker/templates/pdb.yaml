@@ -1,6 +1,7 @@
 {{- if .Values.pdb.create }}
 {{- $budgets := dict "broker" .Values.pdb.maxUnavailable }}
 {{- if eq (include "kbroker.plan" . | fromYaml).external "SharedLoadBalancer" }}{{ $_ := set $budgets "router" 1 }}{{ end }}
+{{- if (.Values.schemaRegistry).enabled }}{{ $_ := set $budgets "registry" 1 }}{{ end }}
 {{- range $component, $unavailable := $budgets }}
 ---
 apiVersion: policy/v1

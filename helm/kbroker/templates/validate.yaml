@@ -96,6 +96,10 @@
   {{- end }}
 {{- end }}
 
+{{- if and $plan.registry.enabled .Values.image.digest (not ($plan.registry.image).digest) (not ($plan.registry.image).tag) }}
+  {{- fail "schemaRegistry.image.digest is missing: image.digest does not name the image of the Dockerfile's target `full`" }}
+{{- end }}
+
 {{- $oauth := $plan.sasl.oauthbearer }}
 {{- if and (not $plan.mechanisms) (or $plan.sasl.client.users $plan.sasl.existingSecret) }}
   {{- fail "sasl names users that no listener asks for: set listeners.client.protocol or listeners.external.protocol to SASL_SSL" }}
