@@ -27,6 +27,8 @@ from kbroker.storage.sifting import sift
 
 # Bytes that must be left in the response for a partition to be watched when it had nothing.
 ROOM_MIN: Final = 1
+# Batch headers of compacted logs after which a response counts as full: they are read without a pause.
+SIFTED_HEADERS_MAX = 20_000
 # A session may be replaced when it was not used for this long (min.incremental.fetch.session.eviction.ms).
 EVICTION_SECONDS = 120.0
 # A session ends when it was not used for this long: twice the default of max.poll.interval.ms.
@@ -81,6 +83,7 @@ class SessionPartition:
         "sent_start",
         "sent_watermark",
         "session",
+        "sifted_headers",
         "topic",
         "watched",
     )
@@ -97,9 +100,9 @@ class SessionPartition:
         self.sent_watermark = -2  # as in the last response; -2: in none yet
         self.sent_start = -2
         self.watched = False
-        self.is_behind = (
-            False  # in a compacted log, the last read has left records that more waiting would not add
-        )
+        # Of the last read, in a compacted log: it has left records that more waiting would not add, and its cost.
+        self.is_behind = False
+        self.sifted_headers = 0
 
     def update(self, asked: FetchPartition) -> None:
         """Take the offset, the size limit and the epochs from a request."""
@@ -179,12 +182,13 @@ class SessionPartition:
             room = min(room, self.max_bytes)
             region = partition.read(self.offset, room, at_least_one=at_least_one, decided=decided, wait=wait)
             records: Region | bytes = b"" if region is None else region
-            self.is_behind = False
+            self.is_behind, self.sifted_headers = False, 0
             if region is not None and partition.may_have_emptied(self.offset):
                 end = partition.last_stable_offset if decided else partition.high_watermark
                 sifted = sift(log, region, up_to=end, max_bytes=room, min_one=at_least_one, wait=wait)
                 records, region = (b"", None) if sifted is None else (sifted.records, sifted.source)
-                self.is_behind = sifted is not None and sifted.has_more
+                if sifted is not None:
+                    self.is_behind, self.sifted_headers = sifted.has_more, sifted.headers
             aborted = None
             if decided:
                 aborted = NO_ABORTED if region is None else _aborted_in(partition, self.offset, region)
@@ -244,13 +248,14 @@ def _error_of(index: int, error: ErrorCode) -> PartitionData:
 class ReadResult:
     """The records, errors and offsets that were read from a session's ready partitions."""
 
-    __slots__ = ("answers", "failed", "is_behind", "not_cached", "size")
+    __slots__ = ("answers", "failed", "is_behind", "not_cached", "sifted_headers", "size")
 
     def __init__(self) -> None:
         self.answers: list[tuple[SessionPartition, PartitionData]] = []
         self.size = 0  # bytes of records
         self.failed = False  # an error, a diverging epoch or a nearer replica: answer without waiting
         self.is_behind = False  # a partition has more records than one read gives: answer without waiting
+        self.sifted_headers = 0
         # If there are any, the result is not complete.
         self.not_cached: dict[SessionPartition, NotCached] = {}
 
@@ -362,7 +367,7 @@ class FetchSession:
         """Read `entries`, some of the ready partitions, and add the results to `found`."""
         ready = self.ready
         for entry in entries:
-            room = max_bytes - found.size
+            room = max_bytes - found.size if found.sifted_headers < SIFTED_HEADERS_MAX else 0
             if incremental and room >= ROOM_MIN and entry.is_caught_up():
                 entry.watch()
                 del ready[entry]
@@ -376,7 +381,9 @@ class FetchSession:
             size = records.size if type(records) is Region else len(records or b"")
             if size:
                 found.size += size
-                found.is_behind = found.is_behind or entry.is_behind
+                found.sifted_headers += entry.sifted_headers
+                if entry.is_behind or found.sifted_headers >= SIFTED_HEADERS_MAX:
+                    found.is_behind = True
                 del ready[entry]  # to the end: the next read begins with the others
                 ready[entry] = None
                 found.answers.append((entry, data))

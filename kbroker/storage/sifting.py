@@ -20,6 +20,10 @@ SEARCH_BYTES: Final = 16 * 1024
 # Reads in a row that find only emptied batches. After them, or after COPY_BYTES of such batches (some milliseconds),
 # the consumer gets a bare header, and asks again from behind it.
 SKIPS_MAX: Final = 16
+# Headers that one search goes through: 10 ms without compilation. The batches behind them wait for the next read.
+HEADERS_MAX: Final = 10_000
+# Headers that an emptied batch counts for: its CRC is checked.
+EMPTIED_HEADERS: Final = 4
 
 
 class Sifted(NamedTuple):
@@ -28,6 +32,7 @@ class Sifted(NamedTuple):
     records: Region | bytes
     source: Region  # the part of the log that they are from
     has_more: bool  # the log goes on behind them, and a later read would not find more at once
+    headers: int  # that were gone through: the cost of the read
 
 
 def sift(
@@ -38,67 +43,73 @@ def sift(
     Where only emptied batches lie below `up_to`, return a bare header, by which the consumer reaches the end.
     """
     try:
-        skips = skipped = 0
+        skips = skipped = headers = 0
         while True:
-            size = _size_before_emptied(region, wait)
+            size, searched = _size_before_emptied(region, wait)
+            headers += searched
             if size == region.size:
-                return Sifted(region, region, region.file is not log.segments[-1].file)
+                return Sifted(region, region, region.file is not log.segments[-1].file, headers)
             if size >= COPY_BYTES:
                 before = Region(log, region.file, region.at, size)
-                return Sifted(before, before, True)
-            kept, last, size = _copy(region, wait)
+                return Sifted(before, before, True, headers)
+            kept, last, size, copied = _copy(region, wait)
+            headers += copied
             source = Region(log, region.file, region.at, size)
             if kept:
-                return Sifted(kept, source, True)
+                return Sifted(kept, source, True, headers)
             if last is None:  # the file is shorter than it was: sending reports that
-                return Sifted(region, region, True)
+                return Sifted(region, region, True, headers)
             skips, skipped = skips + 1, skipped + size
             if last.next_offset >= up_to or skips == SKIPS_MAX or skipped >= COPY_BYTES:
-                return Sifted(bare_header(last), source, True)
+                return Sifted(bare_header(last), source, True, headers)
             found = log.read(last.next_offset, up_to=up_to, max_bytes=max_bytes, min_one=min_one, wait=wait)
             if found is None:
-                return Sifted(bare_header(last), source, True) if min_one else None
+                return Sifted(bare_header(last), source, True, headers) if min_one else None
             region = found
     except OSError as error:
         raise log.unreadable(error) from error
 
 
-def _size_before_emptied(region: Region, wait: bool) -> int:
-    """Return the size of a region's batches before the first emptied one, or before a header that is not cached."""
+def _size_before_emptied(region: Region, wait: bool) -> tuple[int, int]:
+    """Return size and number of a region's batches before the first emptied one.
+
+    A long search ends earlier: at a header that is not cached, or after HEADERS_MAX.
+    """
     data = b""  # the region from `begin` on
-    begin = at = size = 0
+    begin = at = size = count = 0
     while at + HEADER_BYTES <= region.size:
         if at + LOG_OVERHEAD > begin + len(data):
             try:
                 data = _read(region, at, SEARCH_BYTES if size < SEARCH_BYTES // 4 else LOG_OVERHEAD, wait)
             except NotCached:
                 if at >= COPY_BYTES:
-                    return at
+                    return at, count
                 raise
             begin = at
         size = _size_at(data, at - begin)
-        if size == HEADER_BYTES:
-            return at
+        if size == HEADER_BYTES or count == HEADERS_MAX:
+            return at, count
         if size < HEADER_BYTES:
             break  # damage: the consumer's checks find it, as in any other log
-        at += size
-    return region.size
+        at, count = at + size, count + 1
+    return region.size, count
 
 
-def _copy(region: Region, wait: bool) -> tuple[bytes, RecordBatch | None, int]:
-    """Read a region's first batches. Return those with records, the last emptied one, and the size of them all."""
+def _copy(region: Region, wait: bool) -> tuple[bytes, RecordBatch | None, int, int]:
+    """Read a region's first batches. Return those with records, the last emptied one, and size and headers of all."""
     data = _read(region, 0, COPY_BYTES + HEADER_BYTES, wait)
     view = memoryview(data)
     parts: list[bytes] = []
     last: RecordBatch | None = None
-    begin = at = 0
+    begin = at = headers = 0
     while HEADER_BYTES <= (size := _size_at(data, at)) <= len(data) - at:
         if size == HEADER_BYTES and (batch := RecordBatch(view[at : at + size])).crc_ok:
             parts.append(data[begin:at])
             begin, last = at + size, batch
-        at += size
+            headers += EMPTIED_HEADERS - 1
+        at, headers = at + size, headers + 1
     parts.append(data[begin:at])
-    return b"".join(parts), last, at
+    return b"".join(parts), last, at, headers
 
 
 def _size_at(data: bytes, at: int) -> int:

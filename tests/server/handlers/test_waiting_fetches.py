@@ -14,6 +14,7 @@ from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
+from kbroker.replication.partition import WRITTEN
 from kbroker.server import fetch_sessions
 from kbroker.server.apis import APIS
 from kbroker.server.call import Call
@@ -23,7 +24,7 @@ from kbroker.server.handlers.fetch import WAITING_PARTITIONS_MAX, handle_fetch
 from kbroker.server.read_step import WAIT_MS_MAX
 from kbroker.storage.flushing.unwritten import COPIED_BATCH_BYTES_MAX
 from tests.support.fake_net import Wire
-from tests.support.services import CALLER, FakeConnection, House
+from tests.support.services import CALLER, NODE, FakeConnection, House
 from tests.support.storage import region_bytes
 
 PARTITIONS = WAITING_PARTITIONS_MAX + 1
@@ -189,3 +190,30 @@ def test_a_consumer_whose_session_finds_no_room_gets_its_records_and_no_session(
     assert (0, [1]) == fetch(2, session_epoch=0)
     assert (0, [1]) == fetch(2, session_id=session_id, session_epoch=1)
     assert 0 == len(house.services.sessions)
+
+
+def test_a_response_is_full_after_many_batches_of_compacted_logs_and_the_next_has_the_rest(
+    house, monkeypatch
+):
+    monkeypatch.setattr(fetch_sessions, "SIFTED_HEADERS_MAX", 5)
+    house.create("table", partitions=3, configs={"cleanup.policy": "compact"})
+    batch = build_batch([record(b"a", key=b"k")])
+    for index in [0, 1, 2] * 3:
+        house.partitions.get("table", index).append(memoryview(bytearray(batch)), WRITTEN)
+    house.broker.settle()
+    house.register(NODE)  # a new leader epoch
+
+    def fetch(*indexes, offset, **fields):
+        asked = [
+            FetchPartition(partition=at, fetch_offset=offset, partition_max_bytes=1000) for at in indexes
+        ]
+        request = FetchRequest(topics=[FetchTopic(topic="table", partitions=asked)], **fields)
+        response = handle_fetch(
+            house.services, Call(12, SimpleNamespace(**CALLER), FakeConnection()), request
+        )
+        partitions = response.responses[0].partitions
+        return response.session_id, [each.partition_index for each in partitions if each.records]
+
+    session_id, first = fetch(0, 1, 2, offset=0, session_epoch=0, min_bytes=1 << 20, max_wait_ms=WAIT_MS)
+
+    assert ([0, 1], [2]) == (first, fetch(0, 1, offset=3, session_id=session_id, session_epoch=1)[1])

@@ -80,6 +80,14 @@ def test_long_runs_without_emptied_batches_are_not_copied():
     assert ([4, 5], Region, False) == (offsets_in(behind), type(behind.records), behind.has_more)
 
 
+def test_one_read_goes_through_a_limited_number_of_small_batches():
+    log = log_of(*[1] * (sifting.HEADERS_MAX + 1))
+
+    first = sift(log, 0)
+
+    assert ([*range(sifting.HEADERS_MAX)], True) == (offsets_in(first), first.has_more)
+
+
 def test_the_offsets_of_a_damaged_header_skip_no_records():
     log = log_of(EMPTIED, 10, 10)
     path = log.segments[0].paths[0]
