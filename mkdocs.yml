@@ -43,6 +43,7 @@ nav:
           - Cluster: cluster.md
           - Kubernetes: kubernetes.md
           - Google Kubernetes Engine: repository/helm/gke/README.md
+          - Schema registry: schema-registry.md
           - Sizing: sizing.md
           - Move from Kafka: moving.md
       - Secure:
