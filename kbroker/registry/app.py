@@ -19,7 +19,7 @@ from kbroker.registry.routes import ROUTES, Call, Handler
 from kbroker.registry.service import Registry
 from kbroker.registry.site import Site
 from kbroker.schemas import InvalidSchema, SchemaError, SchemaTooLarge
-from kbroker.web.guard import Guard, Offence, Response
+from kbroker.web.guard import API_HEADERS, Guard, Offence, Response
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
@@ -52,6 +52,7 @@ def build_app(site: Site, registry: Registry, logins: Logins | None) -> ASGIApp:
     """Return the application behind its guard. Without `logins` everybody has all rights."""
     return Guard(
         App(registry, logins),
+        headers=API_HEADERS,
         answers_to=site.answers_to,
         refusal=lambda offence: _response_of(Refusal(Code.FOREIGN_SITE, _OFFENCES[offence])),
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING
@@ -13,9 +13,10 @@ from kbroker.web.listening import is_loopback
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-_HEADERS = {
+# JSON needs no more, and each further header slows a short request in h11.
+API_HEADERS = {b"x-content-type-options": b"nosniff"}
+PAGE_HEADERS = API_HEADERS | {
     b"content-security-policy": b"default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
-    b"x-content-type-options": b"nosniff",
     b"referrer-policy": b"same-origin",
     b"cross-origin-opener-policy": b"same-origin",
     b"cross-origin-resource-policy": b"same-origin",
@@ -56,10 +57,12 @@ class Guard:
         *,
         answers_to: Callable[[str], bool],
         refusal: Callable[[Offence], ASGIApp],
+        headers: Mapping[bytes, bytes] = PAGE_HEADERS,
         origin: str | None = None,
     ) -> None:
         """`answers_to` judges a host name. `origin` is the server's address, where that is not the listener's own."""
         self._app, self._answers_to, self._refusal, self._origin = app, answers_to, refusal, origin
+        self._headers = list(headers.items())
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -68,7 +71,7 @@ class Guard:
         async def send_guarded(message: Message) -> None:
             if message["type"] == "http.response.start":
                 caching = (b"cache-control", b"no-cache" if is_static else b"no-store")
-                message["headers"] = [*message["headers"], *_HEADERS.items(), caching]
+                message["headers"] = [*message["headers"], *self._headers, caching]
             await send(message)
 
         offence = self._offence({name: value.decode("latin-1") for name, value in reversed(scope["headers"])})
