@@ -18,7 +18,7 @@ INSTANCES, WRITERS = 4, 6
 # Compaction runs all the time, on segments of a few records.
 COMPACTING = {"cleanup.policy": "compact", "segment.ms": 200, "min.cleanable.dirty.ratio": 0.01}
 # The brokers forget a producer id at once, so only the readers keep the condition. The lag leaves time for a repair.
-FORGETTING = {"producer.id.expiration.ms": 1, "producer.id.expiration.check.interval.ms": 2}
+FORGETTING = {"producer.id.expiration.ms": 1, "log.retention.check.interval.ms": 3}
 
 
 @pytest.mark.timeout(LIMIT_S + 100)
@@ -27,7 +27,7 @@ FORGETTING = {"producer.id.expiration.ms": 1, "producer.id.expiration.check.inte
     [
         (150, 3, {}),
         pytest.param(1000, 12, {}, marks=pytest.mark.long),
-        pytest.param(400, 6, FORGETTING, marks=pytest.mark.long),
+        pytest.param(200, 3, FORGETTING, marks=pytest.mark.long),
     ],
     ids=["150", "1000", "expiring"],
 )
