@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
-from kbroker.schemas.limits import NESTING_MAX
+from kbroker.schemas.limits import NESTING_MAX, TEXT_CHARACTERS_MAX
 
 SHOWN_CHARACTERS_MAX = 80
 
@@ -27,6 +27,8 @@ def read(text: str) -> Any:
 
 def write(value: Any, *, sort_keys: bool = False) -> str:
     text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), sort_keys=sort_keys)
+    if len(text) > TEXT_CHARACTERS_MAX:  # it could be stored, but never parsed again
+        raise SchemaTooLarge(f"printed anew, the schema has more than {TEXT_CHARACTERS_MAX:,} characters")
     try:
         text.encode()
     except UnicodeEncodeError:

@@ -17,5 +17,5 @@ COMPARISON_STEPS_MAX = 500_000
 COMPARISON_DEPTH_MAX = 150
 # Reasons that one comparison returns. It leaves the others out, and raises nothing.
 REASONS_MAX = 50
-# Seconds for the parser of Protobuf to read one file. After them its process is ended.
+# Seconds for the parser of Protobuf to read one file, and for following the `$ref` of one JSON Schema.
 PARSER_SECONDS_MAX = 10

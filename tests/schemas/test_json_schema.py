@@ -6,6 +6,7 @@ import socket
 import pytest
 
 from kbroker.schemas import InvalidSchema, SchemaTooLarge, incompatibilities, parse
+from kbroker.schemas.json_schema import reading
 from tests.schemas.samples import JSON_SCHEMAS
 
 STRING, INTEGER, NUMBER, NULL = ({"type": name} for name in ("string", "integer", "number", "null"))
@@ -240,6 +241,21 @@ def test_a_large_value_costs_a_comparison_no_more_than_a_small_one():
     branches = [{"const": [number]} for number in range(1000)]
 
     assert ("#", "SUM_TYPE_NARROWED") == reasons({"anyOf": branches}, {"const": [0] * 20_000})[0]
+
+
+def test_refs_that_each_search_a_whole_reference_end_at_the_time_limit(monkeypatch):
+    monkeypatch.setattr(reading, "PARSER_SECONDS_MAX", 0.05)
+    large = {"definitions": {**{str(number): STRING for number in range(3000)}, "a": {"$id": "#a"}}}
+
+    with pytest.raises(SchemaTooLarge, match=r"\$ref takes more than"):
+        schema({"allOf": [{"$ref": "folder/large.json#a"}] * 1000}, {"large.json": large})
+
+
+def test_a_schema_that_grows_beyond_the_limit_when_it_is_printed_is_refused():
+    text = f'{{"title":"{"x" * 999_000}","examples":[{",".join(["1e15"] * 100)}]}}'
+
+    with pytest.raises(SchemaTooLarge, match="printed anew"):
+        parse("JSON", text)
 
 
 def test_a_long_chain_of_refs_is_read_but_not_compared():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import graphlib
+import time  # noqa: TID251 - CPU time limits a library; no broker runs this
 from collections import deque
 from collections.abc import Callable, Iterator
 from fractions import Fraction
@@ -11,10 +12,11 @@ from typing import Any
 from referencing.exceptions import Unresolvable
 
 from kbroker.schemas.comparison import Steps, below
-from kbroker.schemas.errors import InvalidSchema
+from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
 from kbroker.schemas.json_schema.documents import MALFORMED, SPECIFICATIONS, draft_of
 from kbroker.schemas.json_schema.nodes import ANYTHING, KINDS, NOTHING, NUMBERS, Bound, Node, key_of, kind_of
 from kbroker.schemas.json_text import shown
+from kbroker.schemas.limits import PARSER_SECONDS_MAX
 
 _TYPES = {kind: frozenset({kind}) for kind in KINDS - {"fraction"}} | {"number": NUMBERS}
 _COUNTS = {"string": "Length", "array": "Items", "object": "Properties"}
@@ -59,6 +61,8 @@ class _Graph:
         self._nodes: dict[int, Node] = {}  # by the identity of the JSON object
         self._waiting: deque[_Keywords] = deque()
         self.steps = Steps("reading the schema")
+        # No steps measure a `$ref`: `referencing` may search a whole document for each one.
+        self.deadline = time.thread_time() + PARSER_SECONDS_MAX
         self.unevaluated: list[
             tuple[Node, Node | None, Node | None]
         ] = []  # with its properties and its items
@@ -227,6 +231,8 @@ class _Keywords:
         if draft_of({"$schema": address}, 0):
             return ANYTHING  # the value is itself a schema
         self._graph.steps.take(5 if address.startswith("#") else 20)
+        if time.thread_time() > self._graph.deadline:
+            raise SchemaTooLarge(f"following the schema's $ref takes more than {PARSER_SECONDS_MAX} s")
         try:
             found = self._resolver.lookup(address)
         except (Unresolvable, *MALFORMED):
