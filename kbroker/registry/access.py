@@ -71,6 +71,10 @@ async def require(rights: Rights, need: Need, subject: str | None) -> None:
         topic, (on_topic, on_cluster) = topic_of(subject), need.value
         operation = (on_topic if topic else on_cluster or on_topic).name.title().replace("_", "")
         place = f"the topic {topic}" if topic else "the cluster"
+        if (
+            need is Need.CONFIGURE
+        ):  # brokers tell a user's operations only with Describe, which the others imply
+            place += ", and Describe"
         raise Refusal(
             Code.NOT_AUTHORIZED, f"User is denied this operation: it needs the right {operation} on {place}"
         )

@@ -11,7 +11,7 @@ from enum import Enum, auto
 
 from kbroker.client.batches import body_of, records_of
 from kbroker.protocol.records import RecordBatch
-from kbroker.registry.records import Record, Unreadable
+from kbroker.registry.records import HIGHEST_ID, Record, Unreadable, of_document
 from kbroker.registry.state import State
 
 # Brokers hand out producer ids from 0 upwards, and never get here.
@@ -49,13 +49,29 @@ def origin_of(batch: RecordBatch, *, is_aborted: bool) -> Origin:
 class Replay:
     """The state at `offset`, and the keys whose last record is a misplaced one."""
 
-    def __init__(self, offset: int, highest_id: int = 0) -> None:
-        self.state = State(highest_id)
+    def __init__(self, offset: int) -> None:
+        self.state = State()
         self.offset = offset  # of the next batch
         self.last_base_offset = offset  # of the last batch, where the next read begins
         self._last_crc: int | None = None
         self._overwritten: dict[bytes, None] = {}
         self._skipped: list[tuple[int, str]] = []
+        self._epochs: dict[int, int] = {}  # the next one of each producer id that a misplaced batch has used
+
+    def next_producer(self) -> tuple[int, int]:
+        """Return the producer id and epoch of a batch for `offset`.
+
+        A batch that was meant for a deleted topic may have used the id. Under its epoch, the broker takes no other.
+        """
+        producer_id = producer_id_at(self.offset)
+        return producer_id, self._epochs.get(producer_id, 0)
+
+    def keep_ids_taken(self, highest_id: int) -> None:
+        """Take the highest id of an earlier load. If the topic has lost it, a repair tells all instances."""
+        if highest_id > self.state.highest_id:
+            record = of_document(HIGHEST_ID, {"id": highest_id})
+            self.state.apply(record)
+            self._overwritten[record.key] = None
 
     def unread(self, batches: list[RecordBatch]) -> list[RecordBatch] | None:
         """Return the new batches of a read from `last_base_offset`; None if the log is no longer the one that was read.
@@ -84,6 +100,7 @@ class Replay:
         records = [Record(each.key or b"", each.value) for each in found]
         if origin is Origin.MISPLACED:
             self._overwritten |= dict.fromkeys(record.key for record in records)
+            self._epochs[batch.producer_id] = batch.producer_epoch + 1
             return []
         for each, record in zip(found, records, strict=True):
             self._overwritten.pop(record.key, None)

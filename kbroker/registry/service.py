@@ -23,6 +23,8 @@ T = TypeVar("T")
 
 # Comparisons have a thread of their own, so that no look-up queues behind one. A second lets a small one pass.
 COMPARING_THREADS, PARSING_THREADS = 2, 2
+# Descriptors of stored schemas have theirs too: a consumer's look-up does not wait for the parsing of submitted ones.
+SERIALIZING_THREADS = 2
 # The comparisons of one request, with their wait for a thread. After this time no further one begins.
 COMPARING_SECONDS_MAX = 20.0
 # Reasons in one answer. The versions beyond them are not compared.
@@ -36,11 +38,12 @@ class Registry:
         self.store = store
         self._parsing = ThreadPoolExecutor(PARSING_THREADS, "parsing")
         self._comparing = ThreadPoolExecutor(COMPARING_THREADS, "comparing")
+        self._serializing = ThreadPoolExecutor(SERIALIZING_THREADS, "serializing")
         self._registering: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def close(self) -> None:
         """Drop the work that waits for a thread."""
-        for threads in (self._parsing, self._comparing):
+        for threads in (self._parsing, self._comparing, self._serializing):
             threads.shutdown(wait=False, cancel_futures=True)
 
     async def register(self, subject: str, submission: Submission) -> Version:
@@ -91,7 +94,7 @@ class Registry:
         if content.schema_type != PROTOBUF:
             return content
         source = registration.stored_source_of(self.store.state, content)
-        return content._replace(text=await _on(self._parsing, judging.serialized, source))
+        return content._replace(text=await _on(self._serializing, judging.serialized, source))
 
     async def _compare(
         self, case: Case, versions: Sequence[tuple[Version, Source]], deadline: float

@@ -37,8 +37,8 @@ Place = tuple[str, int]  # a subject and a version
 class State:
     """A function of the records so far. Only `apply` changes it, and `apply` never judges a schema."""
 
-    def __init__(self, highest_id: int = 0) -> None:
-        self.highest_id = highest_id  # no id up to here is given out again
+    def __init__(self) -> None:
+        self.highest_id = 0  # no id up to here is given out again
         self._subjects: dict[str, dict[int, Version]] = {}
         self._by_id: dict[int, dict[Place, Version]] = {}
         self._by_guid: dict[str, dict[Place, Version]] = {}

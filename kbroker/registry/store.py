@@ -20,7 +20,7 @@ from kbroker.protocol.records import RecordBatch
 from kbroker.registry.changes import Change
 from kbroker.registry.errors import Code, Refusal
 from kbroker.registry.records import Record
-from kbroker.registry.replay import Origin, Replay, origin_of, producer_id_at
+from kbroker.registry.replay import Origin, Replay, origin_of
 from kbroker.registry.state import State
 from kbroker.registry.topic import SchemaTopic
 
@@ -79,7 +79,7 @@ class Store:
         while True:
             await asyncio.sleep(FOLLOW_SECONDS)
             try:
-                if await self.topic.offset(LATEST) != self._replay.offset or was_failing or self._must_load:
+                if was_failing or self._must_load or await self.topic.offset(LATEST) != self._replay.offset:
                     await self._catch_up()
                 if self._replay.repairs():
                     await self.write(lambda _: Change([], None))
@@ -136,7 +136,7 @@ class Store:
     async def _load(self) -> None:
         """Read the topic from its start. The former state serves known ids meanwhile, and its ids stay taken."""
         await self.topic.prepare()
-        replay = Replay(await self.topic.offset(EARLIEST), self.state.highest_id)
+        replay = Replay(await self.topic.offset(EARLIEST))
         end = await self.topic.offset(LATEST)
         while replay.offset < end:
             fetched = await self.topic.fetch(replay.offset)
@@ -147,6 +147,7 @@ class Store:
         self._log_skipped(replay)
         if end < self._replay.offset:
             logger.error("topic has lost records", topic=self.topic.name, end=end, was=self._replay.offset)
+        replay.keep_ids_taken(self.state.highest_id)
         self._replay = replay
         subjects, ids = replay.state.counts()
         logger.info("topic loaded", topic=self.topic.name, subjects=subjects, schemas=ids)
@@ -209,7 +210,7 @@ class Store:
         """Append records at the offset up to which the state was read. Return whether they are there."""
         offset = self._replay.offset
         self._awaited = {offset: None}
-        await self.topic.append(records, producer_id_at(offset))
+        await self.topic.append(records, self._replay.next_producer())
         await self._catch_up()
         return self._awaited.pop(offset) == records
 

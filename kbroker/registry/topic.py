@@ -39,7 +39,13 @@ PLAIN_BYTES_MAX = 500_000
 
 _COMING = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 # A broker that knows the producer id has a rival's batch at the offset.
-_TAKEN = frozenset({ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_SEQUENCE_NUMBER})
+_TAKEN = frozenset(
+    {
+        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        ErrorCode.DUPLICATE_SEQUENCE_NUMBER,
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+    }
+)
 
 logger = get_logger("registry")
 
@@ -158,14 +164,12 @@ class SchemaTopic:
 
         return await self._retry(ask)
 
-    async def append(self, records: Sequence[Record], producer_id: int) -> None:
-        """Send a producer id's first batch. The answer does not tell whose batch is in the log: only a read does."""
+    async def append(self, records: Sequence[Record], producer: tuple[int, int]) -> None:
+        """Send the first batch of a producer id and epoch. Only a read tells whose batch is in the log."""
         now_ms = time.time_ns() // 1_000_000
         body = encode_records([BatchRecord(0, now_ms, key, value, ()) for key, value in records], now_ms)
         codec = compression.GZIP if len(body) > PLAIN_BYTES_MAX else compression.NONE
-        batch = wrap(
-            body, len(records), times=(now_ms, now_ms), codec=codec, producer=(producer_id, 0), sequence=0
-        )
+        batch = wrap(body, len(records), times=(now_ms, now_ms), codec=codec, producer=producer, sequence=0)
         data = TopicProduceData(name=self.name, partition_data=[PartitionProduceData(index=0, records=batch)])
         request = ProduceRequest(acks=ACKS_ALL, timeout_ms=PRODUCE_TIMEOUT_MS, topic_data=[data])
 

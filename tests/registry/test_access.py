@@ -171,7 +171,7 @@ def test_lists_leave_out_what_a_user_may_not_read_and_a_refusal_names_the_right(
         "the right Write on the topic orders"
         in reader.refusal("POST", "/subjects/orders-key/versions", SCHEMA)[1]
     )
-    assert "the right AlterConfigs on the cluster" in reader.refusal("PUT", "/mode", {})[1]
+    assert "the right AlterConfigs on the cluster, and Describe" in reader.refusal("PUT", "/mode", {})[1]
 
 
 def test_an_alias_gives_no_right_on_its_target(as_user):

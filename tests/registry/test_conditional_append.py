@@ -38,10 +38,10 @@ class HeldTopic(SchemaTopic):
         self.may_send.set()
         self.dies = False
 
-    async def append(self, records, producer_id):
+    async def append(self, records, producer):
         self.is_waiting.set()
         await self.may_send.wait()
-        await super().append(records, producer_id)
+        await super().append(records, producer)
         if self.dies:
             raise asyncio.CancelledError
 
@@ -309,3 +309,32 @@ async def test_compaction_frees_no_id(broker, start):
 
     assert not any(b"SCHEMA" in each.key for each in broker.records(TOPIC))
     assert (1, 2) == await (await start()).add("new", '"long"')
+
+
+async def test_a_new_instance_gives_out_no_id_of_a_topic_that_was_deleted_under_another(
+    broker, start, monkeypatch
+):
+    monkeypatch.setattr(store, "FOLLOW_SECONDS", 0.01)
+    old = await start()
+    await old.add("a", '"int"')
+
+    broker.delete_topic(TOPIC)
+    following = asyncio.create_task(old.store.follow())
+    await asyncio.to_thread(
+        eventually, lambda: TOPIC in broker.topics() and broker.records(TOPIC), "the highest id"
+    )
+    following.cancel()
+
+    assert (1, 2) == await (await start()).add("b", '"long"')
+
+
+async def test_a_batch_that_was_meant_for_a_deleted_topic_blocks_no_offset_of_the_new_one(broker, start):
+    old = await start()
+    for number in range(4):
+        await old.add(f"old-{number}", record(f"a{number}"))
+    late = await old.hold(old.add("late", '"int"'))
+    broker.delete_topic(TOPIC)
+    new = await start()
+
+    assert (1, 5) == await old.release(late)
+    assert [(1, 6), (1, 7)] == [await new.add(name, record(name)) for name in ("b", "c")]

@@ -82,6 +82,30 @@ async def test_comparisons_that_do_not_end_delay_no_look_up_and_no_deletion(brok
     await beside(broker, test, topic="slow")
 
 
+async def test_schemas_that_are_slow_to_parse_delay_no_look_up_of_a_descriptor(broker, monkeypatch):
+    begun, may_end, recognize = threading.Semaphore(0), threading.Event(), judging.recognize
+
+    def slowly(*arguments):
+        begun.release()
+        assert may_end.wait(LIMIT_S)
+        return recognize(*arguments)
+
+    def test(api):
+        known = api.register("a", 'syntax = "proto3"; message A {}', schemaType="PROTOBUF")
+        monkeypatch.setattr(judging, "recognize", slowly)
+        with ThreadPoolExecutor() as threads:
+            try:
+                slow = [threads.submit(api.register, "b", ORDER) for _ in range(service.PARSING_THREADS)]
+                assert all(begun.acquire(timeout=LIMIT_S) for _ in slow)
+
+                assert "message" not in api.get(f"/schemas/ids/{known}?format=serialized")["schema"]
+                assert not any(each.done() for each in slow)
+            finally:
+                may_end.set()
+
+    await beside(broker, test, topic="parsing")
+
+
 async def test_comparisons_end_at_their_time_limit(broker, monkeypatch):
     monkeypatch.setattr(service, "COMPARING_SECONDS_MAX", -1)
 
