@@ -21,6 +21,11 @@ def directory(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return tmp_path / str(request.param)
 
 
+def next_records(seen, offset):
+    """The first records that Kafka showed from an offset on. It sent emptied batches before them; we skip those."""
+    return next((shown for *_, shown in seen[offset:] if shown), [])
+
+
 def check(before, now) -> None:
     """What Kafka's readers saw is seen; what it had left open has ended."""
     assert set(before) == set(now)
@@ -30,9 +35,12 @@ def check(before, now) -> None:
         assert ours["latest"][0] == ours["latest"][1] >= kafkas["latest"][0]
         for offset in range(stable):
             _, _, _, one = ours["seen"]["1"][offset]
-            assert kafkas["seen"]["1"][offset][3] == one, (where, offset)
+            assert one in (kafkas["seen"]["1"][offset][3], next_records(kafkas["seen"]["1"], offset)), (
+                where,
+                offset,
+            )
             _, _, _, many = ours["seen"][str(1 << 20)][offset]
-            expected = [each for each in kafkas["seen"][str(1 << 20)][offset][3] if each in many]
+            expected = [each for each in next_records(kafkas["seen"][str(1 << 20)], offset) if each in many]
             assert expected == [each for each in many if each < stable], (where, offset)
 
 
