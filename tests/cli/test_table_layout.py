@@ -18,7 +18,7 @@ from rich.cells import cell_len
 from kbroker.cli import output
 from kbroker.cli.cluster import plans
 from kbroker.cli.table_layout import Column, lay_out
-from kbroker.testing import Broker
+from kbroker.testing import Broker, SchemaRegistry
 from tests.cli.conftest import LIMIT_S
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.prometheus import eventually
@@ -132,7 +132,12 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
     name = "n" * length
     monkeypatch.chdir(tmp_path)
     (tmp_path / "password").write_text(PASSWORD)
-    with Broker(AUTHORIZER | {"super.users": "User:ANONYMOUS", "broker.rack": name}) as broker:
+    (tmp_path / "note.avsc").write_text('"string"')
+    with (
+        Broker(AUTHORIZER | {"super.users": "User:ANONYMOUS", "broker.rack": name}) as broker,
+        SchemaRegistry(broker) as registry,
+    ):
+        monkeypatch.setenv("KBROKER_SCHEMA_REGISTRY", registry.url)
         monkeypatch.setenv("KBROKER_BOOTSTRAP", broker.bootstrap_servers)
         broker.create_topic(name, 2, {"retention.ms": 86_400_000})
         leave_hanging(broker, name, producer_id=4242)
@@ -162,6 +167,7 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
 SET_UP = [
     "acl allow NAME two-phase-commit --transactional-id NAME --prefixed --host ::1",
     "user create NAME --password-file password",
+    "schema register NAME note.avsc",
     "certs authority",
     "certs broker kafka-0.kafka-headless.production.svc.cluster.local,10.0.0.7",
 ]
@@ -182,4 +188,5 @@ TABLES = [
     "user list",
     "acl list",
     "certs show",
+    "schema list",
 ]
