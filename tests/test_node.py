@@ -35,7 +35,7 @@ from kbroker.net.loop import LoopClock
 from kbroker.node import startup
 from kbroker.node.changes import Changes
 from kbroker.node.node import Node
-from kbroker.node.takeover import acls
+from kbroker.node.takeover import metadata
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.replication.partition import COMMITTED
 from kbroker.server.call import Call
@@ -515,7 +515,7 @@ async def test_a_port_in_use_ends_the_start_before_the_disk_is_touched(lives, di
 @pytest.mark.parametrize(
     "owner, step",
     [
-        (acls, "take_over"),
+        (metadata, "take_over"),
         (Changes, "load_configs"),
         (startup, "open_partitions"),
         (startup, "register"),

@@ -17,10 +17,8 @@ from kbroker.protocol.messages.configs import (
     IncrementalAlterConfigsResource,
 )
 from kbroker.security import watched_tls
-from kbroker.server.call import Call
-from kbroker.server.dispatch import Peer
-from kbroker.server.handlers.configs import handle_incremental_alter_configs
 from tests.support.inside import Broker
+from tests.support.raw_client import RawClient
 
 KEYSTORE = "listener.name.ssl.ssl.keystore.location"
 
@@ -78,9 +76,8 @@ def altering(broker, name, value, *, operation=SET):
             )
         ]
     )
-    call = Call(1, Peer("SSL", "User:ANONYMOUS"))
-    answer = broker.call(lambda node: handle_incremental_alter_configs(node.services, call, request))
-    return answer.responses[0]
+    with RawClient(("127.0.0.1", broker.call(lambda node: node.endpoints[0].port))) as raw:
+        return raw.ask(request, 1).responses[0]
 
 
 def test_a_changed_keystore_is_used_by_the_next_connection_and_after_a_restart(certificates, tmp_path):
