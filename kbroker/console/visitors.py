@@ -5,19 +5,17 @@ from __future__ import annotations
 import hmac
 import secrets
 import time
-from collections import deque
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from kbroker.client.sasl import Credentials
 from kbroker.console.trends import GroupWatch, Rate
+from kbroker.web.attempts import Attempts
 
 # A login ends after this time, and its password leaves the console's memory.
 LOGIN_SECONDS = 12 * 3600
 # Beyond these numbers the oldest login ends: first one of the same user, so that nobody can push others out.
 LOGINS_MAX, LOGINS_OF_A_USER_MAX = 500, 10
-# Logins that may fail or be under way within a minute. Further ones are refused without asking the broker.
-ATTEMPTS_MAX, ATTEMPTS_OF_A_USER_MAX, ATTEMPT_SECONDS = 100, 5, 60
 # Beyond these numbers a visitor's oldest samples of a group, or oldest unread notice, is forgotten.
 WATCHES_MAX, NOTICES_MAX = 20, 20
 
@@ -72,7 +70,7 @@ class Visitors:
         self._token = token
         self._holder = Visitor(_derived(token, "cookie"))  # the same after a restart with the same token
         self._logins: dict[str, Visitor] = {}
-        self._attempts: deque[tuple[float, str]] = deque()
+        self._attempts = Attempts()
 
     def by_token(self, token: str) -> Visitor | None:
         """Return the token's visitor, if this is the token."""
@@ -99,18 +97,11 @@ class Visitors:
 
     def may_attempt(self, user: str) -> bool:
         """Count an attempt to log in, unless there were too many."""
-        now = time.monotonic()
-        while self._attempts and self._attempts[0][0] < now - ATTEMPT_SECONDS:
-            self._attempts.popleft()
-        own = sum(name == user for _, name in self._attempts)
-        if own >= ATTEMPTS_OF_A_USER_MAX or len(self._attempts) >= ATTEMPTS_MAX:
-            return False
-        self._attempts.append((now, user))
-        return True
+        return self._attempts.admit(user, time.monotonic())
 
     def log_in(self, login: Credentials) -> Visitor:
         """Admit a person whose credentials the broker has accepted."""
-        self._attempts = deque(each for each in self._attempts if each[1] != login.user)
+        self._attempts.forgive(login.user)
         own = [each for each in self._logins.values() if each.login and each.login.user == login.user]
         if len(own) >= LOGINS_OF_A_USER_MAX:
             self.log_out(own[0])

@@ -15,8 +15,7 @@ from base64 import b64decode
 from collections.abc import AsyncIterator, Iterable
 from contextlib import aclosing, asynccontextmanager
 from enum import Enum
-from functools import partial
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from kbroker.client.cluster import TOPIC_IDS_FROM, Cluster
 from kbroker.client.connection import Connection
@@ -27,15 +26,18 @@ from kbroker.protocol.messages.cluster import DescribeClusterRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.registry.errors import Code, Refusal
 from kbroker.security.acls import Operation
+from kbroker.web.attempts import ATTEMPT_SECONDS, Attempts
+
+T = TypeVar("T")
 
 MECHANISMS = (DEFAULT_MECHANISM, "SCRAM-SHA-256", "PLAIN")  # those with a password, in the order of trying
 # The brokers' answers about a user count for so long. A deleted user or ACL takes effect after this time.
 SESSION_SECONDS = 60.0
 # A refused password is refused again for so long without a login.
 REFUSAL_SECONDS = 2.0
-# Logins that are remembered, and topics for each. Beyond it the brokers are asked again.
+# Accepted passwords that are remembered, as many others, and topics for each. Beyond it the brokers are asked again.
 SESSIONS_MAX, TOPICS_MAX = 2000, 20_000
-# Logins at the brokers at one time, and the time for one with its wait.
+# Logins at the brokers at one time, of accepted passwords and of others each, and the time for one with its wait.
 LOGINS_MAX, LOGIN_SECONDS_MAX = 8, 10.0
 
 _OF_A_TOPIC = re.compile(r"([a-zA-Z0-9._-]{1,249})-(?:key|value)")
@@ -87,17 +89,24 @@ def topic_of(subject: str | None) -> str | None:
 
 
 class Logins:
-    """Checks passwords at the brokers, and remembers the answers for a while."""
+    """Checks passwords at the brokers, and remembers the answers for a while.
+
+    Passwords that the brokers have accepted share no limit, memory or queue with the others, which anybody can send.
+    """
 
     def __init__(self, cluster: Cluster) -> None:
         """`cluster` is the registry's own: a login takes its addresses and its TLS settings."""
         self._own = cluster
         self._mechanisms: list[str] = []
-        self._sessions: dict[
-            bytes, tuple[asyncio.Task[_Session], float]
-        ] = {}  # with the time until which each counts
+        # All by the digest of an Authorization header. A float is the time until which its entry counts.
+        self._sessions: dict[bytes, tuple[_Session, float]] = {}
+        self._proven: dict[bytes, None] = {}  # outlives a session, and has no password
+        self._refusals: dict[bytes, tuple[tuple[Code, str], float]] = {}
+        self._checking: dict[bytes, asyncio.Task[_Session | Refusal]] = {}
         self._salt = secrets.token_bytes(16)
-        self._room = asyncio.Semaphore(LOGINS_MAX)
+        self._attempts = Attempts()
+        self._room_of_proven = asyncio.Semaphore(LOGINS_MAX)
+        self._room_of_others = asyncio.Semaphore(LOGINS_MAX)
 
     async def prepare(self) -> None:
         """Ask the brokers for their mechanisms. ClientError if none of them takes a password."""
@@ -110,34 +119,54 @@ class Logins:
                 "PLAIN, or serve everybody with --insecure"
             )
 
-    async def rights_of(self, authorization: str) -> Rights:
-        """Return the rights that an Authorization header proves."""
-        key, now = hmac.digest(self._salt, authorization.encode(), "sha256"), time.monotonic()
-        login, until = self._sessions.get(key, (None, 0.0))
-        if login is None or now > until:
-            login = asyncio.create_task(self._log_in(*_user_and_password(authorization)), name="login")
-            self._sessions.pop(key, None)
-            self._make_room(now)
-            self._sessions[key] = (login, now + SESSION_SECONDS)
-            login.add_done_callback(partial(self._shorten_if_refused, key))
-        return await asyncio.shield(login)
-
-    def _make_room(self, now: float) -> None:
-        while self._sessions:
-            oldest = next(iter(self._sessions))
-            if len(self._sessions) < SESSIONS_MAX and self._sessions[oldest][1] > now:
-                return
+    async def rights_of(self, authorization: str, source: str) -> Rights:
+        """Return the rights that an Authorization header proves. `source` is the client's address."""
+        digest, now = hmac.digest(self._salt, authorization.encode(), "sha256"), time.monotonic()
+        while self._sessions and self._sessions[oldest := next(iter(self._sessions))][1] < now:
             del self._sessions[oldest]
+        if digest in self._sessions:
+            return self._sessions[digest][0]
+        if (refused := self._refusals.get(digest)) and now <= refused[1]:
+            raise Refusal(*refused[0])
+        if digest not in self._checking:
+            user, password = _user_and_password(authorization)
+            if digest not in self._proven and not self._attempts.admit(
+                user, now, source=source, digest=digest
+            ):
+                raise Refusal(
+                    Code.TOO_MANY_LOGINS, f"Too many logins have failed: try again in {ATTEMPT_SECONDS} s"
+                )
+            check = self._check(digest, user, password, source)
+            self._checking[digest] = asyncio.create_task(check, name="login")
+        result = await asyncio.shield(self._checking[digest])
+        if isinstance(result, Refusal):
+            raise Refusal(result.code, result.message)
+        return result
 
-    def _shorten_if_refused(self, key: bytes, login: asyncio.Task[_Session]) -> None:
-        if (login.cancelled() or login.exception() is not None) and key in self._sessions:
-            self._sessions[key] = (login, time.monotonic() + REFUSAL_SECONDS)
+    async def _check(self, digest: bytes, user: str, password: str, source: str) -> _Session | Refusal:
+        is_proven = digest in self._proven
+        try:
+            session = await self._log_in(user, password, is_proven=is_proven)
+        except Refusal as refusal:
+            _keep(
+                self._refusals, digest, ((refusal.code, refusal.message), time.monotonic() + REFUSAL_SECONDS)
+            )
+            if refusal.code is Code.NOT_AUTHENTICATED:
+                self._proven.pop(digest, None)
+            return refusal
+        finally:
+            del self._checking[digest]
+        if not is_proven:  # a running client's renewal gives a guesser behind the same proxy no new attempts
+            self._attempts.forgive(user, source=source)
+        _keep(self._proven, digest, None)
+        _keep(self._sessions, digest, (session, time.monotonic() + SESSION_SECONDS))
+        return session
 
-    async def _log_in(self, user: str, password: str) -> _Session:
+    async def _log_in(self, user: str, password: str, *, is_proven: bool) -> _Session:
         for mechanism in self._mechanisms:
             credentials = Credentials(mechanism, user, password)
             try:
-                async with self.connection(credentials) as connection:
+                async with self.connection(credentials, is_proven=is_proven) as connection:
                     answer = await connection.ask(
                         DescribeClusterRequest(include_cluster_authorized_operations=True)
                     )
@@ -149,12 +178,12 @@ class Logins:
         raise _wrong_password()
 
     @asynccontextmanager
-    async def connection(self, credentials: Credentials) -> AsyncIterator[Connection]:
+    async def connection(self, credentials: Credentials, *, is_proven: bool) -> AsyncIterator[Connection]:
         """Lend a connection of a user. Errors become a Refusal."""
         try:
             async with (
                 asyncio.timeout(LOGIN_SECONDS_MAX),
-                self._room,
+                self._room_of_proven if is_proven else self._room_of_others,
                 aclosing(self._cluster(credentials)) as cluster,
             ):
                 yield await cluster.any()
@@ -200,9 +229,16 @@ class _Session:
             allow_auto_topic_creation=False,
             include_topic_authorized_operations=True,
         )
-        async with self._logins.connection(self._credentials) as connection:
+        async with self._logins.connection(self._credentials, is_proven=True) as connection:
             answer = await connection.ask(request, oldest=8, newest=TOPIC_IDS_FROM)
         return {topic.name: topic.topic_authorized_operations for topic in answer.topics}
+
+
+def _keep(recent: dict[bytes, T], digest: bytes, value: T) -> None:
+    recent.pop(digest, None)
+    recent[digest] = value
+    if len(recent) > SESSIONS_MAX:
+        del recent[next(iter(recent))]
 
 
 def _user_and_password(authorization: str) -> tuple[str, str]:

@@ -11,7 +11,7 @@ from urllib.parse import parse_qs, unquote
 import msgspec
 
 from kbroker.observe.logs import get_logger
-from kbroker.registry.access import AllRights, Logins
+from kbroker.registry.access import AllRights, Logins, Rights
 from kbroker.registry.errors import Code, Refusal, invalid_schema
 from kbroker.registry.metrics import METRICS_TYPE, metrics_text
 from kbroker.registry.requests import Request
@@ -89,9 +89,10 @@ class App:
         if path == "/metrics":
             return Response(200, METRICS_TYPE, metrics_text(store, self._statuses).encode())
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}
-        rights = (
-            await self._logins.rights_of(headers.get(b"authorization", "")) if self._logins else AllRights()
-        )
+        rights: Rights = AllRights()
+        if self._logins is not None:
+            source = scope["client"][0] if scope.get("client") else ""
+            rights = await self._logins.rights_of(headers.get(b"authorization", ""), source)
         handler, variables = _route(scope["method"], path.rstrip("/"))
         body = await _read_body(headers, receive) if scope["method"] in ("POST", "PUT") else b""
         query = parse_qs(scope["query_string"].decode("latin-1")) if scope["query_string"] else {}

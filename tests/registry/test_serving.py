@@ -13,6 +13,7 @@ from kbroker.registry import access, judging, service, store
 from kbroker.registry.server import serving
 from kbroker.registry.site import Site
 from kbroker.testing import Broker, SchemaRegistry
+from kbroker.web.attempts import Attempts
 from kbroker.web.listening import listen
 from tests.support.raw_client import address_of
 from tests.support.registry import LIMIT_S, Api, optional, record
@@ -155,3 +156,45 @@ def test_many_producers_of_one_subject_get_one_version_for_each_schema(broker):
 
         assert ids[:10] * 4 == ids
         assert list(range(1, 11)) == sorted(ids[:10]) == apis[0].get("/subjects/a/versions")
+
+
+async def test_wrong_passwords_are_limited_and_hinder_no_password_that_was_accepted(monkeypatch):
+    options = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "connection.failed.authentication.delay.ms": 0,
+    }
+    logins, log_in = [], access.Logins._log_in
+
+    async def counted(self, user, password, *, is_proven):
+        logins.append((password, is_proven))
+        return await log_in(self, user, password, is_proven=is_proven)
+
+    def test(api):
+        def status(login):
+            return Api(api.url, login=login).send("GET", "/schemas/types").status
+
+        assert 200 == status("anne:anne-password")
+        assert [401] * 5 + [429] * 2 == [status(f"anne:guess-{number}") for number in range(7)]
+        assert (200, 6) == (status("anne:anne-password"), len(logins))
+        monkeypatch.setattr(access, "SESSIONS_MAX", 2)
+        monkeypatch.setattr(access, "REFUSAL_SECONDS", -1)
+        assert [401] * 7 + [200] == [*map(status, ["own:stale-password"] * 7), status("own:own-password")]
+
+        later = time.monotonic() + access.SESSION_SECONDS + 1
+        monkeypatch.setattr(access, "time", SimpleNamespace(monotonic=lambda: later))
+        assert (200, ("anne-password", True)) == (status("anne:anne-password"), logins[-1])
+        assert 401 == status("anne:guess-6")
+
+    monkeypatch.setattr(access.Logins, "_log_in", counted)
+    with Broker(options, kbroker_sasl_users="own=own-password,anne=anne-password") as broker:
+        await beside(broker, test, Site(behind_proxy=True), Credentials("PLAIN", "own", "own-password"))
+
+
+def test_the_failed_logins_of_one_address_stop_no_other_address():
+    attempts = Attempts()
+
+    admitted = [attempts.admit(f"user-{number}", 0, source="192.0.2.1") for number in range(101)]
+
+    assert [True] * 100 + [False] == admitted
+    assert attempts.admit("user-0", 0, source="192.0.2.2")

@@ -8,7 +8,7 @@ from kbroker.client.errors import LoginRefused
 from kbroker.client.sasl import Credentials
 from kbroker.console.display import address
 from kbroker.console.page import Page
-from kbroker.console.visitors import ATTEMPT_SECONDS
+from kbroker.web.attempts import ATTEMPT_SECONDS
 
 # The mechanisms that take a password, the preferred one first.
 WITH_PASSWORD = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")
