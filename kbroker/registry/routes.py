@@ -37,7 +37,10 @@ class Call:
 
     async def subject(self, need: Need) -> str:
         """Return the subject in the path, or the one that it is an alias of, if the sender has this right on it."""
-        subject = self.registry.store.state.target_of(self.request.subject())
+        named = self.request.subject()
+        subject = self.registry.store.state.target_of(named)
+        if subject != named:  # the config that names the target is the alias's
+            await require(self.rights, Need.READ, named)
         await require(self.rights, need, subject)
         return subject
 
@@ -277,6 +280,8 @@ async def get_config(call: Call) -> Document:
 async def set_config(call: Call) -> Document:
     """Change a config. The request calls the level `compatibility`, and all else `compatibilityLevel`."""
     subject, given = await call.scope(Need.CONFIGURE), call.request.config()
+    if given.get("alias"):  # it turns other users' registrations and deletions to its target
+        await require(call.rights, Need.CONFIGURE, given["alias"])
     fields = {
         "compatibilityLevel" if name == "compatibility" else name: value for name, value in given.items()
     }

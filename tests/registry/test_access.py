@@ -174,12 +174,17 @@ def test_lists_leave_out_what_a_user_may_not_read_and_a_refusal_names_the_right(
     assert "the right AlterConfigs on the cluster, and Describe" in reader.refusal("PUT", "/mode", {})[1]
 
 
-def test_an_alias_gives_no_right_on_its_target(as_user):
-    as_user("owner").ok("PUT", "/config/orders-key", {"alias": "salaries-value"})
+def test_an_alias_needs_the_right_on_its_target_and_gives_none(as_user):
+    owner, admin = as_user("owner"), as_user("admin")
+    for target, place in (("salaries-value", "the topic salaries"), ("shared", "the cluster")):
+        assert f"AlterConfigs on {place}" in owner.refusal("PUT", "/config/orders-key", {"alias": target})[1]
+    owner.ok("PUT", "/config/orders-key", {"alias": "orders-value"})
+    admin.ok("PUT", "/config/orders-key", {"alias": "salaries-value"})
     try:
-        assert 40301 == as_user("owner").code("GET", "/subjects/orders-key/versions/1")
+        assert 40301 == owner.code("GET", "/subjects/orders-key/versions/1")
+        assert "salaries" not in as_user("stranger").refusal("GET", "/subjects/orders-key/versions/1")[1]
     finally:
-        as_user("owner").ok("DELETE", "/config/orders-key")
+        owner.ok("DELETE", "/config/orders-key")
 
 
 def test_an_account_without_rights_on_the_topic_is_told_how_to_get_them(secured, monkeypatch):
