@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import TypeVar
 from weakref import WeakValueDictionary
@@ -27,6 +28,8 @@ COMPARING_THREADS, PARSING_THREADS = 2, 2
 SERIALIZING_THREADS = 2
 # The comparisons of one request, with their wait for a thread. After this time no further one begins.
 COMPARING_SECONDS_MAX = 20.0
+# The wait for a thread with its work, and the wait for earlier registrations of a subject. Later the request fails.
+WAIT_SECONDS_MAX = 30.0
 # Reasons in one answer. The versions beyond them are not compared.
 REASONS_MAX = 50
 
@@ -56,7 +59,7 @@ class Registry:
         if verdict.equal is not None and submission.id in (0, verdict.equal.id):
             return verdict.equal
         # Each new version changes the case of the others that wait, so they take turns.
-        async with self._registering.setdefault(subject, asyncio.Lock()):
+        async with _turn(self._registering.setdefault(subject, asyncio.Lock())):
             deadline = time.monotonic() + COMPARING_SECONDS_MAX
             while True:
                 if (current := registration.case_of(self.store.state, subject, submission)) != case:
@@ -139,4 +142,27 @@ def _with_same_text(case: Case, submission: Submission) -> Version | None:
 
 
 async def _on(threads: ThreadPoolExecutor, work: Callable[..., T], *arguments: object) -> T:
-    return await asyncio.get_running_loop().run_in_executor(threads, work, *arguments)
+    """Run work on a thread. At the time limit, work that has not begun is dropped."""
+    async with _limited_wait():
+        return await asyncio.get_running_loop().run_in_executor(threads, work, *arguments)
+
+
+@asynccontextmanager
+async def _turn(lock: asyncio.Lock) -> AsyncIterator[None]:
+    async with _limited_wait():
+        await lock.acquire()
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+@asynccontextmanager
+async def _limited_wait() -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(WAIT_SECONDS_MAX):
+            yield
+    except TimeoutError:
+        raise Refusal(
+            Code.TIMED_OUT, f"Parsing and comparing schemas took more than {WAIT_SECONDS_MAX:g} s: try again"
+        ) from None

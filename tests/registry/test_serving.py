@@ -83,7 +83,7 @@ async def test_comparisons_that_do_not_end_delay_no_look_up_and_no_deletion(brok
     await beside(broker, test, topic="slow")
 
 
-async def test_schemas_that_are_slow_to_parse_delay_no_look_up_of_a_descriptor(broker, monkeypatch):
+async def test_slow_parsing_delays_no_descriptor_and_its_queue_has_a_time_limit(broker, monkeypatch):
     begun, may_end, recognize = threading.Semaphore(0), threading.Event(), judging.recognize
 
     def slowly(*arguments):
@@ -101,8 +101,12 @@ async def test_schemas_that_are_slow_to_parse_delay_no_look_up_of_a_descriptor(b
 
                 assert "message" not in api.get(f"/schemas/ids/{known}?format=serialized")["schema"]
                 assert not any(each.done() for each in slow)
+                with monkeypatch.context() as patch:
+                    patch.setattr(service, "WAIT_SECONDS_MAX", 0.05)
+                    assert 50002 == api.code("POST", "/subjects/queued/versions", {"schema": ORDER})
             finally:
                 may_end.set()
+        assert "queued" not in api.get("/subjects")
 
     await beside(broker, test, topic="parsing")
 
