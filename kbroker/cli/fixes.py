@@ -52,7 +52,8 @@ FIXES = {
         "check the name in its address, and give its authority as --ca FILE or as schema.registry.ssl.truststore.location"
     ),
     Cause.REGISTRY_LOGIN_REFUSED: (
-        "give USER:PASSWORD in $KBROKER_SCHEMA_REGISTRY_LOGIN, or as basic.auth.user.info in a file for --command-config"
+        "give USER:PASSWORD in $KBROKER_SCHEMA_REGISTRY_LOGIN, or as basic.auth.user.info in a file for --command-config; "
+        "KBROKER_SCHEMA_REGISTRY_LOGIN=SASL_INHERIT sends it the SASL user and password, which kbroker's registry takes"
     ),
 }
 _FIXES_OF_CODES = {

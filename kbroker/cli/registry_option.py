@@ -23,7 +23,7 @@ def registry_option(help: str) -> Callable[[Any], Any]:
         FLAG,
         metavar="URL",
         is_eager=True,
-        help=f"{help} [env: {VARIABLE}]. Its login is USER:PASSWORD in ${LOGIN_VARIABLE}.",
+        help=f"{help} [env: {VARIABLE}]. Its login is USER:PASSWORD or SASL_INHERIT in ${LOGIN_VARIABLE}.",
     )
 
 

@@ -15,7 +15,7 @@ CATALOGS_MAX = 16
 
 
 class Catalogs:
-    """One catalog for each login at the brokers, or one for all if the registry has a login of its own."""
+    """One catalog for each login at the brokers if the registry gets those logins, else one for all."""
 
     def __init__(self, settings: RegistrySettings | None = None) -> None:
         self.settings = settings
@@ -28,7 +28,7 @@ class Catalogs:
         from kbroker.client.schemas.catalog import Catalog
         from kbroker.client.schemas.registry import Registry
 
-        if self.settings.login or self.settings.token or not (login and login.password):
+        if not (self.settings.inherits_login and login and login.password):
             login = None
         catalog = self._catalogs.pop(login, None) or Catalog(Registry(self.settings, login))
         self._catalogs[login] = catalog

@@ -9,7 +9,7 @@ import msgspec
 
 from kbroker.client.batches import ConsumedRecord
 from kbroker.client.record_json import document
-from kbroker.client.schemas.settings import RegistrySettings
+from kbroker.client.schemas.settings import INHERIT, RegistrySettings
 from kbroker.client.settings import ClientSettings
 from kbroker.console.display import visible
 
@@ -28,6 +28,7 @@ class Commands:
         registry: RegistrySettings | None = None,
     ) -> None:
         self._registry = [] if registry is None else ["--schema-registry", str(registry)]
+        self._inherits_login = bool(registry and registry.inherits_login and user)
         self._login: list[str] = []
         self._connection = ["-b", ",".join(map(str, settings.bootstrap)), *["--tls"] * settings.tls]
         if user and mechanism:
@@ -37,15 +38,15 @@ class Commands:
     def of(self, verb: str, name: str | None = None, *options: str) -> str:
         """Return the command of a verb, such as "topic delete", for a topic or a group."""
         if name is not None and name.startswith("-"):
-            return _joined(["kbroker", *verb.split(), *options, *self._connection, "--", name])
+            return self._line(verb, [*options, *self._connection, "--", name])
         named = [] if name is None else [name]
-        return _joined(["kbroker", *verb.split(), *named, *options, *self._connection])
+        return self._line(verb, [*named, *options, *self._connection])
 
     def of_registry(self, verb: str, *names: str) -> str:
         """Return the command of a verb that asks the schema registry alone."""
         options = [*self._registry, *self._login]
         words = [*options, "--", *names] if names[0].startswith("-") else [*names, *options]
-        return _joined(["kbroker", *verb.split(), *words])
+        return self._line(verb, words)
 
     def consuming(self, topic: str, partition: int, offset: int, *, has_schema: bool) -> str:
         """Return the command that prints a record."""
@@ -67,9 +68,10 @@ class Commands:
             return f"{command} < record.jsonl"
         return f"printf '%s\\n' {shlex.quote(visible(line.decode()))} | {command}"
 
-
-def _joined(words: list[str]) -> str:
-    return " ".join(map(_quoted, words))
+    def _line(self, verb: str, words: list[str]) -> str:
+        inherits = self._inherits_login and self._registry[0] in words
+        variable = [f"KBROKER_SCHEMA_REGISTRY_LOGIN={INHERIT}"] * inherits
+        return " ".join(map(_quoted, [*variable, "kbroker", *verb.split(), *words]))
 
 
 def _quoted(word: str) -> str:

@@ -211,12 +211,19 @@ async def test_tls_needs_the_registrys_authority_and_carries_the_login(serve):
 
 
 @pytest.mark.parametrize(
-    ("realm", "source", "is_sent"),
-    [("kbroker", "", True), ("other", "", False), ("other", "SASL_INHERIT", True)],
+    ("user_info", "source", "is_sent"),
+    [
+        ("", "", False),
+        ("", "SASL_INHERIT", True),
+        ("SASL_INHERIT", "", True),
+        ("bob:own", "SASL_INHERIT", False),
+    ],
 )
-async def test_the_brokers_password_goes_unasked_only_to_our_own_registry(serve, realm, source, is_sent):
-    server = await serve(lambda head: answer("", 401, f'WWW-Authenticate: Basic realm="{realm}"\r\n'))
-    settings = settings_of(server.url, basic_auth_credentials_source=source)
+async def test_the_brokers_password_goes_to_a_registry_only_at_the_users_word(
+    serve, user_info, source, is_sent
+):
+    server = await serve(lambda head: answer("", 401, 'WWW-Authenticate: Basic realm="kbroker"\r\n'))
+    settings = settings_of(server.url, user_info, basic_auth_credentials_source=source)
 
     with (
         closing(Registry(settings, Credentials("PLAIN", "ann", "pw"))) as registry,
@@ -224,7 +231,7 @@ async def test_the_brokers_password_goes_unasked_only_to_our_own_registry(serve,
     ):
         await registry.subjects()
 
-    assert is_sent == ("Authorization" in "".join(server.heads))
+    assert is_sent == (b64encode(b"ann:pw").decode() in "".join(server.heads))
 
 
 async def test_a_slow_registry_gives_hex_with_the_reason_and_its_answer_serves_the_next_page(serve):

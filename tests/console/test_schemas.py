@@ -199,10 +199,13 @@ def test_each_person_has_their_own_rights_at_our_registry_and_shares_no_fetched_
         "super.users": "User:admin",
     }
     login = ("--behind-proxy", "--sasl-user", "admin")
+    inherit = {"KBROKER_SCHEMA_REGISTRY_LOGIN": "SASL_INHERIT"}
     with (
         Broker(options) as broker,
         RegistryProcess(broker.bootstrap_servers, *login, KBROKER_PASSWORD=PASSWORD) as registry,
-        console(broker.bootstrap_servers, "--schema-registry", registry.url, limits=LIMITS) as running,
+        console(
+            broker.bootstrap_servers, "--schema-registry", registry.url, limits=LIMITS, **inherit
+        ) as running,
     ):
         Api(registry.url, login=f"admin:{PASSWORD}").register("salaries-value", '"int"')
         admin, ann = (Visitor.with_link(running.link) for _ in range(2))
@@ -214,6 +217,7 @@ def test_each_person_has_their_own_rights_at_our_registry_and_shares_no_fetched_
             set_acls(client, allow("READ", "TOPIC", "open", user="ann"))
 
         pages = [(visitor.get("/topics/open").text, visitor.get("/schemas").text) for visitor in (admin, ann)]
+        assert "LOGIN=SASL_INHERIT kbroker schema show" in admin.get("/schemas/salaries-value").text
 
     assert [(True, True), (False, False)] == [
         ("avro 4711" in one, "salaries" in other) for one, other in pages

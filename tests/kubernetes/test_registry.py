@@ -77,6 +77,7 @@ def test_with_sasl_users_log_in_and_only_the_init_container_has_the_keys_of_the_
         pod, pod["containers"][0]
     )
     assert {("kbroker-ca", "tls.crt")} == secrets_of(console, console["containers"][0])
+    assert "source=SASL_INHERIT" in objects["ConfigMap/kbroker-registry"]["data"]["console.properties"]
     assert (
         "--schema-registry=https://kbroker-registry.shop.svc.cluster.local:8081"
         in console["containers"][0]["command"]

@@ -24,6 +24,7 @@ data:
   {{- include "kbroker.scripts" (list . "registry.py" "signing.py") | nindent 2 }}
   wanted.json: {{ toJson $wanted | quote }}
   console.properties: |
+    basic.auth.credentials.source=SASL_INHERIT
     schema.registry.ssl.truststore.type=PEM
     schema.registry.ssl.truststore.location=/mnt/registry/ca.crt
 ---

@@ -16,11 +16,10 @@ import msgspec
 
 from kbroker import __version__
 from kbroker.client.errors import Cause, RegistryDown, RegistryRefusal
-from kbroker.client.hosts import is_loopback
 from kbroker.client.sasl import Credentials
 from kbroker.client.schemas.http import BadResponse, Http, Response
 from kbroker.client.schemas.names import SchemaName
-from kbroker.client.schemas.settings import Endpoint, Login, RegistrySettings
+from kbroker.client.schemas.settings import Endpoint, RegistrySettings
 from kbroker.client.tasks import all_of
 from kbroker.client.trust import why_not_accepted
 from kbroker.schemas.model import AVRO, Reference
@@ -34,8 +33,6 @@ MESSAGE_CHARACTERS_MAX = 2000
 NO_SUBJECT, NO_VERSION = 40401, 40402
 
 _MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
-# kbroker's registry checks logins at the broker, and says so. No other one gets the broker's password unasked.
-_OUR_REALM = b'realm="kbroker"'
 
 
 class Stored(msgspec.Struct, frozen=True, rename={"schema_type": "schemaType", "rules": "ruleSet"}):
@@ -92,16 +89,14 @@ class _Error(msgspec.Struct):
 
 
 class Registry:
-    """A registry's client. `sasl` is the login at the brokers, which kbroker's own registry takes too."""
+    """A registry's client. `sasl` is the login at the brokers, which is sent only if the settings say so."""
 
     def __init__(self, settings: RegistrySettings, sasl: Credentials | None = None) -> None:
         self.settings = settings
         self._addresses = [Http(endpoint, settings.tls) for endpoint in settings.endpoints]
-        self._sasl_login = (
-            (sasl.user, sasl.password) if sasl and sasl.password and not settings.token else None
-        )
-        self._login = settings.login or (self._sasl_login if settings.inherits_login else None)
-        self._ours: set[Endpoint] = set()  # those that have asked for the login at the brokers
+        self._login = settings.login
+        if settings.inherits_login and sasl and sasl.password:
+            self._login = (sasl.user, sasl.password)
 
     def close(self) -> None:
         """Close the idle connections. A later request opens new ones."""
@@ -197,7 +192,11 @@ class Registry:
             try:
                 response = await self._ask(address, method, path, body)
                 result = _result_of(
-                    response, kind, address.endpoint, subject, has_login=self._has_login(address)
+                    response,
+                    kind,
+                    address.endpoint,
+                    subject,
+                    has_login=bool(self._login or self.settings.token),
                 )
             except RegistryDown as error:
                 failures.append(error)
@@ -211,14 +210,7 @@ class Registry:
         where = f"the schema registry at {endpoint}"
         try:
             async with asyncio.timeout(seconds):
-                headers = self._headers(endpoint, has_body=bool(body))
-                response = await address.send(method, path, headers, body)
-                if "Authorization" not in headers and self._sasl_login and _asks_as_ours(endpoint, response):
-                    self._ours.add(endpoint)
-                    response = await address.send(
-                        method, path, self._headers(endpoint, has_body=bool(body)), body
-                    )
-                return response
+                return await address.send(method, path, self._headers(has_body=bool(body)), body)
         except TimeoutError:
             raise RegistryDown(
                 f"{where} did not answer within {seconds:g} s; is it hung, or behind a firewall?"
@@ -246,27 +238,16 @@ class Registry:
             )
             raise RegistryDown(f"{where} cannot be reached ({why})", Cause.REGISTRY_UNREACHABLE) from None
 
-    def _has_login(self, address: Http) -> bool:
-        return bool(self._login or self.settings.token or address.endpoint in self._ours)
-
-    def _headers(self, endpoint: Endpoint, *, has_body: bool) -> dict[str, str]:
+    def _headers(self, *, has_body: bool) -> dict[str, str]:
         headers = {"Accept": f"{_MEDIA_TYPE}, application/json", "User-Agent": f"kbroker/{__version__}"}
         if has_body:
             headers["Content-Type"] = _MEDIA_TYPE
-        login: Login | None = self._login or (self._sasl_login if endpoint in self._ours else None)
-        if login is not None:
-            secret = ":".join(login).encode(errors="surrogateescape")
+        if self._login is not None:
+            secret = ":".join(self._login).encode(errors="surrogateescape")
             headers["Authorization"] = f"Basic {b64encode(secret).decode()}"
         elif self.settings.token:
             headers["Authorization"] = f"Bearer {self.settings.token}"
         return headers
-
-
-def _asks_as_ours(endpoint: Endpoint, response: Response) -> bool:
-    is_private = endpoint.is_https or is_loopback(endpoint.host)
-    return (
-        response.status == 401 and is_private and _OUR_REALM in response.headers.get(b"www-authenticate", b"")
-    )
 
 
 def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: str, *, has_login: bool) -> T:

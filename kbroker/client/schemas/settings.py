@@ -15,6 +15,7 @@ from kbroker.client.settings import ClientSettings
 DEFAULT_PORT = 8081
 URL, PREFIX = "schema.registry.url", "schema.registry."
 USER_INFO, SOURCE, TOKEN = "basic.auth.user.info", "basic.auth.credentials.source", "bearer.auth.token"
+INHERIT = "SASL_INHERIT"  # as the source, or in place of a login
 
 Login = tuple[str, str]  # a user and a password
 
@@ -44,7 +45,7 @@ class RegistrySettings:
     endpoints: tuple[Endpoint, ...]
     login: Login | None = field(default=None, repr=False)
     token: str = field(default="", repr=False)
-    inherits_login: bool = False  # the SASL login goes to any registry, not only to kbroker's
+    inherits_login: bool = False  # the user has asked that the SASL login go to the registry
     tls: ssl.SSLContext | None = None
 
     def __str__(self) -> str:
@@ -69,11 +70,12 @@ def registry_settings(
     def option(name: str) -> str:
         return options.get(PREFIX + name, options.get(name, "")).strip()
 
-    inherits = option(SOURCE).upper() == "SASL_INHERIT"
+    inherits = (user_info.strip() or option(SOURCE)).upper() == INHERIT
     if not re.fullmatch(r"[!-~]*", option(TOKEN)):
         raise ClientError(f"{TOKEN} has a space or a character beyond ASCII: give the token alone")
     login = next((login for _, login in parsed if login), None)
-    login = login or _login_of(user_info or ("" if inherits else option(USER_INFO)))
+    inherits = inherits and login is None
+    login = login or (None if inherits else _login_of(user_info or option(USER_INFO)))
     tls = _context(settings) if any(each.is_https for each in endpoints) else None
     return RegistrySettings(endpoints, login, option(TOKEN), inherits, tls)
 
@@ -107,7 +109,9 @@ def _endpoint_of(text: str, by: str, *, may_be_secret: bool) -> tuple[Endpoint, 
 def _login_of(user_info: str) -> Login | None:
     user, colon, password = user_info.partition(":")
     if user_info and not colon:
-        raise ClientError("the login for the schema registry has no colon: write it as USER:PASSWORD")
+        raise ClientError(
+            f"the login for the schema registry has no colon: write it as USER:PASSWORD, or as {INHERIT}"
+        )
     return (user, password) if user_info else None
 
 
