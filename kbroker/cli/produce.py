@@ -281,10 +281,11 @@ async def send_all(
     from kbroker.client.errors import ClientError
     from kbroker.errors import KafkaError
 
-    read = 0
+    read, first = 0, 1
     try:
         async for lines, size_bytes in producer.until_failed(chunks):
-            await source.send(lines)
+            await source.send(lines, first)
+            first += len(lines)
             read += size_bytes
             on_read(read)
         await producer.flush()

@@ -142,13 +142,11 @@ class _Source:
 
     def __init__(self, producer: Producer, reader: LineReader) -> None:
         self._producer, self._reader = producer, reader
-        self._lines = 0
 
-    async def send(self, lines: list[bytes]) -> None:
+    async def send(self, lines: list[bytes], first: int) -> None:
         now, records = now_ms(), []
         try:
-            for line in lines:
-                self._lines += 1
-                records.append((self._lines, self._reader.record(line, self._lines, now), None))
+            for number, line in enumerate(lines, first):
+                records.append((number, self._reader.record(line, number, now), None))
         finally:
             await send_records(self._producer, records)

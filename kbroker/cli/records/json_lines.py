@@ -79,17 +79,18 @@ class JsonSource:
         self._repartition, self._encoders = repartition, encoders
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
         self._decode = msgspec.json.Decoder(DecodedLine if encoders else Line).decode
-        self._lines = 0
         self.notice = ""  # what the user may not expect of what was sent
 
-    async def send(self, lines: list[bytes]) -> None:
+    async def send(self, lines: list[bytes], first: int) -> None:
         """Send lines, each to the partition it names, else its key's."""
         now = now_ms()
-        numbered = enumerate(lines, self._lines + 1)
-        self._lines += len(lines)
         await send_records(
             self._producer,
-            ((number, *self._read(line, number, now)) for number, line in numbered if line.strip()),
+            (
+                (number, *self._read(line, number, now))
+                for number, line in enumerate(lines, first)
+                if line.strip()
+            ),
         )
 
     def _read(self, text: bytes, number: int, now: int) -> tuple[Record, int | None]:

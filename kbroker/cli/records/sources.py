@@ -23,7 +23,8 @@ class Source(Protocol):
 
     notice: str  # what the user may not expect of what was sent
 
-    async def send(self, lines: list[bytes]) -> None: ...
+    async def send(self, lines: list[bytes], first: int) -> None:
+        """Send lines. `first` is the number of the first of them."""
 
 
 class ValueSource:
@@ -33,13 +34,11 @@ class ValueSource:
 
     def __init__(self, producer: Producer, tail: bytes, partition: int | None) -> None:
         self._producer, self._tail, self._partition = producer, tail, partition
-        self._lines = 0
 
-    async def send(self, lines: list[bytes]) -> None:
+    async def send(self, lines: list[bytes], first: int) -> None:
         """Send lines; the records of one batch go to one partition."""
         producer, now = self._producer, now_ms()
-        numbers = range(self._lines + 1, self._lines + len(lines) + 1)
-        self._lines += len(lines)
+        numbers = range(first, first + len(lines))
         for some in cut(list(map(len, lines)), RECORD_OVERHEAD + len(self._tail), producer.batch_bytes):
             partition = producer.any_partition() if self._partition is None else self._partition
             values = lines[some]
@@ -55,14 +54,13 @@ class PairSource:
     def __init__(self, producer: Producer, tail: bytes, partition: int | None, separator: bytes) -> None:
         self._producer, self._tail, self._partition = producer, tail, partition
         self._separator = separator
-        self._lines = 0
 
-    async def send(self, lines: list[bytes]) -> None:
+    async def send(self, lines: list[bytes], first: int) -> None:
         """Send lines, each to its key's partition."""
         producer, separator, fixed = self._producer, self._separator, self._partition
         by_partition: dict[int, tuple[list[tuple[bytes, bytes]], list[int]]]
         by_partition = defaultdict(lambda: ([], []))
-        for number, line in enumerate(lines, self._lines + 1):
+        for number, line in enumerate(lines, first):
             key, found, value = line.partition(separator)
             if not found:
                 if not line.strip():
@@ -71,7 +69,6 @@ class PairSource:
             pairs, numbers = by_partition[producer.partition_of(key) if fixed is None else fixed]
             pairs.append((key, value))
             numbers.append(number)
-        self._lines += len(lines)
         now = now_ms()
         overhead = RECORD_OVERHEAD + len(self._tail)
         for partition, (pairs, numbers) in by_partition.items():
@@ -103,18 +100,15 @@ class RecordSource:
         self._encoders, self._skips_blank = encoders, skips_blank or separator is not None
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
         self._key, self._separator, self._empty_as_null = key, separator, empty_as_null
-        self._lines = 0
 
-    async def send(self, lines: list[bytes]) -> None:
+    async def send(self, lines: list[bytes], first: int) -> None:
         """Send lines, each to its key's partition."""
         now = now_ms()
-        numbered = enumerate(lines, self._lines + 1)
-        self._lines += len(lines)
         await send_records(
             self._producer,
             (
                 (number, encoded(self._record(line, number, now), number, self._encoders), self._partition)
-                for number, line in numbered
+                for number, line in enumerate(lines, first)
                 if not self._skips_blank or line.strip() or (self._separator and self._separator in line)
             ),
         )
