@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import _thread
 import posix
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -29,28 +30,30 @@ Text = bytes | str | None
 Stored = tuple[int, list[tuple[int, int]]]
 
 
-class Contents:
-    """A broker or a cluster. A class that inherits this implements the methods without a docstring."""
+class Contents(ABC):
+    """A broker or a cluster."""
 
-    def create_topic(self, name: str, partitions: int = 1) -> str:
-        raise NotImplementedError
+    @abstractmethod
+    def create_topic(self, name: str, partitions: int = 1) -> str: ...
 
-    def topics(self) -> list[str]:
-        raise NotImplementedError
+    @abstractmethod
+    def topics(self) -> list[str]: ...
 
+    @abstractmethod
     def records(
         self, topic: str, partition: int | None = None, *, isolation: str = "read_uncommitted"
-    ) -> list[Record]:
-        raise NotImplementedError
+    ) -> list[Record]: ...
 
-    def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
-        raise NotImplementedError
+    @abstractmethod
+    def _append(
+        self, topic: str, records: list[Record], partition: int | None, partitioner: str
+    ) -> Stored: ...
 
-    def _committed(self, group: str) -> list[tuple[str, int, int]]:
-        raise NotImplementedError
+    @abstractmethod
+    def _committed(self, group: str) -> list[tuple[str, int, int]]: ...
 
-    def _lag(self, group: str, topic: str, partition: int | None) -> int:
-        raise NotImplementedError
+    @abstractmethod
+    def _lag(self, group: str, topic: str, partition: int | None) -> int: ...
 
     def produce(
         self,
