@@ -11,6 +11,7 @@ import shlex
 from collections import Counter, defaultdict
 from contextlib import aclosing
 from itertools import groupby
+from typing import NamedTuple
 
 from starlette.responses import Response
 
@@ -32,6 +33,24 @@ from kbroker.errors import KafkaError
 # A round is read and sent within one request, so it has so many records, which are found within this time.
 ROUND_RECORDS_MAX, ROUND_SECONDS = 1000, 2.0
 PREVIEW_RECORDS = 10
+
+
+class _Placing(NamedTuple):
+    """The rule for a record's new partition: by its key in another topic, else its old number as far as there is one."""
+
+    producer: Producer
+    by_key: bool
+
+    def partition_of(self, entry: Entry) -> int:
+        """Apply the rule."""
+        if self.by_key and entry.record.key is not None:
+            return self.producer.partition_of(entry.record.key)
+        return entry.partition % self.producer.partitions
+
+    def as_jq(self) -> list[str]:
+        """Return the steps that make `produce --input json` apply the rule."""
+        keep = f".partition %= {self.producer.partitions}"
+        return [f"if .key or .key_base64 then del(.partition) else {keep} end"] if self.by_key else []
 
 
 async def send(page: Page) -> Response:
@@ -76,23 +95,24 @@ async def _send_round(page: Page, selection: Selection, start: Cursor) -> Respon
     if len(entries) != page.integer("count", 0, INT64_MAX):
         raise ClientError("the records have changed since the preview, and none was sent: look at them again")
     producer = Producer(page.cluster, topic)
+    placing = _Placing(producer, by_key=topic != page.name)
     try:
         async with producer:
-            await _produce(producer, entries, page.now_ms, stays=topic == page.name)
+            await _produce(placing, entries, page.now_ms)
     except (KafkaError, ClientError) as error:
         if not producer.failures():  # no batch was handed over, so the form may be sent again
             raise
-        return _failed(page, producer, entries, error)
+        return _failed(page, placing, entries, error)
     target = address("topics", topic)
     if selection.browser(backwards=False).offsets_left(stop):
         place = {"at": cursor_text(stop, ""), "end": cursor_text(selection.ends, "")}
         target = address("topics", page.name, "send", **_chosen(page), **place, topic=topic)
-    command = _command(page, producer, entries)
+    command = _command(page, placing, entries)
     return page.done(target, f"Sent {counted(len(entries), 'record')} to {topic}.", command)
 
 
-def _command(page: Page, producer: Producer, entries: list[Entry]) -> str:
-    """Return the command that sends a round's records, out of a download, to the partitions of `_partition_for`."""
+def _command(page: Page, placing: _Placing, entries: list[Entry]) -> str:
+    """Return the command that sends a round's records, out of a download, to the same partitions."""
     spans: dict[int, list[int]] = {}
     for entry in entries:
         spans.setdefault(entry.partition, [entry.record.offset] * 2)[1] = entry.record.offset
@@ -100,12 +120,9 @@ def _command(page: Page, producer: Producer, entries: list[Entry]) -> str:
         f"{json.dumps(spans, sort_keys=True)}[.partition | tostring] as [$first, $last]",
         "select($first and $first <= .offset and .offset <= $last)",
         "del(.timestamp)",
+        *placing.as_jq(),
     ]
-    if producer.topic != page.name:
-        steps.append(
-            f"if .key or .key_base64 then del(.partition) else .partition %= {producer.partitions} end"
-        )
-    produce = page.commands.of("produce", producer.topic, "--input", "json")
+    produce = page.commands.of("produce", placing.producer.topic, "--input", "json")
     program, file = shlex.quote(" | ".join(steps)), shlex.quote(f"{page.name}.jsonl")
     return f"jq -c {program} < {file} | {produce}  # after Download of the same selection"
 
@@ -128,8 +145,9 @@ async def _entries_between(selection: Selection, start: Cursor, stop: Cursor) ->
     return list(heapq.merge(*found.values(), key=lambda entry: entry.record.timestamp))
 
 
-async def _produce(producer: Producer, entries: list[Entry], now_ms: int, *, stays: bool) -> None:
+async def _produce(placing: _Placing, entries: list[Entry], now_ms: int) -> None:
     """Send records in their order. The line of a refusal is the record's index in `entries`."""
+    producer = placing.producer
     batches: dict[int, list[int]] = defaultdict(list)
     sizes: dict[int, int] = defaultdict(int)
 
@@ -141,7 +159,7 @@ async def _produce(producer: Producer, entries: list[Entry], now_ms: int, *, sta
 
     try:
         for index, entry in enumerate(entries):
-            partition = _partition_for(entry, producer, stays=stays)
+            partition = placing.partition_of(entry)
             batches[partition].append(index)
             sizes[partition] += entry.key_bytes + entry.value_bytes
             if sizes[partition] >= BATCH_BYTES // 2:
@@ -153,18 +171,13 @@ async def _produce(producer: Producer, entries: list[Entry], now_ms: int, *, sta
         raise
 
 
-def _partition_for(entry: Entry, producer: Producer, *, stays: bool) -> int:
-    """Return a record's new partition. One without a key keeps its number, as far as there is one."""
-    key = entry.record.key
-    return entry.partition % producer.partitions if stays or key is None else producer.partition_of(key)
-
-
-def _failed(page: Page, producer: Producer, entries: list[Entry], error: BaseException) -> Response:
+def _failed(page: Page, placing: _Placing, entries: list[Entry], error: BaseException) -> Response:
     """Show which records of a round are left. The page has no form, since that would send the others twice."""
+    producer = placing.producer
     handed: Counter[int] = Counter()
     left: dict[int, list[int]] = defaultdict(list)
     for entry in entries:
-        partition = _partition_for(entry, producer, stays=producer.topic == page.name)
+        partition = placing.partition_of(entry)
         handed[partition] += 1
         if handed[partition] > producer.sent_to(partition):
             left[entry.partition].append(entry.record.offset)
