@@ -16,11 +16,11 @@ from kbroker.cli.arguments import complete_subjects, topic_argument
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote
 from kbroker.cli.output import printable
 from kbroker.cli.registry_option import is_typed, registry_option, required_registry
+from kbroker.client.decoding.names import PLAIN_FORMATS
 
 if TYPE_CHECKING:
-    from kbroker.cli.records.sources import Source
+    from kbroker.cli.records.sources import Encoder, Source
     from kbroker.client.producer import Producer
-    from kbroker.client.schemas.encoding import Encoder
 
 ACKS = {"0": 0, "1": 1, "all": -1, "-1": -1}
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -113,6 +113,20 @@ def no_such_file(name: str, words: Sequence[str]) -> str:
 )
 @click.option("-z", "--compression", type=click.Choice(CODECS), default="none", show_default=True)
 @click.option(
+    "--key-as",
+    type=click.Choice(["text", *PLAIN_FORMATS]),
+    default="text",
+    metavar="FORMAT",
+    help=f"Send each key's text as: text [default], {', '.join(PLAIN_FORMATS)}.",
+)
+@click.option(
+    "--value-as",
+    type=click.Choice(["text", *PLAIN_FORMATS]),
+    default="text",
+    metavar="FORMAT",
+    help="Send values likewise.",
+)
+@click.option(
     "--value-schema",
     metavar="SCHEMA",
     shell_complete=complete_subjects,
@@ -137,6 +151,8 @@ async def produce(
     repartition: bool,
     acks: str,
     compression: str,
+    key_as: str,
+    value_as: str,
     value_schema: str | None,
     key_schema: str | None,
     schema_registry: str | None,
@@ -161,6 +177,7 @@ async def produce(
     key = None if record_key is None else os.fsencode(record_key)
     separator = None if key_separator is None else unescape(key_separator)
     encoders = await encoders_of(session, schema_registry, {"key": key_schema, "value": value_schema})
+    encoders += plain_encoders({"key": key_as, "value": value_as})
     began = time.monotonic()
     async with (
         session.cluster() as cluster,
@@ -180,7 +197,10 @@ async def produce(
                 separator=separator,
                 empty_as_null=empty_as_null,
                 encoders=encoders,
-                skips_blank=value_schema is not None and form != "whole" and not empty_as_null,
+                skips_blank=any(each.part == "value" for each in encoders)
+                and form != "whole"
+                and not empty_as_null,
+                are_lines=form != "whole" and value_schema is not None,
             )
         elif separator is not None:
             source = PairSource(producer, encode_headers(headers), partition, separator)
@@ -209,11 +229,18 @@ async def encoders_of(session: Session, url: str | None, schemas: dict[str, str 
                 "--schema-registry needs the schema of the records: add --value-schema SUBJECT"
             )
         return []
+    from kbroker.client.schemas import encoding
     from kbroker.client.schemas.catalog import Catalog
-    from kbroker.client.schemas.encoding import Encoder
 
     with closing(Catalog(required_registry(session.reach, url))) as catalog:
-        return [await Encoder.open(catalog, part, name) for part, name in named.items()]
+        return [await encoding.Encoder.open(catalog, part, name) for part, name in named.items()]
+
+
+def plain_encoders(formats: dict[str, str]) -> list[Encoder]:
+    """Return the encoders of the key and the value, unless they are sent as text."""
+    from kbroker.client.decoding.plain import PlainEncoder
+
+    return [PlainEncoder(part, format) for part, format in formats.items() if format != "text"]
 
 
 def refuse_conflicts(given: dict[str, Any]) -> None:
@@ -237,6 +264,15 @@ def refuse_conflicts(given: dict[str, Any]) -> None:
         "--key-schema needs keys: add -K SEPARATOR, -k KEY or --input json": (
             given["key_schema"] is not None and not (has_key or has_separator or form == "json")
         ),
+        "--key-as needs keys: add -K SEPARATOR, -k KEY or --input json": (
+            given["key_as"] != "text" and not (has_key or has_separator or form == "json")
+        ),
+        **{
+            f"--{part}-as and --{part}-schema both encode the {part}: leave one out": (
+                given[f"{part}_as"] != "text" and given[f"{part}_schema"] is not None
+            )
+            for part in ("key", "value")
+        },
         "--repartition is for --input json, whose lines name partitions: leave it out": (
             given["repartition"] and form != "json"
         ),

@@ -98,11 +98,11 @@ class RegistryRefusal(ClientError):
 
 
 class NotEncodable(ClientError):
-    """A key or value does not fit its schema. `words` is the end of a sentence about its record."""
+    """A key or value does not fit its `goal`, such as "the schema 7". `words` ends a sentence about its record."""
 
-    def __init__(self, part: str, schema: str, reason: str) -> None:
-        super().__init__(f"the {part} does not fit the schema {schema}: {reason}")
-        self.words = f"has a {part} that does not fit the schema {schema}: {reason}"
+    def __init__(self, part: str, goal: str, reason: str) -> None:
+        super().__init__(f"the {part} does not fit {goal}: {reason}")
+        self.words = f"has a {part} that does not fit {goal}: {reason}"
 
 
 class TopicError(KafkaError):

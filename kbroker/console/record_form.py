@@ -8,9 +8,11 @@ from contextlib import suppress
 import msgspec
 
 from kbroker.client.batches import ConsumedRecord
+from kbroker.client.decoding import plain
 from kbroker.client.decoding.automatic import is_text
 from kbroker.client.decoding.decoded import Decoded, Form
 from kbroker.client.decoding.frames import FRAME_BYTES, in_header
+from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 
@@ -23,7 +25,8 @@ Header = tuple[str, bytes | None]
 
 
 class Draft:
-    """A stored record in the form. Bytes that a browser would change are hex; such headers stay out of the form.
+    """A stored record in the form. Numbers keep their format. Other bytes that a browser would change are hex,
+    and such headers stay out of the form.
 
     `decoder` may raise NotFetched. A key or value that it decodes by a schema is JSON, with the name of that schema.
     """
@@ -64,6 +67,9 @@ class Draft:
             "key_schema": key_schema,
             "value_schema": value_schema,
         }
+        for part, each in (("key", decoder.key(record)), ("value", decoded)):
+            if each and (format := plain.format_among(each.steps)):
+                self.fields |= {part: each.text, f"{part}_as": format}
 
     def edited(self, fields: Mapping[str, str], now_ms: int) -> tuple[ConsumedRecord, dict[str, str]]:
         """Return the record of the form that was sent back, and the schemas of its parts that are still JSON."""
@@ -74,7 +80,11 @@ class Draft:
 
         headers = (*record.headers, *(self.kept if fields.get("keep") else ()))
         record = record._replace(headers=self._record.headers if is_same("headers", "keep") else headers)
-        if record.value is not None and fields.get("value_as") != "hex" and "value" not in schemas:
+        if (
+            record.value is not None
+            and fields.get("value_as") not in PLAIN_FORMATS
+            and "value" not in schemas
+        ):
             record = record._replace(value=self.frame + record.value)
         if is_same("key", "key_as", "key_schema") and self._has_frame(record, "key"):
             record = record._replace(key=self._record.key)
@@ -90,7 +100,7 @@ class Draft:
 
 
 def schemas_in(fields: Mapping[str, str]) -> dict[str, str]:
-    """Return the names of the schemas that encode a form's "key" and "value". Hex is sent as it is."""
+    """Return the names of the schemas that encode a form's "key" and "value". Only a text has a schema."""
     names = {part: fields.get(f"{part}_schema", "").strip() for part in ("key", "value")}
     return {part: name for part, name in names.items() if name and fields.get(f"{part}_as", "text") == "text"}
 
@@ -99,8 +109,11 @@ def record_in(fields: Mapping[str, str], now_ms: int) -> ConsumedRecord:
     """Return the record of a form."""
 
     def data(field: str) -> bytes:
-        text = fields.get(field, "")
-        return bytes_of_hex(text, f"the {field}") if fields.get(f"{field}_as") == "hex" else text.encode()
+        text, format = fields.get(field, ""), fields.get(f"{field}_as", "text")
+        if format == "hex":
+            return bytes_of_hex(text, f"the {field}")
+        is_plain = format in PLAIN_FORMATS and (text or field == "value")  # an empty key is none
+        return plain.bytes_of(text, format, field) if is_plain else text.encode()
 
     headers = []
     for line in filter(str.strip, fields.get("headers", "").split("\n")):

@@ -224,3 +224,55 @@ def test_produce_names_the_line_and_the_field_that_do_not_fit(cli, app, broker, 
     assert "give --key-schema" in cli("produce", topic, "-i", "json", *schema, stdin=decoded, code=1).err
     assert "add --value-schema" in cli("produce", topic, "--schema-registry", "a", code=2).err
     assert 1 == len(broker.records(topic))
+
+
+def test_a_copy_of_decoded_lines_keeps_keys_that_are_numbers_or_binary(cli, app, broker, topic):
+    copy, keys = (
+        broker.create_topic(f"{topic}-copy"),
+        [b"\0\0\3\xec", (2**30).to_bytes(8), b"\xfe\1", b"k", None],
+    )
+    app.send(topic, order("Ann", "1"))
+    for key in keys:
+        broker.produce(topic, broker.records(topic)[0].value, key=key, partition=0)
+    lines = cli("consume", topic, "-e", "-o", "json", "--key-as", "auto", "--value-as", "auto").out
+
+    cli("produce", copy, "-i", "json", "--value-schema", f"{topic}-value", stdin=lines.encode())
+
+    assert [None, *keys] == [each.key for each in broker.records(copy)]
+    assert "give --value-schema" in cli("produce", copy, "-i", "json", stdin=lines.encode(), code=1).err
+
+
+def test_indented_json_is_refused_as_lines_with_the_option_that_sends_it(cli, app, broker, topic):
+    app.send(topic, {"count": 1}, schema=COUNTED)
+    command, indented = ("produce", topic, "--value-schema", f"{topic}-value"), b'{\n  "count": 2\n}\n'
+
+    assert "--input whole makes one record" in cli(*command, stdin=indented, code=1).err
+    cli(*command, "--input", "whole", stdin=indented)
+    assert 2 == len(broker.records(topic))
+
+
+@pytest.mark.parametrize(
+    ("form", "text", "digits"),
+    [
+        ("int32", "1004", "000003ec"),
+        ("int64", " -2", "fffffffffffffffe"),
+        ("float32", "1.5", "3fc00000"),
+        ("hex", "10 04", "1004"),
+        ("uuid", "95b11a16-6e11-49f6-2331-3cf50d71d3ef", "95b11a166e1149f623313cf50d71d3ef"),
+    ],
+)
+def test_produce_sends_keys_and_values_in_a_plain_format(cli, broker, topic, form, text, digits):
+    cli("produce", topic, "-K", ":", "--key-as", form, "--value-as", form, stdin=f"{text}:{text}\n".encode())
+
+    assert [(digits, digits)] == [(each.key.hex(), each.value.hex()) for each in broker.records(topic)]
+
+
+def test_a_key_that_does_not_fit_its_plain_format_is_refused_with_its_line(cli, topic):
+    for key in (b"2147483648", b"1,004", b"1_0", b"\xff"):
+        refused = cli("produce", topic, "-K", ":", "--key-as", "int32", stdin=b"\n%s:a\n" % key, code=1).err
+        assert (
+            "line 2 has a key that does not fit the format int32: write a whole number from -2147483648"
+            in refused
+        )
+    assert "int32" in cli("produce", topic, "-k", "1", "--key-as", "int", code=2).err
+    assert "--key-as needs keys" in cli("produce", topic, "--key-as", "hex", code=2).err

@@ -228,3 +228,15 @@ def test_without_a_registry_the_page_of_schemas_names_the_option(visitor, topic)
     assert "--schema-registry" in visitor.get("/schemas").text
     assert "Schemas" not in visitor.get(f"/topics/{topic}").text
     assert 404 == visitor.get("/schemas/a").status
+
+
+def test_an_integer_key_is_edited_as_a_number_of_its_size(broker, visitor, topic, send):
+    send(b"a", key=(1003).to_bytes(4))
+    path = f"/topics/{topic}/records/0/0/edit"
+    form = form_of(visitor.get(path))
+
+    visitor.submit(path, **form | {"key": "1004", "partition": 0})
+
+    assert ("1003", "int32") == (form["key"], form["key_as"])
+    assert (1004).to_bytes(4) == broker.records(topic)[-1].key
+    assert "write a whole number" in visitor.submit(path, **form | {"key": "10 04"}).text

@@ -6,20 +6,18 @@ import re
 from base64 import b64decode
 from binascii import Error as NotBase64
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import msgspec
 
 from kbroker.cli.output import did_you_mean
 from kbroker.cli.records import kcat_lines
-from kbroker.cli.records.sources import encoded, now_ms, send_records
+from kbroker.cli.records.sources import Encoder, encoded, now_ms, send_records
 from kbroker.client.batches import Headers
-from kbroker.client.errors import BadLine
+from kbroker.client.decoding import plain
+from kbroker.client.errors import BadLine, NotEncodable
 from kbroker.client.producer import Producer
 from kbroker.protocol.records import Record
-
-if TYPE_CHECKING:
-    from kbroker.client.schemas.encoding import Encoder
 
 # Milliseconds that are rather seconds: as such they are between 1973 and 5138, as what they are before April 1973.
 # They are sent as they stand, since a copy of records must have the same times.
@@ -50,7 +48,7 @@ class Line(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class DecodedLine(Line):
-    """A line that `consume` has decoded. A schema turns its JSON into bytes again."""
+    """A line that `consume` has decoded. Its texts become bytes again, by a schema or by a plain format."""
 
     key_format: list[str] = msgspec.field(default_factory=list)
     value_format: list[str] = msgspec.field(default_factory=list)
@@ -118,22 +116,39 @@ class JsonSource:
             if not self.notice and not kcat_lines.is_utf8(text):
                 self.notice = f"line {number} is not in UTF-8: its bytes are sent as they are"
             return kcat_lines.read(text)
-        if isinstance(line, DecodedLine):
-            self._check_formats(line, number)
         headers = [(name, None if each is None else each.encode()) for name, each in pairs(line.headers)]
         headers += [(name, decoded(each)) for name, each in pairs(line.headers_base64)]
-        key = bytes_of(line.key, line.key_base64, "key")
-        return key, bytes_of(line.value, line.value_base64, "value"), headers, line.timestamp, line.partition
+        key, value = (
+            bytes_of(line.key, line.key_base64, "key"),
+            bytes_of(line.value, line.value_base64, "value"),
+        )
+        if isinstance(line, DecodedLine):
+            key = self._restored("key", key, line.key_format, number)
+            value = self._restored("value", value, line.value_format, number)
+        return key, value, headers, line.timestamp, line.partition
 
-    def _check_formats(self, line: DecodedLine, number: int) -> None:
-        """Refuse a part whose text is not its stored bytes, unless a schema encodes it."""
-        for part, formats in (("key", line.key_format), ("value", line.value_format)):
-            has_schema = any(encoder.part == part for encoder in self._encoders)
-            if "hex" in formats or (formats[1:] and not has_schema):
-                cure = f"give --{part}-schema, or " * ("hex" not in formats)
-                raise BadLine(
-                    number, f"has a {part} that consume has decoded: {cure}copy its bytes with {part}_base64"
-                )
+    def _restored(self, part: str, text: bytes | None, formats: list[str], number: int) -> bytes | None:
+        """Return a part for its encoder, or without one its stored bytes. Refuse a text that does not give them."""
+        has_encoder = any(encoder.part == part for encoder in self._encoders)
+        if text is None or ("hex" not in formats and (has_encoder or not formats[1:])):
+            return text
+        if has_encoder:
+            raise BadLine(
+                number,
+                f"has a {part} that consume has printed as hex: leave --{part}-schema and --{part}-as out, "
+                "so that its bytes are copied",
+            )
+        format = "hex" if formats[-1] == "hex" and "gzip" not in formats else plain.format_among(formats[:-1])
+        if format is None:
+            raise BadLine(
+                number,
+                f"has a {part} that consume has decoded: give --{part}-schema SCHEMA, or copy its bytes by giving "
+                f"consume --{part}-as hex",
+            )
+        try:
+            return plain.bytes_of(text.decode(errors="replace"), format, part)
+        except NotEncodable as error:
+            raise BadLine(number, error.words) from None
 
 
 def why_not(text: bytes, error: Exception) -> str:
@@ -158,6 +173,11 @@ def why_not(text: bytes, error: Exception) -> str:
             )
         if b'"tstype"' in text:
             return f"kcat -J writes no field {unknown[1]!r}: leave it out"
+        if unknown[1] in ("key_format", "value_format"):
+            return (
+                f"its {unknown[1]} says that consume has decoded it: give --value-schema or --key-as to encode it again, "
+                "or copy the bytes by consume without --schema-registry, --key-as and --value-as"
+            )
         if unknown[1] in ELSEWHERE:
             return f"there is no field {unknown[1]!r}: it is called {ELSEWHERE[unknown[1]]} here"
         names = Line.__struct_fields__

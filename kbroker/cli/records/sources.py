@@ -5,15 +5,12 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from kbroker.client.batches import RECORDS_MAX, Headers, encode_pairs, encode_values
 from kbroker.client.errors import BadLine, NotEncodable
 from kbroker.client.producer import Body, Producer, body_of
 from kbroker.protocol.records import Record
-
-if TYPE_CHECKING:
-    from kbroker.client.schemas.encoding import Encoder
 
 RECORD_OVERHEAD = 24  # bytes of a record beside its key, value and headers, at most
 
@@ -25,6 +22,17 @@ class Source(Protocol):
 
     async def send(self, lines: list[bytes], first: int) -> None:
         """Send lines. `first` is the number of the first of them."""
+
+
+class Encoder(Protocol):
+    """Turns the text of a key or value into its bytes."""
+
+    @property
+    def part(self) -> str:
+        """The word "key" or "value"."""
+
+    def encoded(self, record: Record) -> Record:
+        """Return the record with that part encoded. Raises NotEncodable."""
 
 
 class ValueSource:
@@ -81,7 +89,7 @@ class PairSource:
 
 
 class RecordSource:
-    """Lines or files whose records share a key, may have nulls, or have schemas. Slower than the two above."""
+    """Lines or files whose records share a key, may have nulls, or are encoded. Slower than the two above."""
 
     notice = ""
 
@@ -96,7 +104,9 @@ class RecordSource:
         empty_as_null: bool,
         encoders: Sequence[Encoder] = (),
         skips_blank: bool = False,
+        are_lines: bool = False,
     ) -> None:
+        self._are_lines = are_lines
         self._encoders, self._skips_blank = encoders, skips_blank or separator is not None
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
         self._key, self._separator, self._empty_as_null = key, separator, empty_as_null
@@ -107,10 +117,27 @@ class RecordSource:
         await send_records(
             self._producer,
             (
-                (number, encoded(self._record(line, number, now), number, self._encoders), self._partition)
+                (number, self._encoded(self._record(line, number, now), number), self._partition)
                 for number, line in enumerate(lines, first)
                 if not self._skips_blank or line.strip() or (self._separator and self._separator in line)
             ),
+        )
+
+    def _encoded(self, record: Record, number: int) -> Record:
+        try:
+            return encoded(record, number, self._encoders)
+        except BadLine:
+            value = (record.value or b"").strip()
+            if (
+                not self._are_lines
+                or not value.startswith((b"{", b"["))
+                or value.endswith((b"}", b"]", b"},"))
+            ):
+                raise
+        raise BadLine(
+            number,
+            "has JSON that does not end in that line, and each line is a record: --input whole makes one record of "
+            "stdin, and `jq -c . FILE` writes each object in one line",
         )
 
     def _record(self, line: bytes, number: int, now: int) -> Record:
@@ -125,7 +152,7 @@ class RecordSource:
 
 
 def encoded(record: Record, line: int, encoders: Sequence[Encoder]) -> Record:
-    """Return the record of a line with its key and value encoded by their schemas."""
+    """Return the record of a line with its key and value encoded."""
     for encoder in encoders:
         try:
             record = encoder.encoded(record)

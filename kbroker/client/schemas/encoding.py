@@ -32,7 +32,13 @@ class Encoder:
     """Encodes the `part`, "key" or "value", of records. `name` is the schema's, as it was typed."""
 
     def __init__(self, part: str, name: str, known: Known, id: frames.SchemaId, message: str) -> None:
-        self.part, self._name, self._known, self._id, self._message = part, name, known, id, message
+        self.part, self._goal, self._known, self._id, self._message = (
+            part,
+            f"the schema {name}",
+            known,
+            id,
+            message,
+        )
 
     @classmethod
     async def open(cls, catalog: Catalog, part: str, text: str) -> Encoder:
@@ -62,11 +68,11 @@ class Encoder:
             with _limited(seconds):
                 content, indexes = self._known.codec.encode(decode_text(data), self._message)
         except BadData as error:
-            raise NotEncodable(self.part, self._name, str(error)) from None
+            raise NotEncodable(self.part, self._goal, str(error)) from None
         except ValueError as error:
-            raise NotEncodable(self.part, self._name, f"it is {error}") from None
+            raise NotEncodable(self.part, self._goal, f"it is {error}") from None
         except _TimeIsOver:
-            raise NotEncodable(self.part, self._name, f"checking it takes more than {seconds:g} s") from None
+            raise NotEncodable(self.part, self._goal, f"checking it takes more than {seconds:g} s") from None
         headers = tuple(each for each in record.headers if each[0] != header_name)
         if isinstance(self._id, int):
             content = frames.frame_of(self._id) + indexes + content

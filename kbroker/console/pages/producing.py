@@ -10,6 +10,7 @@ from starlette.responses import Response
 from kbroker.client.batches import ConsumedRecord
 from kbroker.client.browsing import Entry
 from kbroker.client.decoding.frames import with_schemas
+from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Kind
 from kbroker.client.producer import Producer, body_of
@@ -20,6 +21,8 @@ from kbroker.console.page import INT32_MAX, Page
 from kbroker.console.pages.records import entry_of
 from kbroker.console.pages.schemas import suggestions
 from kbroker.console.pages.selection import decoder_of
+
+_FORMATS = [("text", "text"), *PLAIN_FORMATS.items()]
 
 
 async def produce(page: Page) -> Response:
@@ -34,7 +37,7 @@ async def produce(page: Page) -> Response:
                 record_form.schemas_in(page.fields),
             )
     fields = page.fields if page.is_post else {**await suggestions(page), **page.fields}
-    return page.render("produce.html", topic=topic, fields=fields, entry=None)
+    return page.render("produce.html", topic=topic, fields=fields, entry=None, formats=_FORMATS)
 
 
 async def resend(page: Page) -> Response:
@@ -54,7 +57,7 @@ async def edit(page: Page) -> Response:
         with page.attempt():
             return await _send_again(page, entry, *draft.edited(page.fields, page.now_ms))
     fields = page.fields if page.is_post else draft.fields | {"topic": page.name}
-    return page.render("produce.html", fields=fields, entry=entry, draft=draft)
+    return page.render("produce.html", fields=fields, entry=entry, draft=draft, formats=_FORMATS)
 
 
 async def _record_at(page: Page) -> Entry:
