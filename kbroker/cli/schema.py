@@ -13,7 +13,7 @@ import click
 
 from kbroker.cli.arguments import complete_subjects
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote
-from kbroker.cli.output import heading, on_terminal, printable, styled, table
+from kbroker.cli.output import did_you_mean, heading, on_terminal, printable, styled, table
 from kbroker.cli.registry_option import registry_option, required_registry
 from kbroker.client.errors import RegistryRefusal
 
@@ -167,8 +167,11 @@ async def register(session: Session, registry: Registry, subject: str, normalize
 
 @schema.command()
 @with_file
+@click.option("--allow-new", is_flag=True, help="Pass if the subject has no version yet.")
 @with_registry
-async def check(session: Session, registry: Registry, subject: str, normalize: bool, **given: Any) -> None:
+async def check(
+    session: Session, registry: Registry, subject: str, normalize: bool, allow_new: bool, **given: Any
+) -> None:
     """Tell whether FILE could be the next version of a subject. Ends with 1 if it could not."""
     from kbroker.client.schemas.registry import NO_SUBJECT, Verdict
 
@@ -180,6 +183,13 @@ async def check(session: Session, registry: Registry, subject: str, normalize: b
         if error.code != NO_SUBJECT or not is_first:
             raise
         verdict = Verdict(is_compatible=True)
+    if is_first and not allow_new:
+        near = did_you_mean(subject, await registry.subjects()) or "."
+        raise Failure(
+            printable(
+                f"there is no subject {subject!r}{near} For the first version of a new one, give --allow-new"
+            )
+        )
     reasons = [] if verdict.is_compatible else verdict.messages or []
     if session.json:
         session.document(

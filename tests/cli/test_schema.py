@@ -61,8 +61,10 @@ def test_versions_are_registered_listed_shown_and_compared(cli, topic, file):
 
 def test_check_ends_with_1_and_the_reasons_and_registers_nothing(cli, topic, file):
     required = file(order_schema({"name": "note", "type": "string"}), "required.avsc")
-    assert f"{topic} has no version yet\n" == cli("schema", "check", topic, required).out
+    assert f"{topic} has no version yet\n" == cli("schema", "check", topic, required, "--allow-new").out
     cli("schema", "register", topic, file(order_schema()))
+    mistyped = cli("schema", "check", f"{topic}x", required, code=1).err
+    assert f"did you mean {topic}? For the first version of a new one, give --allow-new" in mistyped
 
     refused = cli("schema", "check", topic, required, code=1)
 
