@@ -250,10 +250,12 @@ async def _version_before(registry: Registry, stored: Stored) -> Stored:
 
 
 async def _latest(registry: Registry, subject: str) -> Stored | None:
+    from kbroker.client.schemas.registry import NO_ROUTE
+
     try:
         return await registry.version(subject)
     except RegistryRefusal as error:
-        if error.status != 404:
+        if error.status != 404 or error.code == NO_ROUTE:
             raise
         return None
 

@@ -161,6 +161,11 @@ class Connection:
         try:
             while True:
                 size = int.from_bytes(await reader.readexactly(4), "big")
+                if size == int.from_bytes(b"HTTP"):
+                    raise Unreachable(
+                        f"what answers at {self.address} is not Kafka but HTTP, such as a console or a schema "
+                        "registry: give a broker's port, which is 9092 by default"
+                    )
                 if not 4 <= size <= ANSWER_BYTES_MAX:
                     raise Unreachable(
                         f"what answers at {self.address} is not Kafka: it sent {size:#010x} as a size"

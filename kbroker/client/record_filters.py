@@ -5,6 +5,7 @@ A filter judges records as its `RecordDecoder` shows them. `matches` returns Non
 
 from __future__ import annotations
 
+import json
 import math
 import re
 import zlib
@@ -31,7 +32,7 @@ GROWTH_MAX = 20
 _CHAINS = ("subexpression", "index_expression", "projection", "filter_projection", "value_projection", "pipe")
 _TEXT_FUNCTIONS = ("starts_with", "ends_with", "contains", "length")
 _STRING_OR_SPACES = re.compile(r'("(?:[^"\\]|\\.)*+"?)|\s+')
-_DASH_IN_A_NAME = re.compile(r"\.([A-Za-z_]\w*(?:-\w+)+)")
+_NAME_AFTER_A_DOT = re.compile(r"\.([^\W\d]\w*(?:-\w+)*)")
 
 
 class ByText:
@@ -244,10 +245,16 @@ def _with_envelope(payload: Any, stored: bytes) -> Any:
 
 
 def _advice(text: str, at: int) -> str:
-    for name in _DASH_IN_A_NAME.finditer(text):
-        if name.start() <= at <= name.end():
-            return f'a name with a dash stands in double quotes, as in "{name[1]}"'
+    for name in _NAME_AFTER_A_DOT.finditer(text):
+        if name.start() <= at <= name.end() and _as_name(name[1]) != name[1]:
+            kind = "a dash" if "-" in name[1] else "letters beyond ASCII"
+            return f"a name with {kind} stands in double quotes, as in {_as_name(name[1])}"
     return f"numbers stand in backticks and texts in single quotes, as in {EXAMPLE}"
+
+
+def _as_name(name: str) -> str:
+    """Return the name of a field as JMESPath wants it."""
+    return name if name.isascii() and name.isidentifier() else json.dumps(name, ensure_ascii=False)
 
 
 def _check(tree: Any) -> None:
@@ -256,8 +263,8 @@ def _check(tree: Any) -> None:
             raise ClientError(f"JMESPath reads {name} as the name of a field: write `{name}` in backticks")
         if name not in FIELDS:
             raise ClientError(
-                f"a record has no field {name!r}, only {', '.join(FIELDS)}: write value.{name} for a field of the value, "
-                f"or '{name}' in single quotes for a text"
+                f"a record has no field {name!r}, only {', '.join(FIELDS)}: write value.{_as_name(name)} "
+                f"for a field of the value, or '{name}' in single quotes for a text"
             )
     growing = sum(
         node["type"].startswith("multi_select")

@@ -121,6 +121,17 @@ class Page:
             raise Missing("this console has no schema registry", Cause.REGISTRY_MISSING)
         return catalog
 
+    async def partitions_of_target(self, topic: str) -> int:
+        """Count the partitions of a topic that records are to go to. A producer would create a mistyped one."""
+        try:
+            return len((await self.cluster.topic(topic)).partitions)
+        except KafkaError as error:
+            if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise
+            raise Missing(
+                f"there is no topic {topic!r}: correct its name, or create it first under Topics"
+            ) from None
+
     # -- input
 
     async def read_form(self, *, is_login: bool) -> None:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from markupsafe import Markup
 
 from kbroker.client.batches import ConsumedRecord
-from kbroker.client.decoding.decoded import Decoded, Form, hex_dump, letters_in, visible
+from kbroker.client.decoding.decoded import SCHEMA_STEP, Decoded, Form, hex_dump, letters_in, visible
 from kbroker.client.decoding.frames import FRAME_BYTES
 from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
 
@@ -38,6 +38,11 @@ class Shown(NamedTuple):
     is_cut: bool = False
     steps: tuple[str, ...] = ()
     reason: str = ""
+
+    @property
+    def has_unread_schema(self) -> bool:
+        """Whether the bytes are hex behind a schema id."""
+        return self.form == Form.HEX and any(step.startswith(SCHEMA_STEP) for step in self.steps)
 
 
 def beginnings(record: ConsumedRecord, decoder: RecordDecoder) -> DecodedRecord:

@@ -114,7 +114,10 @@ def _route(method: str, path: str) -> tuple[Handler, dict[str, str]]:
                 }
             except UnicodeDecodeError:
                 raise Refusal(Code.BAD_REQUEST, "The path is not in UTF-8") from None
-    raise Refusal(Code.NO_ROUTE, "HTTP 404 Not Found")  # serializers expect this of /associations
+    # Serializers expect this code of /associations.
+    raise Refusal(
+        Code.NO_ROUTE, "HTTP 404 Not Found: no such route; this registry's URL has no path behind its port"
+    )
 
 
 async def _read_body(headers: dict[bytes, str], receive: Receive) -> bytes:

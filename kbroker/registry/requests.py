@@ -111,6 +111,11 @@ class Request:
     def submission(self) -> Submission:
         """Return the schema in the body."""
         given = self._decode(_Schema, Code.INVALID_SCHEMA, "Invalid schema")
+        if given.schema is None and not (given.metadata or given.rule_set):
+            raise invalid_schema(
+                'the body has no field "schema": send {"schema": "..."} with the schema as a string, as '
+                "`jq -Rs '{schema: .}' FILE` writes it"
+            )
         schema_type = (given.schema_type or AVRO).upper()
         if schema_type not in SCHEMA_TYPES:
             raise invalid_schema(

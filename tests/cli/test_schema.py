@@ -278,3 +278,19 @@ def test_a_key_that_does_not_fit_its_plain_format_is_refused_with_its_line(cli, 
         )
     assert "int32" in cli("produce", topic, "-k", "1", "--key-as", "int", code=2).err
     assert "--key-as needs keys" in cli("produce", topic, "--key-as", "hex", code=2).err
+
+
+def test_a_wrong_address_of_the_registry_or_of_the_brokers_is_named_with_the_fix(cli, registry, file):
+    with_path = ("--schema-registry", f"{registry.url}/api")
+    for command in (("list",), ("show", "1"), ("check", "a", file('"int"'))):
+        assert f"{registry.url}, without the path?" in cli("schema", *command, *with_path, code=1).err
+    assert (
+        "give a broker's port" in cli("topic", "list", "-b", registry.url.removeprefix("http://"), code=1).err
+    )
+
+
+def test_hex_behind_a_schema_id_names_the_option_of_the_registry_once(cli, broker, topic, monkeypatch):
+    monkeypatch.delenv("KBROKER_SCHEMA_REGISTRY")
+    broker.produce(topic, *[b"\0\0\0\0\7\x54"] * 2)
+
+    assert 1 == cli("consume", topic, "-e", "--value-as", "auto").err.count("id 7, so give --schema-registry")

@@ -183,3 +183,11 @@ def test_a_key_is_in_one_of_its_usual_partitions(partitioner):
         producer.flush(60)
 
     assert [True] * 30 == [partition in ByKey(key).usual_partitions(11) for key, partition in landed.items()]
+
+
+@pytest.mark.parametrize(
+    ("expression", "hint"), [('"東京" == `1`', 'write value."東京" for'), ("value.東京", 'as in "東京"')]
+)
+def test_a_hint_has_a_name_beyond_ascii_in_double_quotes(expression, hint):
+    with pytest.raises(ClientError, match=hint):
+        ByExpression(expression, RecordDecoder())

@@ -176,7 +176,7 @@ def test_the_results_of_a_search_are_sent_as_the_preview_has_them(broker, visito
     done = visitor.follow(visitor.post(f"/topics/{topic}/send", **hidden_fields(mistyped), topic=target))
 
     assert [0, 2] == preview.offsets
-    assert "There is no topic 'mistyped'" in mistyped.text
+    assert "There is no topic 'mistyped': correct its name, or create it" in mistyped.text
     assert f"Sent 2 records to {target}." in done.text
     assert parts_of(broker.records(topic)[0:3:2]) == parts_of(broker.records(target))
 

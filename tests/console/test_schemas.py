@@ -3,9 +3,15 @@
 import html
 import re
 import socket
+from contextlib import closing
+from urllib.parse import urlsplit
 
 import pytest
 
+from kbroker.client.errors import RegistryDown
+from kbroker.client.schemas.registry import Registry
+from kbroker.client.schemas.settings import registry_settings
+from kbroker.client.settings import ClientSettings
 from kbroker.testing import Broker, SchemaRegistry
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, logged_in, set_acls
 from tests.support.console import PATIENT, Visitor, console, run_command_of
@@ -240,3 +246,19 @@ def test_an_integer_key_is_edited_as_a_number_of_its_size(broker, visitor, topic
     assert ("1003", "int32") == (form["key"], form["key_as"])
     assert (1004).to_bytes(4) == broker.records(topic)[-1].key
     assert "write a whole number" in visitor.submit(path, **form | {"key": "10 04"}).text
+
+
+def test_without_a_registry_a_record_with_a_schema_id_names_the_option(visitor, reader, topic, send):
+    send(b"\0\0\0\0\7\x54")
+    path = f"/topics/{topic}/records/0/0"
+
+    assert [True, False] == ["start the console with" in each.get(path).text for each in (visitor, reader)]
+
+
+async def test_a_console_that_is_given_as_the_registry_is_told_from_one(with_registry):
+    settings = registry_settings(
+        ClientSettings(()), urlsplit(with_registry.link).netloc, by="--schema-registry"
+    )
+
+    with closing(Registry(settings)) as client, pytest.raises(RegistryDown, match="as a console does"):
+        await client.subjects()

@@ -89,6 +89,10 @@ def test_a_file_with_a_byte_order_mark_is_read():
     "value, message",
     [
         ("Order", 'the type "Order" is not defined'),
+        ("strng", 'is not defined: write "string"'),
+        ({"type": "recrod"}, 'is not defined: write "record"'),
+        ("array", "is not defined: write an object of its own"),
+        ("varchar", "or use one of boolean, bytes"),
         (7, "7 is no type"),
         ({"type": "array"}, '"items" is missing'),
         ({"type": ["null", "int"]}, '"type" must be a string'),

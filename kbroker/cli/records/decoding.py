@@ -40,7 +40,7 @@ class Decoding:
             from kbroker.client.schemas.catalog import Catalog
 
             self._catalog = Catalog(registry)
-        self._notices = 0
+        self._notices, self._has_hinted = 0, False
 
     def close(self) -> None:
         """Close the connections to the registry."""
@@ -79,11 +79,15 @@ class Decoding:
                 self._sink.some(place, batch, [readable])
 
     def _report(self, place: Place, record: ConsumedRecord, name: str, decoded: Decoded) -> None:
-        if not decoded.reason or self._notices == NOTICES_MAX:
+        reason = decoded.reason
+        if self._catalog is None and decoded.form is Form.HEX and not self._has_hinted and decoded.is_framed:
+            self._has_hinted = True
+            reason = f"it has the schema id {decoded.schema_id}, so give --schema-registry URL"
+        if not reason or self._notices == NOTICES_MAX:
             return
         self._notices += 1
         last = "; further ones are not named" * (self._notices == NOTICES_MAX)
-        words = f"the {name} at offset {record.offset} is printed as {decoded.form}: {decoded.reason}"
+        words = f"the {name} at offset {record.offset} is printed as {decoded.form}: {reason}"
         click.echo(printable(f"{name_of(place)}: {words}{last}"), err=True)
 
 

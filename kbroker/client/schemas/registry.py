@@ -19,7 +19,7 @@ from kbroker.client.errors import Cause, RegistryDown, RegistryRefusal
 from kbroker.client.sasl import Credentials
 from kbroker.client.schemas.http import BadResponse, Http, Response
 from kbroker.client.schemas.names import SchemaName
-from kbroker.client.schemas.settings import Endpoint, RegistrySettings
+from kbroker.client.schemas.settings import DEFAULT_PORT, Endpoint, RegistrySettings
 from kbroker.client.tasks import all_of
 from kbroker.client.trust import why_not_accepted
 from kbroker.schemas.model import AVRO, Reference
@@ -30,7 +30,7 @@ T = TypeVar("T")
 READ_SECONDS, WRITE_SECONDS = 5.0, 30.0
 REQUESTS_MAX = 8  # at the same time, for a list
 MESSAGE_CHARACTERS_MAX = 2000
-NO_SUBJECT, NO_VERSION = 40401, 40402
+NO_ROUTE, NO_SUBJECT, NO_VERSION = 404, 40401, 40402
 
 _MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 
@@ -142,7 +142,7 @@ class Registry:
                 "GET", f"/schemas/{'ids' if isinstance(id, int) else 'guids'}/{id}", Stored
             )
         except RegistryRefusal as error:
-            if error.status != 404:
+            if error.status != 404 or (error.code == NO_ROUTE and self.settings.endpoints[0].path):
                 raise
             words = f"the schema registry at {self.settings} has no schema {id}"
             raise RegistryRefusal(words, error.status, error.code) from None
@@ -252,6 +252,12 @@ class Registry:
 
 def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: str, *, has_login: bool) -> T:
     where, status = f"the schema registry at {endpoint}", response.status
+    is_page = response.headers.get(b"content-type", b"").startswith(b"text/html")
+    if is_page and (status == 200 or (status == 401 and b"www-authenticate" not in response.headers)):
+        raise RegistryDown(
+            f"{endpoint} answers with a web page, as a console does: give the port of the registry, "
+            f"which is {DEFAULT_PORT} by default"
+        )
     if status == 401:
         words = "refuses the login" if has_login else "needs a login"
         raise RegistryDown(f"{where} {words}", Cause.REGISTRY_LOGIN_REFUSED)
@@ -267,7 +273,9 @@ def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: s
     message = error.message[:MESSAGE_CHARACTERS_MAX].rstrip(".")
     if status >= 500:
         raise RegistryDown(f"{where} has failed: {message} (error {error.error_code})")
-    if error.error_code == NO_SUBJECT and subject:
+    if error.error_code == NO_ROUTE and endpoint.path:
+        message = f"{where} has no such route: is its address {endpoint._replace(path='')}, without the path?"
+    elif error.error_code == NO_SUBJECT and subject:
         message = f"there is no subject {subject!r}: `kbroker schema list` shows all"
     elif error.error_code == NO_VERSION and subject:
         message = f"the subject {subject!r} has no such version: `kbroker schema versions` shows all"

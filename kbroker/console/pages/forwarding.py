@@ -89,7 +89,7 @@ async def send(page: Page) -> Response:
 
 async def _send_round(page: Page, selection: Selection, start: Cursor) -> Response:
     topic, stop = page.text("topic"), cursor_of(page, "to", start) or start
-    await page.cluster.topic(topic)  # the producer would create a mistyped topic
+    await page.partitions_of_target(topic)
     entries = await _entries_between(selection, start, stop)
     _refuse_damage(page, entries)
     if len(entries) != page.integer("count", 0, INT64_MAX):

@@ -86,7 +86,7 @@ async def _encoded(page: Page, record: ConsumedRecord, schemas: dict[str, str]) 
 async def _send(
     page: Page, topic: str, typed: ConsumedRecord, schemas: dict[str, str], usual: int | None = None
 ) -> Response:
-    count = len((await page.cluster.topic(topic)).partitions)  # the producer would create a mistyped topic
+    count = await page.partitions_of_target(topic)
     partition = page.integer("partition", 0, count - 1) if page.text("partition") else usual
     record = await _encoded(page, typed, schemas)
     async with Producer(page.cluster, topic, turn=secrets.randbelow(INT32_MAX)) as producer:

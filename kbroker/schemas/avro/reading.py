@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from difflib import get_close_matches
+from itertools import islice
 from typing import Any
 
 from kbroker.schemas.avro.types import NAMED, NO_DEFAULT, PRIMITIVES, Field, Type, full_name
@@ -16,6 +18,7 @@ _TYPE_KEYS = frozenset(
 _FIELD_KEYS = frozenset({"name", "type", "doc", "default", "order", "aliases"})
 _ORDERS = ("ascending", "descending", "ignore")
 _UNRESOLVED = "unresolved"
+_SUGGESTED_NAMES_MAX = 100  # so many names are searched for one that is near a mistyped one
 
 
 class Reader:
@@ -50,10 +53,20 @@ class Reader:
         # Java's library looks for a simple name in the enclosing namespace, and then outside all namespaces.
         found = self.named.get(used.label) or self.named.get(used.name)
         if found is None:
-            raise InvalidSchema(
-                f"the type {shown(used.label)} is not defined: define it, or add it as a reference"
-            )
+            raise InvalidSchema(f"the type {shown(used.label)} is not defined: {self._advice(used.name)}")
         return found
+
+    def _advice(self, name: str) -> str:
+        known = [*sorted(PRIMITIVES), *islice(self.named, _SUGGESTED_NAMES_MAX)]
+        by_lower = {each.lower()[:100]: each for each in (*known, *NAMED, "array", "map")}
+        near = [by_lower[each] for each in get_close_matches(name.lower()[:100], by_lower, n=1)]
+        if near and near[0] in known:
+            return f"write {shown(near[0])}, or define it, or add it as a reference"
+        if near == [name]:
+            return f'write an object of its own, as in "type": {{"type": "{name}", ...}}'
+        if near:
+            return f"write {shown(near[0])}"
+        return f"define it, add it as a reference, or use one of {', '.join(sorted(PRIMITIVES))}"
 
     def _type(self, value: Any, namespace: str) -> Type:
         if isinstance(value, str):
