@@ -19,11 +19,11 @@ class Steps:
 
     def __init__(self, work: str) -> None:
         self._work = work
-        self._left = COMPARISON_STEPS_MAX
+        self.taken = 0
 
     def take(self, count: int = 1) -> None:
-        self._left -= count
-        if self._left < 0:
+        self.taken += count
+        if self.taken > COMPARISON_STEPS_MAX:
             raise SchemaTooLarge(f"{self._work} needs more than {COMPARISON_STEPS_MAX:,} steps")
 
 

@@ -13,6 +13,8 @@ NESTING_MAX = 100
 NAME_CHARACTERS_MAX = 1000
 # Steps of one comparison. A step compares two types, or looks at one field, branch or symbol.
 COMPARISON_STEPS_MAX = 500_000
+# Steps for the branches of JSON Schema that were tried in vain, after the likeliest one. Their number can be quadratic.
+BRANCH_SEARCH_STEPS_MAX = 100_000
 # Types that a comparison enters one inside the other. Named types and `$ref` reach deeper than the text is nested.
 COMPARISON_DEPTH_MAX = 150
 # Reasons that one comparison returns. It leaves the others out, and raises nothing.

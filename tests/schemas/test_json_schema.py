@@ -229,12 +229,33 @@ def test_large_unions_and_enums_are_compared_within_the_limit():
     assert [] == reasons({"enum": list(range(20_001))}, {"enum": list(range(20_000))})
 
 
+@pytest.mark.parametrize(
+    "branch",
+    [lambda n: closed(kind={"const": n}), lambda n: closed(**{f"p{n}": STRING}), lambda n: {"enum": [n]}],
+)
+def test_many_branches_are_matched_in_any_order(branch):
+    events = list(map(branch, range(200)))
+
+    assert [] == reasons({"oneOf": events[::-1]}, {"oneOf": events})
+
+
+def test_a_long_search_for_matching_branches_is_refused_early():
+    events = [closed(n={**INTEGER, "minimum": number, "maximum": number}) for number in range(200)]
+
+    with pytest.raises(
+        SchemaTooLarge, match=r"matching branches .* more than 100,000 steps: keep their order"
+    ):
+        reasons({"oneOf": events[::-1]}, {"oneOf": events})
+
+
 @pytest.mark.long
 def test_a_comparison_of_too_many_steps_is_refused():
-    events = [closed(kind={"const": number}) for number in range(600)]
+    wide = {
+        "oneOf": [closed(kind={"const": n}, **dict.fromkeys("abcdefghijkl", STRING)) for n in range(1500)]
+    }
 
     with pytest.raises(SchemaTooLarge, match="more than 500,000 steps"):
-        reasons({"oneOf": events[::-1]}, {"oneOf": events})
+        reasons(wide, wide)
 
 
 def test_a_large_value_costs_a_comparison_no_more_than_a_small_one():

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from itertools import starmap
+from collections.abc import Hashable, Iterable, Iterator
+from itertools import islice, starmap
 
 from kbroker.schemas.comparison import Comparison, Reasons, below
+from kbroker.schemas.errors import SchemaTooLarge
 from kbroker.schemas.json_schema import patterns, scalars
 from kbroker.schemas.json_schema.nodes import ANYTHING, OF_KIND, Node, node_of
 from kbroker.schemas.json_schema.writer import Writer, with_parts
 from kbroker.schemas.json_text import shown
+from kbroker.schemas.limits import BRANCH_SEARCH_STEPS_MAX
 from kbroker.schemas.model import Incompatibility
 
 Found = Iterator[Incompatibility]
@@ -24,6 +26,8 @@ class _Inclusion:
         self._comparison = Comparison()
         self._steps = self._comparison.steps
         self._last_branch: dict[Node, int] = {}
+        self._marked_branches: dict[Node, dict[Hashable, int | None]] = {}  # None: several have the mark
+        self._steps_in_vain = 0
 
     def between(self, reader: Node, writer: Node, path: str) -> Reasons:
         return self._reasons(reader, Writer(with_parts([writer], self._steps), self._steps), path)
@@ -69,21 +73,52 @@ class _Inclusion:
     def _union(self, reader: Node, writer: Writer, path: str) -> Reasons:
         """Return no reason if a branch accepts the writer's values, else those of the only branch of their type."""
         branches = reader.branches or []
-        start = self._last_branch.get(reader, 0)  # the writer's branches mostly come in the same order
+        start = self._likely_branch(reader, writer)
         close = []
         for offset in range(len(branches)):
             self._steps.take()
             index = (start + offset) % len(branches)
+            taken, in_vain = self._steps.taken, self._steps_in_vain
             reasons = self._reasons(branches[index], writer, path)
             if not reasons:
                 self._last_branch[reader] = index
                 return []
+            if offset:
+                self._count_in_vain(in_vain + self._steps.taken - taken)
             if not any(each.kind == "TYPE_NARROWED" and each.path == path for each in reasons):
                 close.append(reasons)
         if len(close) == 1:
             return close[0]
         reason = f"no branch of the reader's anyOf or oneOf accepts the writer's {scalars.described(writer)}"
         return [Incompatibility("SUM_TYPE_NARROWED", path, reason), *min(close, key=len, default=[])]
+
+    def _likely_branch(self, reader: Node, writer: Writer) -> int:
+        """Return the branch to try first: the only one with a mark of the writer, else the last one that accepted."""
+        if reader not in self._marked_branches:
+            marked = self._marked_branches[reader] = {}
+            for index, branch in enumerate(reader.branches or ()):
+                for mark in self._marks_of(with_parts([branch], self._steps)):
+                    marked[mark] = index if marked.get(mark, index) == index else None
+        found = map(self._marked_branches[reader].get, self._marks_of(writer.plain))
+        return next((index for index in found if index is not None), self._last_branch.get(reader, 0))
+
+    def _marks_of(self, nodes: Iterable[Node]) -> Iterator[Hashable]:
+        """Yield what may tell a branch from the others, the surest first."""
+        for node in nodes:
+            self._steps.take(1 + len(node.properties) // 4)
+            yield from (
+                (name, next(iter(each.values))) for name, each in node.properties.items() if each.values
+            )
+            yield from islice(node.values or (), 1)
+            yield frozenset(node.properties), node.kinds, node.pattern, *node.lower.values()
+
+    def _count_in_vain(self, steps: int) -> None:
+        self._steps_in_vain = steps
+        if steps > BRANCH_SEARCH_STEPS_MAX:
+            raise SchemaTooLarge(
+                f"the search for matching branches of anyOf and oneOf needs more than {BRANCH_SEARCH_STEPS_MAX:,} "
+                "steps: keep their order, or give each a property with a const"
+            )
 
     def _own(self, reader: Node, writer: Writer, path: str) -> Found:
         self._steps.take(
