@@ -32,6 +32,7 @@ TESTS = {
     "googleapis-common-protos": "schemas/test_protobuf.py",
     "grpcio-tools": "schemas/test_protobuf.py",
     "h11": "admin/test_port.py client/test_registry_client.py",
+    "httptools": "registry/test_http.py",
     "jinja2": "console/test_display.py",
     "jmespath": "client/test_record_filters.py",
     "joserfc": "security/sasl/test_tokens.py",
@@ -45,7 +46,7 @@ TESTS = {
     "referencing": "schemas/test_json_schema.py",
     "rich": "cli/test_output.py cli/test_table_layout.py",
     "starlette": "console/test_access.py console/test_pages.py",
-    "uvicorn": "console/test_access.py",
+    "uvicorn": "console/test_access.py registry/test_http.py",
 }
 # An old OpenTelemetry or jsonschema chooses these packages itself.
 NOT_CONSTRAINED = ("opentelemetry-", "wrapt", "jsonschema-specifications")

@@ -69,6 +69,7 @@ async def serving(
                 key=site.key,
                 connections_max=CONNECTIONS_MAX,
                 head_bytes_max=HEAD_BYTES_MAX,
+                is_fast=True,
             )
             await cluster.any()
             if logins is not None:

@@ -13,7 +13,7 @@ from kbroker.web.listening import is_loopback
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-# JSON needs no more, and each further header slows a short request in h11.
+# JSON needs no more, and each further header slows a short request.
 API_HEADERS = {b"x-content-type-options": b"nosniff"}
 PAGE_HEADERS = API_HEADERS | {
     b"content-security-policy": b"default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",

@@ -7,6 +7,7 @@ import signal
 import socket
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -32,10 +33,12 @@ class WebServer(uvicorn.Server):
         key: Path | None,
         connections_max: int,
         head_bytes_max: int,
+        is_fast: bool = False,
     ) -> None:
+        """`is_fast` parses HTTP by httptools, where that is installed: h11 takes most of a short request's time."""
         config = uvicorn.Config(
             app,
-            http="h11",
+            http="kbroker.web.fast_http:FastHttp" if is_fast and find_spec("httptools") else "h11",
             ws="none",
             lifespan="off",
             log_config=None,
