@@ -12,6 +12,7 @@ from kbroker.client.errors import ClientError
 from kbroker.client.settings import ClientSettings
 from kbroker.testing import SchemaRegistry
 from tests.cli.conftest import on_terminal
+from tests.support.long import long_except
 from tests.support.with_schemas import COUNTED, NOTE, application, log, order, order_schema
 
 ORDER = '{"customer":"Zoë","total":12.50,"state":"PAID","at":"2026-11-24T10:00:00.000Z"}'
@@ -152,7 +153,7 @@ def test_subjects_are_completed_and_their_table_fits_80_columns(cli, topic, file
     )
 
 
-@pytest.mark.parametrize("in_header", [False, True])
+@pytest.mark.parametrize("in_header", long_except([False, True], False))
 def test_consume_decodes_what_the_serializers_write(cli, registry, app, broker, topic, in_header):
     logs, counts = (broker.create_topic(f"{topic}-{name}") for name in ("logs", "counts"))
     app.send(topic, order("Zoë", "12.5", "PAID"), key="k1", in_header=in_header)
@@ -184,7 +185,7 @@ def test_a_registry_that_is_down_gives_hex_and_the_reason(cli, app, topic, nobod
     assert f"is printed as hex: the schema registry at http://{nobody} cannot be reached" in done.err
 
 
-@pytest.mark.parametrize("in_header", [False, True])
+@pytest.mark.parametrize("in_header", long_except([False, True], True))
 def test_the_deserializers_read_what_produce_encodes(cli, app, broker, topic, in_header):
     logs, copy = (broker.create_topic(f"{topic}-{name}") for name in ("logs", "copy"))
     app.send(topic, order("Ann", "1"))

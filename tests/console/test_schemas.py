@@ -15,6 +15,7 @@ from kbroker.client.settings import ClientSettings
 from kbroker.testing import Broker, SchemaRegistry
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, logged_in, set_acls
 from tests.support.console import PATIENT, Visitor, console, run_command_of
+from tests.support.long import long_except
 from tests.support.raw_client import address_of
 from tests.support.registry import Api, RegistryProcess
 from tests.support.with_schemas import COUNTED, NOTE, application, log, order, order_schema
@@ -60,7 +61,7 @@ def form_of(page):
     return {name: html.unescape(value) for name, value in fields.items() if name != "form_token"}
 
 
-@pytest.mark.parametrize("in_header", [False, True])
+@pytest.mark.parametrize("in_header", long_except([False, True], False))
 def test_each_search_finds_what_only_the_schema_shows(reader, app, topic, send, in_header):
     unique = {
         "name": f"of_{topic.replace('-', '_')}",
@@ -142,7 +143,7 @@ def test_the_form_encodes_by_the_topics_subject_and_keeps_what_was_typed(reader,
     assert ["Ann", "Zoë", "Zoë"] == [app.read(topic, each)["customer"] for each in broker.records(topic)]
 
 
-@pytest.mark.parametrize("in_header", [False, True])
+@pytest.mark.parametrize("in_header", long_except([False, True], True))
 def test_a_message_is_edited_as_json_and_an_unchanged_one_keeps_its_bytes(
     reader, app, broker, topic, in_header
 ):

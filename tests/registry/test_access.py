@@ -89,8 +89,8 @@ def test_an_insecure_registry_asks_for_no_login_and_answers_to_the_names_that_it
     [
         (("--listen", "0.0.0.0"), "--https-cert"),
         (("--behind-proxy",), "a listener with SCRAM or PLAIN"),
-        (("--host-name", "http://schemas"), "without a scheme"),
-        (("--topic", "no spaces"), "cannot be the name of a topic"),
+        pytest.param(("--host-name", "http://schemas"), "without a scheme", marks=pytest.mark.long),
+        pytest.param(("--topic", "no spaces"), "cannot be the name of a topic", marks=pytest.mark.long),
     ],
 )
 def test_options_that_would_expose_the_registry_or_cannot_work_are_refused_with_their_fix(
@@ -99,6 +99,7 @@ def test_options_that_would_expose_the_registry_or_cannot_work_are_refused_with_
     assert fix in failed_start(broker.bootstrap_servers, *options)
 
 
+@pytest.mark.long
 def test_a_taken_port_is_named(broker):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]

@@ -152,6 +152,7 @@ def test_a_reason_names_the_field(reader, writer, expected):
     assert expected == reasons(reader, writer)
 
 
+@pytest.mark.long
 def test_a_union_of_two_thousand_events_is_compared_within_the_limit():
     events = [record(f"Event{number}", id="int") for number in range(2000)]
 

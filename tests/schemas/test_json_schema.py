@@ -222,6 +222,7 @@ def test_a_pattern_that_could_backtrack_for_ever_is_not_run():
     assert [] == reasons(reader, reader)
 
 
+@pytest.mark.long
 def test_large_unions_and_enums_are_compared_within_the_limit():
     events = {"oneOf": [closed(kind={"const": number}, id=STRING) for number in range(1000)]}
 
@@ -258,6 +259,7 @@ def test_a_comparison_of_too_many_steps_is_refused():
         reasons(wide, wide)
 
 
+@pytest.mark.long
 def test_a_large_value_costs_a_comparison_no_more_than_a_small_one():
     branches = [{"const": [number]} for number in range(1000)]
 

@@ -12,6 +12,7 @@ import pytest
 
 from kbroker.schemas import InvalidSchema, incompatibilities, parse
 from tests.schemas.rounds import SEED, rounds
+from tests.support.long import long_except
 
 NAMES = ["a", "b", "x1", "y"]
 SCALARS = [None, True, False, 0, 1, 2, 3, 4, 6, -1, 0.5, 2.5, "", "a", "b", "ab", "x1", "abc"]
@@ -124,7 +125,7 @@ def some_value(rng, depth):
     return {name: some_value(rng, depth - 1) for name in rng.sample([*NAMES, "zzz"], rng.randint(0, 3))}
 
 
-@pytest.mark.parametrize("draft", DRAFTS, ids=["7", "2020-12"])
+@pytest.mark.parametrize("draft", long_except(DRAFTS, list(DRAFTS)[1]), ids=["7", "2020-12"])
 def test_values_of_the_writer_are_valid_under_a_reader_that_is_accepted(draft):
     rng, is_new = random.Random(SEED), "2020" in draft
     values = [*SCALARS, *(some_value(rng, 2) for _ in range(60))]

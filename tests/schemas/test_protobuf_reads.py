@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 
 from kbroker.schemas import incompatibilities, parse
 from tests.schemas.rounds import SEED, rounds
+from tests.support.long import long_except
 
 NUMBERS = "int32 int64 uint32 uint64 bool State sint32 sint64 fixed32 sfixed32 fixed64 sfixed64 float double".split()  # noqa: SIM905
 TYPES = [*NUMBERS, "string", "bytes", "Inner", "Other"]
@@ -102,7 +103,7 @@ def lost(written, read):
             yield field.full_name
 
 
-@pytest.mark.parametrize("syntax", LABELS)
+@pytest.mark.parametrize("syntax", long_except(LABELS, "proto2"))
 def test_fields_of_the_writer_reach_a_reader_that_is_accepted(syntax):
     rng, verdicts = random.Random(SEED), []
     while len(verdicts) < rounds(200):
