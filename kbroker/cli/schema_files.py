@@ -9,6 +9,7 @@ from typing import Any
 
 from kbroker.client.errors import ClientError
 from kbroker.config.text import decode_text
+from kbroker.schemas.json_advice import advice
 from kbroker.schemas.model import AVRO, JSON, PROTOBUF
 
 _BY_SUFFIX = {".avsc": AVRO, ".proto": PROTOBUF}
@@ -16,7 +17,6 @@ _PROTO = re.compile(r"^\s*(?:(?:syntax|edition)\s*=|(?:message|enum)\s+\w+\s*\{)
 _OF_AVRO = ("record", "enum", "fixed", "map", "int", "long", "float", "double", "bytes")
 _OF_JSON = ("object", "integer", "number")
 _KEYWORDS_OF_JSON = {"$schema", "$id", "$ref", "$defs", "properties", "oneOf", "anyOf", "allOf"}
-_QUOTES = "'\u2018\u2019\u201c\u201d\u201e"
 
 
 def schema_in(data: bytes, name: str, given_type: str | None) -> tuple[str, str | None]:
@@ -45,26 +45,9 @@ def _json_in(text: str, name: str) -> Any:
         return json.loads(text)
     except json.JSONDecodeError as error:
         place = f"line {error.lineno}, column {error.colno}"
-        raise ClientError(f"{name} is not JSON at {place}: {_advice(text, error)}") from None
+        raise ClientError(f"{name} is not JSON at {place}: {advice(error)}") from None
     except (RecursionError, ValueError):
         raise ClientError(f"{name} is nested too deeply, or has a number that is too long") from None
-
-
-def _advice(text: str, error: json.JSONDecodeError) -> str:
-    here, before = text[error.pos : error.pos + 1], text[: error.pos].rstrip()[-1:]
-    if not here:
-        return "the file ends before the schema does"
-    if here in "/#":
-        return 'JSON has no comments; move this one into "doc" or "description"'
-    if here in _QUOTES:
-        return "names and strings stand in straight double quotes"
-    if (before == "," and here in "]}") or "trailing comma" in error.msg:
-        return "leave out the comma before the closing bracket"
-    if not here.isascii() or not here.isprintable():
-        return f"the character U+{ord(here):04X} cannot stand here"
-    return (
-        "a file has one schema, and more follows it here" if error.msg == "Extra data" else error.msg.lower()
-    )
 
 
 def _type_of(value: Any) -> str | None:

@@ -250,6 +250,8 @@ def test_indented_json_is_refused_as_lines_with_the_option_that_sends_it(cli, ap
     command, indented = ("produce", topic, "--value-schema", f"{topic}-value"), b'{\n  "count": 2\n}\n'
 
     assert "--input whole makes one record" in cli(*command, stdin=indented, code=1).err
+    assert "jq -c '.[]'" in cli(*command, stdin=b"[\n%s]" % indented, code=1).err
+    assert "leave out the comma" in cli(*command, stdin=b'{"count": 2,}', code=1).err
     cli(*command, "--input", "whole", stdin=indented)
     assert 2 == len(broker.records(topic))
 

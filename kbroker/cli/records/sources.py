@@ -134,10 +134,15 @@ class RecordSource:
                 or value.endswith((b"}", b"]", b"},"))
             ):
                 raise
+        cure = (
+            "`jq -c . FILE` writes each object"
+            if value[:1] == b"{"
+            else "`jq -c '.[]' FILE` writes each item"
+        )
         raise BadLine(
             number,
             "has JSON that does not end in that line, and each line is a record: --input whole makes one record of "
-            "stdin, and `jq -c . FILE` writes each object in one line",
+            f"stdin, and {cure} in one line",
         )
 
     def _record(self, line: bytes, number: int, now: int) -> Record:

@@ -8,6 +8,8 @@ import struct
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol
 
+from kbroker.schemas.json_advice import advice
+
 # A larger key or value is not decoded: it becomes objects, which can take 60 times its bytes.
 DATA_BYTES_MAX = 1 << 20
 # Some values take no bytes, and names are not stored at all. So a few bytes could ask for any amount of JSON.
@@ -92,7 +94,7 @@ def parsed(
         )
     except json.JSONDecodeError as error:
         line = f"line {error.lineno}, " * (error.lineno > 1)
-        raise BadData(f"it is not JSON: {error.msg.lower()} ({line}column {error.colno})") from None
+        raise BadData(f"it is not JSON: {advice(error)} ({line}column {error.colno})") from None
     except RecursionError:
         raise BadData(TOO_DEEP) from None
     except BadData:
