@@ -31,9 +31,8 @@ NAMING_FIELDS: dict[str, tuple[str, ...]] = {
 # An element of a response repeats these fields of the request's element, beside its name.
 _REPEATED_FIELDS = ("topic_id", "resource_type", "entity")
 
-_fields: dict[
-    tuple[type[Struct], int], dict[str, Field]
-] = {}  # by class and version, filled as they are asked for
+# By class and version, filled as they are asked for.
+_fields: dict[tuple[type[Struct], int], dict[str, Field]] = {}
 
 
 class Level(NamedTuple):

@@ -183,9 +183,8 @@ class Cleaner:
                 if self._free_threads() <= 0:
                     return
         for partition in nlargest(self._free_threads(), ratios, key=ratios.__getitem__):
-            if (
-                found := self._due_part(partition, now_ms)
-            ) is not None:  # the log may have changed in a pause
+            # The log may have changed in a pause.
+            if (found := self._due_part(partition, now_ms)) is not None:
                 self._start_round(found, now_ms)
 
     def _due_part(self, partition: Partition, now_ms: int) -> DirtyLog | None:

@@ -78,9 +78,8 @@ class TransactionCoordinator:
             TRANSACTIONS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased
         )
         self.permits = Permits(calls, state)
-        marker_work = RoundRobin(
-            clock, partial(logger.exception, "writing markers broke")
-        )  # waits for no load
+        # Markers take turns among themselves, so that they wait for no load.
+        marker_work = RoundRobin(clock, partial(logger.exception, "writing markers broke"))
         self.marker_writer = MarkerWriter(partitions, write_to_groups, marker_work)
         self.left_open = LeftOpen(
             partitions, cluster, gate=gate, calls=calls, writer=self.marker_writer, clock=clock
