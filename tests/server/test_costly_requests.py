@@ -9,6 +9,7 @@ import pytest
 
 from kbroker.cluster.commands import AlterQuotas, CreateTopics, NewTopic, QuotaChange
 from kbroker.cooperative import SLICE
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import new_uuid
 from kbroker.protocol.messages import metadata, quotas, security, topics
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -98,10 +99,11 @@ async def test_a_small_produce_of_costly_batches_pauses_and_appends_each_once(ho
     assert [[b"%d" % index] for index in range(20)] == [stored(house, index) for index in range(20)]
 
 
-async def test_a_turn_writes_the_files_of_fewer_partitions_than_a_slice(house):
-    house.create("t", partitions=SLICE + 1)
+@pytest.mark.parametrize("partitions", [SLICE // 2, SLICE + 1])
+async def test_a_turn_writes_the_files_of_fewer_partitions_than_a_slice(house, partitions):
+    house.create("t", partitions=partitions)
 
-    _, most = await in_turns(house, production("t", SLICE + 1), 9, lambda: len(house.partitions))
+    _, most = await in_turns(house, production("t", partitions), 9, lambda: len(house.partitions))
 
     assert most <= STEP_BYTES // WRITE_BYTES < SLICE
 
@@ -153,6 +155,23 @@ async def test_many_topics_are_created_grown_and_deleted_by_several_commands(hou
 
     assert [3, 5, -(-len(NAMES) // (SLICE // (3 * DELETION_ITEMS)))] == sizes
     assert {} == house.state.topics
+
+
+@pytest.mark.parametrize("error", [ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_CONTROLLER])
+async def test_no_command_follows_one_that_the_cluster_has_not_decided(house, error):
+    async def propose(command):
+        house.proposed.append(command)
+        if len(house.proposed) > 1:
+            raise KafkaError(error)
+        return house.do(command)
+
+    house.services = house.services_with(propose=propose)
+    new = [topics.CreatableTopic(name=name, num_partitions=1, replication_factor=1) for name in NAMES]
+
+    response = await Served(house).ask(topics.CreateTopicsRequest(topics=new), 4)
+
+    assert [0] * SLICE + [error] * (SLICE + 5) == [each.error_code for each in response.topics]
+    assert 2 == len(house.proposed)
 
 
 async def test_topics_that_metadata_creates_are_proposed_in_slices(house):

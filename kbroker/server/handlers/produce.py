@@ -85,6 +85,8 @@ def handle_produce(services: Services, call: Call, request: ProduceRequest) -> R
                 produce.want_permit(topic, data)
         if not produce.ask_for_permits():
             return _produce_slowly(call, request, produce, many=False)
+    if items * WRITE_BYTES > STEP_BYTES:
+        return _produce_slowly(call, request, produce, many=False)
     size_before = 0
     found: list[Partition | None] = []
     for topic in topics:

@@ -23,6 +23,7 @@ T = TypeVar("T")
 # behind them, and those need no majority.
 BRIEF_SECONDS = 2.0
 
+_UNDECIDED = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 _NO_MAJORITY = (
     "This broker does not reach a majority of the cluster's voters. Nothing was changed: try again."
 )
@@ -78,11 +79,15 @@ def proposed_in_slices(
 ) -> Work[list[Any]]:
     """Propose independent changes as one command after the other, and return the result for each change.
 
-    Every broker applies a command without a pause. The error of a command is that of its own changes only.
+    Every broker applies a command without a pause. After a command that the cluster has not decided, no more is proposed:
+    each would wait as long again. The remaining changes get that command's error.
     """
     results: list[Any] = []
     for some in weighed_slices(items, weight_of):
-        results += yield from propose(services, command_of(some), len(some))
+        if results and isinstance(last := results[-1], KafkaError) and last.code in _UNDECIDED:
+            results += [last] * len(some)
+        else:
+            results += yield from propose(services, command_of(some), len(some))
         yield sum(map(weight_of, some))
     return results
 
