@@ -44,9 +44,8 @@ class AbortedIndex:
         self._firsts = array("q")
         self._markers = array("q")  # strictly rising
         self._stables = array("q")
-        self._block_firsts: dict[int, int] | None = (
-            None  # the least first offset of full blocks, by their first entry
-        )
+        # the least first offset of full blocks, by their first entry
+        self._block_firsts: dict[int, int] | None = None
 
     @staticmethod
     def decode(raw: bytes) -> AbortedIndex:
@@ -117,18 +116,21 @@ class AbortedIndex:
             for numbers, more in zip(self._columns(), other._columns(), strict=True):
                 numbers.extend(more)
 
-    def within(self, start: int, end: int) -> list[AbortedTxn]:
-        """Return the transactions that may have records from offset `start` to below `end`."""
-        found = []
-        at, count = bisect_left(self._markers, start), len(self._markers)
+    def within(self, start: int, end: int, begun_from: int = 0) -> list[AbortedTxn]:
+        """Return the transactions that may have records from offset `start` to below `end`.
+
+        Those that began below `begun_from` are left out.
+        """
+        found: list[AbortedTxn] = []
+        producers, firsts, markers, stables = self._columns()
+        at, count = bisect_left(markers, start), len(markers)
         while at < count:
             if not at % BLOCK and at + BLOCK <= count and self._first_of_block(at) >= end:
                 at += BLOCK - 1
-            elif self._firsts[at] < end:
-                found.append(
-                    AbortedTxn(self._producers[at], self._firsts[at], self._markers[at], self._stables[at])
-                )
-            if self._stables[at] >= end:
+            elif begun_from <= (first := firsts[at]) < end:
+                # in half the time of the class's constructor
+                found.append(tuple.__new__(AbortedTxn, (producers[at], first, markers[at], stables[at])))
+            if stables[at] >= end:
                 break  # whatever was aborted later began later
             at += 1
         return found
@@ -193,11 +195,14 @@ class AbortedBatches:
     def has(self, producer_id: int, base: int, last: int) -> bool:
         """Tell whether the transactional batch with the offsets `base` to `last` was aborted."""
         if last >= self._known_to:
-            self._known_to = last + self._offsets
+            before, self._known_to = self._known_to, last + self._offsets
             self._offsets *= 2
-            self._by_producer = {}
-            for each in reversed(self._index.within(base, self._known_to)):
-                self._by_producer.setdefault(each.producer_id, []).append(each)
+            found: dict[int, list[AbortedTxn]] = {}
+            for each in reversed(self._index.within(base, self._known_to, before)):
+                found.setdefault(each.producer_id, []).append(each)
+            for producer in found.keys() & self._by_producer.keys():
+                found[producer] += self._by_producer[producer]
+            self._by_producer |= found
         own = self._by_producer.get(producer_id)
         while own and own[-1].marker < base:
             own.pop()
