@@ -323,6 +323,18 @@ class GroupCoordinator:
         hosted = self.shards.serving(group_id).groups.get(group_id)
         return None if hosted is None else hosted.group
 
+    def prepare_join(self, group_id: str, names: Iterable[str]) -> Work[None]:
+        """Look up, with pauses, the topics that a consumer group needs when a member subscribes to `names`.
+
+        A classic group that the member turns into a consumer group may need any topic.
+        """
+        try:
+            group = self.group(group_id)
+        except KafkaError:  # `handle` will say so
+            return
+        is_upgrade = group is not None and group.kind == CLASSIC and group.members
+        yield from self.env.topics.look_up(self.env.topics.names() if is_upgrade else names)
+
     def was_assigned(self, group_id: str, topic_id: bytes, partition: int) -> bool:
         """Tell whether a share group lists a partition. KafkaError unless its shard serves here."""
         group = self.group(group_id)

@@ -5,7 +5,6 @@ The group epoch rises with each change that needs a new target. The target has t
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -62,7 +61,7 @@ class Target:
         self.assigned_ms = assigned_ms  # wall clock, also of `postpone`; 0: never
         self.assignments = assignments or {}  # by member id
         self._topics = topics
-        self._subscribers: Counter[str] = Counter()  # by topic name; no count is 0
+        self._subscribers: dict[str, int] = {}  # by topic name; no count is 0
         self._seen_version = -1  # of the catalog, when the hash was compared last
 
     @property
@@ -78,12 +77,12 @@ class Target:
         """Count the change of one subscription."""
         counts = self._subscribers
         for name in after:
-            counts[name] += 1
-            if counts[name] == 1:
+            counts[name] = count = counts.get(name, 0) + 1
+            if count == 1:
                 self._seen_version = -1
         for name in before:
-            counts[name] -= 1
-            if not counts[name]:
+            counts[name] = count = counts.get(name, 0) - 1
+            if not count:
                 del counts[name]
                 self._seen_version = -1
 

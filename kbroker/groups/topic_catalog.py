@@ -8,6 +8,7 @@ from uuid import UUID
 from weakref import WeakValueDictionary
 
 from kbroker.cluster.state import Change, ClusterState
+from kbroker.cooperative import Work, slices
 
 
 class TopicShape(NamedTuple):
@@ -51,6 +52,13 @@ class TopicCatalog:
             shape = self._shapes[name] = TopicShape(topic.id.bytes, count, _digest(topic.id.int, count))
             self._names[shape.id] = topic.name
         return shape
+
+    def look_up(self, names: Iterable[str]) -> Work[None]:
+        """Read topics with pauses, so that a group's step finds them at once. The first `get` costs the most."""
+        for some in slices([name for name in names if name not in self._shapes]):
+            for name in some:
+                self.get(name)
+            yield len(some)
 
     def name_of(self, topic_id: bytes) -> str | None:
         """Return the name of a topic; None if it was deleted."""

@@ -384,3 +384,16 @@ def test_a_large_commit_that_cannot_be_written_is_refused(house):
 
     assert [ErrorCode.UNKNOWN_SERVER_ERROR] == answers
     assert {} == house.committed("g")
+
+
+@pytest.mark.parametrize(("group", "looked_up"), [("new", 3), ("classic", 6)])  # with __consumer_offsets
+def test_the_topics_that_a_join_may_need_are_looked_up_in_slices_and_once(monkeypatch, group, looked_up):
+    house = GroupHouse()
+    for name in "abcde":
+        house.create(name)
+    house.stable("classic", "e")
+    monkeypatch.setattr("kbroker.cooperative.SLICE", 2)
+
+    first, second = (list(house.groups.prepare_join(group, "abc")) for _ in range(2))
+
+    assert (2, looked_up, []) == (max(first), sum(first), second)

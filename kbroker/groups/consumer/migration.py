@@ -103,9 +103,10 @@ def _hash_if_assigned(found: Iterable[Member], targets: dict[str, Assignment], t
     Otherwise return 0, which calls for a new target. The classic leader may not have seen new partitions yet.
     """
     names = frozenset[str]().union(*{each.profile.topics for each in found})
-    shapes = [shape for shape in map(topics.get, names) if shape is not None]
-    existing = {(shape.id, index) for shape in shapes for index in range(shape.partitions)}
-    return topics.hash_of(names) if _places(targets.values()) == existing else 0
+    counts = {shape.id: shape.partitions for shape in map(topics.get, names) if shape is not None}
+    held = _places(targets.values())
+    is_whole = len(held) == sum(counts.values()) and all(0 <= at < counts.get(id, 0) for id, at in held)
+    return topics.hash_of(names) if is_whole else 0
 
 
 def _places(assignments: Iterable[Assignment]) -> set[tuple[bytes, int]]:

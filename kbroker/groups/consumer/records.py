@@ -110,9 +110,14 @@ def _member_key(key_type: int, group_id: str, member_id: str) -> bytes:
 def _held_partitions(held: Held) -> list[bytes]:
     """Return an array of `HeldPartitions`, in parts."""
     parts = [compact_count(len(held))]
+    # Of many topics, most have the same partitions since the same epoch.
+    last: Mapping[int, int] | None = None
+    encoded = b""
     for topic_id, some in held.items():
-        epochs = int32s(list(some.values()))
-        parts += topic_id, int32s(list(some)), _EPOCHS_TAG, compact_count(len(epochs) - 1), epochs
+        if some != last:
+            last, epochs = some, int32s(list(some.values()))
+            encoded = int32s(list(some)) + _EPOCHS_TAG + compact_count(len(epochs) - 1) + epochs
+        parts += topic_id, encoded
     return parts
 
 

@@ -23,7 +23,7 @@ class Roster:
         self._instances: dict[str, str] = {}  # member ids by instance id
         self._stable_at: Counter[int] = Counter()  # stable members by their epoch
         # By topic id: the members that hold each partition. More than one only from a log that lacks tombstones.
-        self._holders: dict[bytes, Counter[int]] = {}
+        self._holders: dict[bytes, dict[int, int]] = {}
 
     def put(self, member: Member) -> None:
         """Add a member, or replace the one with its id."""
@@ -98,13 +98,14 @@ class Roster:
             for topic_id, partitions in held.items():
                 holders = self._holders.get(topic_id)
                 if holders is None:
-                    holders = self._holders[topic_id] = Counter()
+                    self._holders[topic_id] = dict.fromkeys(partitions, step)
+                    continue
                 count(holders, partitions, step)
                 if not holders:
                     del self._holders[topic_id]
 
 
-def count(counter: Counter[Any], keys: Iterable[Any], step: int) -> None:
+def count(counter: dict[Any, int], keys: Iterable[Any], step: int) -> None:
     """Add `step` to the count of each key, and drop counts of 0."""
     for key in keys:
         if now := counter.get(key, 0) + step:

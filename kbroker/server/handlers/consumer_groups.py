@@ -87,6 +87,7 @@ def _subscribe(
     except KafkaError as error:
         _log_refusal(services, call, request, error)
         return _refusal(error)
+    yield from services.groups.prepare_join(request.group_id, names)
     ended: Awaited[ConsumerHeartbeatResult] = Awaited()
     services.groups.handle(request.group_id, _event(call, request, ended), CONSUMER)
     yield from ended
