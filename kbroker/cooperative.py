@@ -61,9 +61,14 @@ def is_large(items: int) -> bool:
     return items > SLICE
 
 
+def items_per_step(weight: int) -> int:
+    """Return how many items make a step, if each takes as long as `weight` usual ones."""
+    return max(SLICE // weight, 1)
+
+
 def slices(items: list[T], weight: int = 1) -> Iterator[list[T]]:
     """Yield the items in parts of one step each. Each of them takes as long as `weight` usual items."""
-    size = max(SLICE // weight, 1)
+    size = items_per_step(weight)
     return (items[at : at + size] for at in range(0, len(items), size))
 
 

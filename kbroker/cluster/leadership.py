@@ -51,17 +51,14 @@ class Leadership:
 
     def fenced(self, broker: int) -> None:
         """Elect other leaders, and take the broker out of every set that stays large enough (rule 4a)."""
-        outcomes: dict[
-            object, tuple[tuple[int, ...], int]
-        ] = {}  # partitions are many, ways to place them few
+        # Partitions are many, and ways to place them few.
+        outcomes: dict[object, tuple[tuple[int, ...], int]] = {}
+        last_topic, min_insync = None, None
         for topic, _, partition in self._changing(broker):
+            if topic is not last_topic:
+                last_topic, min_insync = topic, self._state.configured_min_insync(topic.name)
             is_plain = partition.condition is None and partition.reassignment is None
-            case = (
-                partition.replicas,
-                partition.isr,
-                partition.leader,
-                self._state.configured_min_insync(topic.name),
-            )
+            case = partition.replicas, partition.isr, partition.leader, min_insync
             if is_plain and (outcome := outcomes.get(case)) is not None:
                 partition.isr, leader = outcome
                 if leader != partition.leader:

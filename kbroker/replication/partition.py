@@ -35,7 +35,6 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.replication.roles import FollowerRole, LeaderRole
-    from kbroker.replication.unknown_producers import UnknownProducers
     from kbroker.storage.derived.aborted import AbortedTxn
 
 # What an answer to Produce waits for: the leader's file, or the disks of the in-sync set.
@@ -45,6 +44,7 @@ COMMITTED: Final = -1
 logger = logs.get_logger("replication")
 
 _NO_ERROR: Final = ErrorCode.NONE  # an enum's member takes long to look up
+_NOT_LEADER: Final = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 Waiter = Callable[[ErrorCode], None]
 
@@ -73,6 +73,12 @@ class Watcher(Protocol):
     """A reader that is told when the watermark, the log's start or the role of a partition moves."""
 
     def partition_moved(self) -> None: ...
+
+
+class FirstBatchCheck(Protocol):
+    """The `UnknownProducers` of a broker in a cluster."""
+
+    def check(self, partition: Partition, batch: RecordBatch) -> None: ...
 
 
 # The offset that must be passed, the deadline in monotonic seconds, and the callback.
@@ -140,7 +146,7 @@ class Partition:
         on_waiting: Callable[[Partition], None],
         traffic: TopicTraffic,
         committed: int | None = None,  # an earlier high watermark; None: this is the only replica
-        unknown_producers: UnknownProducers | None = None,  # None: the broker runs alone
+        unknown_producers: FirstBatchCheck | None = None,  # None: the broker runs alone
     ) -> None:
         self.tp = tp
         self.topic_id = topic_id
@@ -192,6 +198,15 @@ class Partition:
     def follow(self, leader: BrokerId, epoch: int, following: FollowerRole | None = None) -> None:
         """Stop leading: `leader` leads in `epoch`, or no broker does."""
         self._take_role(leader, epoch, None, following, leads=False)
+
+    def resign(self, leader: BrokerId, epoch: int, idle: FollowerRole) -> None:
+        """End the role of an earlier epoch at the least cost. `idle` stands in until `lead` or `follow` is called."""
+        if self.gone is None:
+            assert epoch > self.leader_epoch, f"{self.tp}: leader epoch {epoch} after {self.leader_epoch}"
+            self.leader, self.leader_epoch, self.is_leader = leader, epoch, False
+            self._replace_roles(None, idle)
+            self._fail_waiters(_NOT_LEADER)
+            self.call_watchers()
 
     def _take_role(
         self,
@@ -388,7 +403,7 @@ class Partition:
                 and batch.base_sequence
                 and batch.producer_id not in log.producers.producers
             ):
-                self._unknown_producers.check(log, self.leader_epoch, batch)
+                self._unknown_producers.check(self, batch)
         append_time_ms = -1
         has_codec = config.compression_type != "producer"
         if has_codec:

@@ -172,6 +172,7 @@ class Repairs:
             return None
         if finding is None:
             return None
+        self._context.replicas.if_open(*case.tp)  # closes the log of an earlier replica whose removal is due
         index, log = case.tp.partition, self._directory.logs.get(case.tp)
         epoch = case.topic.partitions[index].leader_epoch
         return ReplicaReport(case.topic.id, index, finding, epoch, log.flushed if log and log.size else 0)

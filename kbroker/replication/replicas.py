@@ -2,18 +2,24 @@
 
 Changes of the cluster state make it lead, reconfigure or drop partitions. A partition's log is opened, and its folder
 created, on first use: an unused partition costs nothing but its entry in the cluster state.
+
+A change ends all roles that it takes away in the turn that applies it. Of thousands of new roles or deleted logs, most
+follow in the next turns, or when their partition is looked up.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from enum import Enum, auto
+from functools import partial
+from operator import countOf
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
 
 from kbroker.cluster.state import Change, ClusterState, PartitionState, Topic
 from kbroker.config import Settings
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import Work, run_now
+from kbroker.cooperative import RoundRobin, Work, items_per_step, run_now, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId, TopicPartition
 from kbroker.observe import logs
@@ -34,6 +40,15 @@ logger = logs.get_logger("replication")
 
 # How often the deadlines of waiting requests are checked. Producers' timeouts are 30 s by default.
 DEADLINES_SECONDS = 0.5
+# A new role takes as long as so many usual items of a step, with its work at the end of the turn.
+ROLE_WEIGHT = 4
+
+
+class _Due(Enum):
+    """Work for a partition that a large change has put off."""
+
+    ROLE = auto()
+    REMOVAL = auto()  # it is dropped, and its log is still open
 
 
 class Tombstones(Protocol):
@@ -59,6 +74,8 @@ class Replicating(Protocol):
     def tombstones(self) -> Tombstones: ...
 
     def take_role(self, partition: Partition, topic: Topic) -> None: ...
+
+    def put_off_role(self, partition: Partition, view: PartitionState) -> bool: ...
 
     def apply(self, change: Change) -> None: ...
 
@@ -90,6 +107,10 @@ class Replicas:
         self._by_name: dict[tuple[str, int], Partition] = {}
         self._by_id: dict[tuple[bytes, int], Partition] = {}
         self._logged_as_broken: set[TopicPartition] = set()  # told that they cannot be opened
+        self._due: dict[Partition, _Due] = {}  # put off by a large change
+        self._roles_left = 0  # that the present change may still give at once
+        self._steps = RoundRobin(clock, partial(logger.exception, "following a change of partitions broke"))
+        self._catches_up = False
         self._with_deadlines: dict[Partition, None] = {}
         self._deadline_timer: Timer | None = None
         self.traffic: dict[str, TopicTraffic] = {}  # of the topics that have an open partition
@@ -121,18 +142,25 @@ class Replicas:
         KafkaError if its log cannot be opened.
         """
         found = self._by_name.get((topic, partition))
+        if self._due and found is not None:
+            found = self._caught_up(found)
         return found if found is not None else self._open(self._state.topics.get(topic), partition)
 
     def by_id(self, topic_id: bytes, partition: int) -> Partition | None:
         """Return a partition as `get` does, by the topic's 16-byte id."""
         found = self._by_id.get((topic_id, partition))
+        if self._due and found is not None:
+            found = self._caught_up(found)
         if found is not None:
             return found
         return self._open(self._state.topics_by_id.get(UUID(bytes=topic_id)), partition)
 
     def if_open(self, topic: str, partition: int) -> Partition | None:
         """Return a partition without opening it; None if it has no data and was not used since the start."""
-        return self._by_name.get((topic, partition))
+        found = self._by_name.get((topic, partition))
+        if self._due and found is not None and self._due.get(found) is _Due.REMOVAL:
+            return self._caught_up(found)
+        return found
 
     @property
     def failed_to_open(self) -> frozenset[TopicPartition]:
@@ -171,10 +199,13 @@ class Replicas:
 
     def __iter__(self) -> Iterator[Partition]:
         """Iterate over the open partitions: those with data, and those used since the start."""
-        return iter(list(self._by_name.values()))
+        found = list(self._by_name.values())
+        return iter(
+            [each for each in found if self._due.get(each) is not _Due.REMOVAL] if self._due else found
+        )
 
     def __len__(self) -> int:
-        return len(self._by_name)
+        return len(self._by_name) - countOf(self._due.values(), _Due.REMOVAL)
 
     def opening(self, topic: str, partition: int) -> Work[Partition | None]:
         """Open a partition as `get` does, in slices: its log may have to be checked."""
@@ -190,6 +221,8 @@ class Replicas:
         if self._node_id not in view.replicas:
             return None
         tp = TopicPartition(topic.name, index)
+        if self._due and (removed := self._by_name.get(tp)) is not None:  # of an earlier topic of this name
+            self._caught_up(removed)
         config = self._settings.topic_config(self._state.topic_config(topic.name))
         try:
             opened = yield from self._directory.opening(tp, topic.id, config)
@@ -227,23 +260,79 @@ class Replicas:
         else:
             partition.follow(view.leader, view.leader_epoch)
 
+    def _change_role(self, partition: Partition, topic: Topic, view: PartitionState) -> None:
+        """Give a partition its role now, or later if this change has given a step's worth of them.
+
+        Coordinators look at the roles of internal partitions in this turn.
+        """
+        if (
+            self._roles_left <= 0
+            and not partition.internal
+            and len(view.replicas) > 1
+            and self.replicator is not None
+            and self.replicator.put_off_role(partition, view)
+        ):
+            self._due.setdefault(partition, _Due.ROLE)
+        else:
+            self._roles_left -= 1
+            self._take_role(partition, topic)
+
+    # -- work that a large change has put off
+
+    def _catch_up_soon(self) -> None:
+        if self._due and not self._catches_up:
+            self._catches_up = True
+            self._steps.add(self._catch_up_all())
+
+    def _catch_up_all(self) -> Work[None]:
+        try:
+            while self._due:
+                for some in slices(list(self._due), ROLE_WEIGHT):
+                    yield
+                    for partition in some:
+                        self._caught_up(partition)
+        finally:
+            self._catches_up = False
+
+    def _caught_up(self, partition: Partition) -> Partition | None:
+        """Do what is due for a partition. Return it, or None if it was removed."""
+        due = self._due.pop(partition, None)
+        if due is _Due.REMOVAL:
+            self._forget(partition)
+            self._delete_log(partition.tp, later=True)
+            return None
+        topic = None if due is None else self._state.topics.get(partition.tp.topic)
+        # A waiter may look a partition up in the middle of a change that removes it.
+        if (
+            topic is not None
+            and topic.id == partition.topic_id
+            and self._node_id in topic.partitions[partition.tp.partition].replicas
+        ):
+            try:
+                self._take_role(partition, topic)
+            except Exception as error:  # noqa: BLE001 - a door: the other partitions get their roles
+                partition.failed(error)
+        return partition
+
     # -- changes
 
     def apply(self, change: Change) -> None:
         """Lead, reconfigure or drop partitions after a change of the cluster state."""
-        removed = [
+        removed = (
             (topic, index) for topic in change.topics_deleted for index in range(len(topic.partitions))
-        ]
+        )
         for topic in change.topics_deleted:
             self.traffic.pop(topic.name, None)
         self._remove(removed, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        self._roles_left = items_per_step(ROLE_WEIGHT)
         moved: list[tuple[Topic, int]] = []
         for topic, index in change.partitions_changed:
             partition = self._by_name.get((topic.name, index))
-            if partition is None or partition.topic_id != topic.id:
+            if partition is None or (partition.topic_id is not topic.id and partition.topic_id != topic.id):
                 continue
-            if self._node_id in topic.partitions[index].replicas:
-                self._take_role(partition, topic)
+            view = topic.partitions[index]
+            if self._node_id in view.replicas:
+                self._change_role(partition, topic, view)
             else:
                 if len(moved) < DELETIONS_PER_TURN:
                     logger.info("replica removed: it has moved to other brokers", partition=str(partition.tp))
@@ -256,6 +345,7 @@ class Replicas:
                 self._reconfigure(name)
             elif kind == ResourceType.BROKER:
                 self.reconfigure_all()
+        self._catch_up_soon()
         if self.replicator is not None:
             self.replicator.apply(change)
 
@@ -263,6 +353,7 @@ class Replicas:
         """Apply their topics' configs to all open partitions, after a change of a broker-wide default."""
         for name in dict.fromkeys(topic for topic, _ in self._by_name):
             self._reconfigure(name)
+        self._catch_up_soon()
 
     def _reconfigure(self, name: str) -> None:
         topic = self._state.topics.get(name)
@@ -274,7 +365,7 @@ class Replicas:
             if partition is not None:
                 partition.configure(config)
                 if partition.leading is not None:  # min.insync.replicas
-                    self._take_role(partition, topic)
+                    self._change_role(partition, topic, topic.partitions[index])
 
     def replace(self, topic: Topic, index: int) -> None:
         """Close a damaged replica, and put its files aside. Its next use opens an empty log. OSError."""
@@ -283,20 +374,30 @@ class Replicas:
     def _close(self, topic: Topic, index: int, why: ErrorCode) -> TopicPartition:
         tp = TopicPartition(topic.name, index)
         self._logged_as_broken.discard(tp)
-        partition = self._by_name.pop(tp, None)
-        self._by_id.pop((topic.id.bytes, index), None)
-        if partition is not None:
-            self._with_deadlines.pop(partition, None)
+        if (partition := self.if_open(*tp)) is not None:
+            self._forget(partition)
             partition.drop(why)
         return tp
 
-    def _remove(self, partitions: list[tuple[Topic, int]], why: ErrorCode) -> None:
+    def _forget(self, partition: Partition) -> None:
+        del self._by_name[partition.tp], self._by_id[partition.topic_id.bytes, partition.tp.partition]
+        self._with_deadlines.pop(partition, None)
+        self._due.pop(partition, None)
+
+    def _remove(self, partitions: Iterable[tuple[Topic, int]], why: ErrorCode) -> None:
         for number, (topic, index) in enumerate(partitions):
-            tp = self._close(topic, index, why)
-            try:
-                self._directory.delete(tp, later=number >= DELETIONS_PER_TURN)
-            except OSError as error:  # the next start, or a topic of the name, tries again
-                logger.error("folder of a deleted topic not removed", partition=str(tp), error=str(error))
+            later = number >= DELETIONS_PER_TURN
+            if later and (partition := self._by_name.get((topic.name, index))) is not None:
+                self._due[partition] = _Due.REMOVAL
+                partition.drop(why)
+            else:
+                self._delete_log(self._close(topic, index, why), later=later)
+
+    def _delete_log(self, tp: TopicPartition, *, later: bool) -> None:
+        try:
+            self._directory.delete(tp, later=later)
+        except OSError as error:  # the next start, or a topic of the name, tries again
+            logger.error("folder of a deleted topic not removed", partition=str(tp), error=str(error))
 
     def note_watermarks(self) -> None:
         """Put the high watermarks of replicated partitions into the next checkpoint: consumers read on after a restart."""
@@ -332,6 +433,7 @@ class Replicas:
         if self._deadline_timer is not None:
             self._deadline_timer.cancel()
             self._deadline_timer = None
+        self._due.clear()
         self.note_watermarks()
         for partition in self:
             partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER)

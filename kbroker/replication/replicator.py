@@ -26,7 +26,7 @@ from kbroker.replication.log_checks import LogChecks
 from kbroker.replication.partition import Partition
 from kbroker.replication.repairs import Repairs
 from kbroker.replication.replicas import Replicas
-from kbroker.replication.roles import ReplicationCounters
+from kbroker.replication.roles import RESIGNED, ReplicationCounters
 from kbroker.replication.throttle import Throttle
 from kbroker.replication.unknown_producers import UnknownProducers
 from kbroker.seams import Clock
@@ -54,7 +54,7 @@ class Replicator:
     ) -> None:
         self.leased = leased
         self.counters = ReplicationCounters()
-        self.unknown_producers = UnknownProducers(clock)
+        self.unknown_producers = UnknownProducers(clock, replicas.searches)
         repair_throttle = Throttle(lambda: settings.kbroker_repair_bytes_per_second)
         self._context = ReplicationContext(
             node_id=settings.node_id,
@@ -110,27 +110,43 @@ class Replicator:
         if view.leader == context.node_id:
             return partition.lead(view.leader, view.leader_epoch, self._followers.role_for(partition, topic))
         following = partition.following
-        if following is None or partition.leader_epoch != view.leader_epoch:
+        if following is None or following is RESIGNED or partition.leader_epoch != view.leader_epoch:
             fetcher = None if view.leader == NO_BROKER else self._fetcher_of(view.leader)
             following = Following(partition, fetcher, context)
             partition.follow(view.leader, view.leader_epoch, following)
         if following.update(in_sync=context.node_id in context.state.electable(view)):
             partition.call_watchers()
 
+    def put_off_role(self, partition: Partition, view: PartitionState) -> bool:
+        """End at once what `view` takes from a partition with several replicas. Return whether `take_role` may wait.
+
+        Within its epoch a leader may go on with an older in-sync set, as it does until the change reaches its broker.
+        """
+        if view.condition is not None:
+            return False
+        if partition.leader_epoch != view.leader_epoch:
+            partition.resign(view.leader, view.leader_epoch, RESIGNED)
+            return True
+        if (following := partition.following) is None:
+            return partition.leading is not None
+        node_id = self._context.node_id
+        return not following.in_sync or (node_id in view.isr and node_id in self._context.state.unfenced)
+
     def check(self, partition: Partition) -> None:
         """Read a log that may be damaged, so that it is repaired if it is."""
         self._context.checks.read_all(partition, lambda: None)
 
     def apply(self, change: Change) -> None:
-        """Follow a change, after the open partitions have taken their roles."""
+        """Follow a change, after the open partitions have taken their roles or put them off."""
         self._followers.apply(change)
         self._repairs.apply(change)
         for leader in [each for each in self._fetchers if each not in self._context.state.unfenced]:
             self._fetchers.pop(leader).stop()  # a fenced broker leads nothing
         if change.brokers_changed:
             self._connect_to_partners(view for _, _, view in self._context.state.partitions())
-        self._connect_to_partners(view for topic in change.topics_created for view in topic.partitions)
-        self._connect_to_partners(topic.partitions[index] for topic, index in change.partitions_changed)
+        else:
+            self._connect_to_partners(view for topic in change.topics_created for view in topic.partitions)
+            self._connect_to_partners(topic.partitions[index] for topic, index in change.partitions_changed)
         for fetcher in self._fetchers.values():
             fetcher.open_invited()
             if change.configs_changed:

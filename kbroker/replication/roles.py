@@ -49,6 +49,31 @@ class FollowerRole(Protocol):
     def end(self) -> None: ...
 
 
+class _Resigned:
+    """The `FollowerRole` of a replica between two roles. It fetches nothing, serves nobody and commits nothing."""
+
+    in_sync = False
+    leader_watermark = 0
+
+    def update(self, *, in_sync: bool) -> bool:
+        return False
+
+    def settle(self) -> int:
+        return 0
+
+    def log_cut(self, error: BaseException) -> None:
+        pass
+
+    def note_reader(self) -> None:
+        pass
+
+    def end(self) -> None:
+        pass
+
+
+RESIGNED: FollowerRole = _Resigned()
+
+
 class ReplicationCounters:
     """Totals since the start of the broker."""
 

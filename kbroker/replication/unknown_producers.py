@@ -9,13 +9,16 @@ a forgotten producer of some clients.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import NamedTuple
 from uuid import UUID
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import RecordBatch
+from kbroker.replication.partition import Partition
+from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock
-from kbroker.storage.log import PartitionLog
+from kbroker.storage.segments.lookup import OffsetAtTime
 
 # Where the log shows no reason to have forgotten a producer, retries are refused for this time too: clients' default
 # request.timeout.ms. That covers a client that retries its batches in any order.
@@ -36,19 +39,21 @@ class _Refusal(NamedTuple):
 class UnknownProducers:
     """The producers whose first batch at this leader was refused."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, searches: TimeSearches) -> None:
         self._clock = clock
+        self._searches = searches
         self._refused: dict[_Key, _Refusal] = {}  # the oldest first
 
-    def check(self, log: PartitionLog, leader_epoch: int, batch: RecordBatch) -> None:
+    def check(self, partition: Partition, batch: RecordBatch) -> None:
         """Raise KafkaError unless an unknown producer may begin with this batch, whose sequence number is not 0."""
         now, sequence = self._clock.monotonic(), batch.base_sequence
         self._forget_old(now)
-        key = (log.topic_id, log.tp.partition, leader_epoch, batch.producer_id, batch.producer_epoch)
+        index, epoch = partition.tp.partition, partition.leader_epoch
+        key = (partition.topic_id, index, epoch, batch.producer_id, batch.producer_epoch)
         refusal = self._refused.get(key)
         if refusal is None:
-            wait_seconds = 0.0 if self._may_have_forgotten(log, batch) else WAIT_SECONDS
-            self._refused[key] = _Refusal(sequence, now, wait_seconds)
+            self._refused[key] = _Refusal(sequence, now, WAIT_SECONDS)
+            self._end_wait_if_forgotten(key, partition, batch)
         elif sequence < refusal.sequence:
             self._refused[key] = refusal._replace(sequence=sequence)
         elif sequence == refusal.sequence and now >= refusal.since + refusal.wait_seconds:
@@ -60,12 +65,24 @@ class UnknownProducers:
             "retry, with the oldest unacknowledged batch first",
         )
 
-    def _may_have_forgotten(self, log: PartitionLog, batch: RecordBatch) -> bool:
+    def _end_wait_if_forgotten(self, key: _Key, partition: Partition, batch: RecordBatch) -> None:
+        """End a refusal's wait if the log may have forgotten the producer: now, or once its first record is read."""
+        log = partition.log
         expired_ms = self._clock.wall_ms() - log.context.producer_expiration_ms()
         if log.start or log.tp in log.context.compacted.offsets or batch.max_timestamp < expired_ms:
-            return True
-        first = log.find_time(0, up_to=log.end)
-        return first is not None and first[1] < expired_ms
+            self._end_wait(key)
+        else:
+            self._searches.find_in_turn(partition, 0, log.end, partial(self._first_found, key, expired_ms))
+
+    def _first_found(
+        self, key: _Key, expired_ms: int, first: OffsetAtTime | None, error: BaseException | None
+    ) -> None:
+        if first is not None and first[1] < expired_ms:
+            self._end_wait(key)
+
+    def _end_wait(self, key: _Key) -> None:
+        if key in self._refused:
+            self._refused[key] = self._refused[key]._replace(wait_seconds=0.0)
 
     def _forget_old(self, now: float) -> None:
         refused = self._refused

@@ -324,7 +324,12 @@ def folders_of_orders(hosted, *, renamed: bool) -> int:
 
 def test_the_folders_of_a_large_topic_are_renamed_and_removed_over_several_turns(hosted):
     count = delete_a_large_topic(hosted)
-    assert (0, False) == (len(hosted.replicas), hosted.broker.directory.idle)
+    assert (0, [], None) == (
+        len(hosted.replicas),
+        list(hosted.replicas),
+        hosted.replicas.get("orders", count - 1),
+    )
+    assert count - DELETIONS_PER_TURN - 1 == len(hosted.broker.directory.logs)  # these are closed next
 
     for turns in (1, 2, 3):
         assert turns * DELETIONS_PER_TURN == folders_of_orders(hosted, renamed=True)
@@ -339,9 +344,27 @@ def test_the_folders_of_a_large_topic_are_renamed_and_removed_over_several_turns
     assert 0 == folders_of_orders(hosted, renamed=True) + folders_of_orders(hosted, renamed=False)
 
 
-def test_a_new_partition_keeps_its_folder_although_the_deleted_one_of_its_name_was_not_renamed_yet(hosted):
+def test_all_partitions_of_a_large_topic_are_dropped_in_the_turn_of_its_deletion(hosted):
+    topic = hosted.create("orders", 2 * DELETIONS_PER_TURN)
+    partitions = [hosted.get("orders", index) for index in range(2 * DELETIONS_PER_TURN)]
+    hosted.send(partitions[-1], "last")
+
+    hosted.do(DeleteTopics([topic.id]))
+
+    assert {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION} == {each.gone for each in partitions}
+    assert [("last", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)] == hosted.answers
+    assert hosted.replicas.if_open("orders", len(partitions) - 1) is None
+    assert hosted.replicas.by_id(topic.id.bytes, len(partitions) - 2) is None
+
+
+@pytest.mark.parametrize("by_id", [False, True])
+def test_a_new_partition_keeps_its_folder_although_the_deleted_one_of_its_name_was_not_renamed_yet(
+    hosted, by_id
+):
     count = delete_a_large_topic(hosted)
-    hosted.create("orders", count)
+    topic = hosted.create("orders", count)
+    if by_id:
+        hosted.replicas.by_id(topic.id.bytes, count - 1)
     partition = hosted.get("orders", count - 1)
     hosted.send(partition, "new")
 

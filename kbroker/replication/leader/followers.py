@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import Change, Topic
+from kbroker.cooperative import RoundRobin, Work, slices
 from kbroker.errors import ProtocolError
 from kbroker.net.connection import Connection
 from kbroker.observe import logs
@@ -24,6 +27,7 @@ class Followers:
         self._context = context
         self._sessions: dict[int, FollowerSession] = {}  # by follower
         self._reviews = Reviews(context, log, self._sessions)
+        self._inviting = RoundRobin(context.clock, partial(logger.exception, "inviting a follower broke"))
         self._stopped = False
 
     def stop(self) -> None:
@@ -52,7 +56,7 @@ class Followers:
         return leading
 
     def apply(self, change: Change) -> None:
-        """Follow a change, after the open partitions have taken their roles."""
+        """Follow a change, after the open partitions have taken their roles or put them off."""
         if change.brokers_changed:
             self._reviews.add_all_incomplete()
         else:
@@ -105,12 +109,20 @@ class Followers:
         session = self._sessions[connection.context] = FollowerSession(
             connection, broker_epoch, self._context
         )
-        for partition in self._context.replicas:
-            leading = role_of(partition)
-            if leading is not None and partition.log.written and session.broker in leading.in_sync.positions:
-                session.invite(leading)
+        self._inviting.add(self._invite_to_all(session))
         self._reviews.add_all_incomplete()
         return session
+
+    def _invite_to_all(self, session: FollowerSession) -> Work[None]:
+        for number, some in enumerate(slices(list(self._context.replicas))):
+            if number:
+                yield
+            if self._sessions.get(session.broker) is not session:
+                return
+            for partition in some:
+                leading = role_of(partition)
+                if leading and partition.log.written and session.broker in leading.in_sync.positions:
+                    session.invite(leading)
 
     def on_close(self, connection: Connection, error: BaseException | None) -> None:
         """End the session of a connection."""

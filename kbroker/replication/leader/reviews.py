@@ -18,6 +18,7 @@ from kbroker.cluster.commands import AlterInSync, InSyncChange
 from kbroker.cluster.condition import SOUND
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import PartitionState, Topic
+from kbroker.cooperative import Pace, RoundRobin, Work, slices
 from kbroker.observe import logs
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.leader.in_sync import REVIEW_SECONDS, InSyncSet, InSyncView, Proposal, Review
@@ -31,8 +32,8 @@ logger = logs.get_logger("replication")
 BARRED_SECONDS_MIN = 1.0
 BARRED_SECONDS_MAX = 8.0
 FORGIVEN_SECONDS = 60.0
-# Partitions without records that one review looks at: some ten milliseconds.
-UNOPENED_PER_REVIEW = 2000
+# The review of a partition takes as long as so many usual items of a step.
+REVIEW_WEIGHT = 3
 # Changes in one command, which every broker applies in one turn. The others follow when it is decided.
 CHANGES_MAX = 500
 
@@ -60,7 +61,8 @@ class Reviews:
         self._unsent: dict[_Key, Proposal] = {}
         self._bars: dict[int, _Bar] = {}  # the last one of each follower
         self._barred: list[int] = []
-        self._timer: Timer | None = None
+        self._timer: Timer | None = None  # set until its review has ended
+        self._steps = RoundRobin(context.clock, partial(logger.exception, "review of in-sync sets broke"))
         self._stopped = False
 
     def stop(self) -> None:
@@ -114,8 +116,17 @@ class Reviews:
 
     def add_all_incomplete(self) -> None:
         """Review all incomplete sets: a follower may join that could not before."""
-        for topic, index, _ in self._context.state.partitions():
-            self.add_if_incomplete(topic, index)
+        self._steps.add(self._add_incomplete())
+
+    def _add_incomplete(self) -> Work[None]:
+        state, pace = self._context.state, Pace()
+        for name in list(state.topics):
+            index = 0
+            while (topic := state.topics.get(name)) is not None and index < len(topic.partitions):
+                self.add_if_incomplete(topic, index)
+                index += 1
+                if pace.over():
+                    yield
 
     def _schedule(self) -> None:
         if self._timer is None and not self._stopped:
@@ -125,40 +136,49 @@ class Reviews:
     # -- a review
 
     def _review(self) -> None:
-        self._timer = None
-        facts = self._facts()
-        leaving: Counter[int] = Counter()
-        waiting, self._open = self._open, {}
-        for leading in waiting:
-            if leading.partition.leading is leading:
-                self._review_open(leading, facts, leaving)
-        for key in list(self._unopened)[:UNOPENED_PER_REVIEW]:
-            del self._unopened[key]
-            self._review_unopened(key, facts)
-        for broker, count in leaving.items():
-            self._bar(broker, count, facts.now)
-        self._send()
-        if self._unopened or self._barred or self._unsent:
+        self._steps.add(self._review_in_steps())
+
+    def _review_in_steps(self) -> Work[None]:
+        try:
+            self._lift_bars()
+            quiet = {each.broker: each.count_review() for each in self._registered_sessions()}
+            leaving: Counter[int] = Counter()
+            waiting: list[Leading | _Key] = [*self._open, *self._unopened]
+            self._open, self._unopened = {}, {}
+            for number, some in enumerate(slices(waiting, REVIEW_WEIGHT)):
+                if number:
+                    yield
+                if self._stopped:
+                    return
+                facts = self._facts(quiet)
+                for each in some:
+                    if not isinstance(each, Leading):
+                        self._review_unopened(each, facts)
+                    elif each.partition.leading is each:
+                        self._review_open(each, facts, leaving)
+            for broker, count in leaving.items():
+                self._bar(broker, count, self._context.clock.monotonic())
+            self._send()
+        finally:
+            self._timer = None
+        if self._open or self._unopened or self._barred or self._unsent:
             self._schedule()
 
-    def _facts(self) -> Review:
+    def _registered_sessions(self) -> list[FollowerSession]:
+        unfenced = self._context.state.unfenced
+        return [each for each in self._sessions.values() if each.broker in unfenced and each.is_registered]
+
+    def _facts(self, quiet: Mapping[int, int]) -> Review:
+        """Return the facts for one step. `quiet`: the reviews since each follower's last progress."""
         context = self._context
-        now, unfenced = context.clock.monotonic(), context.state.unfenced
-        before = self._barred
-        self._barred = [broker for broker in before if self._is_barred(broker, now)]
-        if self._barred != before:
-            self.add_all_incomplete()
-        sessions = [
-            each for each in self._sessions.values() if each.broker in unfenced and each.is_registered
-        ]
         slow_reviews = _reviews_in(context.settings.kbroker_replica_slow_ms)
         return Review(
-            now,
-            unfenced,
-            {each.broker: each.broker_epoch for each in sessions},
+            context.clock.monotonic(),
+            context.state.unfenced,
+            {each.broker: each.broker_epoch for each in self._registered_sessions()},
             self._barred,
             slow_reviews=slow_reviews,
-            busy=[each.broker for each in sessions if each.count_review() <= slow_reviews],
+            busy=[broker for broker, reviews in quiet.items() if reviews <= slow_reviews],
             lag_reviews=_reviews_in(context.settings.replica_lag_time_max_ms),
         )
 
@@ -171,7 +191,7 @@ class Reviews:
                 facts, start=log.start, watermark=partition.high_watermark, flushed=log.flushed
             )
             if proposal is not None:
-                self._unsent[partition.topic_id, partition.tp.partition] = proposal
+                self._add_proposal((partition.topic_id, partition.tp.partition), proposal)
                 leaving.update(
                     each for each in view.members if each not in proposal.members and each in facts.unfenced
                 )
@@ -189,16 +209,22 @@ class Reviews:
                 facts, start=0, watermark=0, flushed=0
             )
             if proposal is not None:
-                self._unsent[key] = proposal
+                self._add_proposal(key, proposal)
 
     # -- slow followers
+
+    def _lift_bars(self) -> None:
+        before, now = self._barred, self._context.clock.monotonic()
+        self._barred = [broker for broker in before if self._is_barred(broker, now)]
+        if self._barred != before:
+            self.add_all_incomplete()
 
     def _is_barred(self, broker: int, now: float) -> bool:
         bar, registered = self._bars[broker], self._context.state.brokers.get(broker)
         return now < bar.until and registered is not None and registered.epoch == bar.broker_epoch
 
     def _bar(self, broker: int, partitions: int, now: float) -> None:
-        if broker in self._barred:
+        if broker in self._barred or broker not in self._context.state.brokers:
             return
         last = self._bars.get(broker)
         seconds = BARRED_SECONDS_MIN
@@ -214,6 +240,10 @@ class Reviews:
         )
 
     # -- proposals
+
+    def _add_proposal(self, key: _Key, proposal: Proposal) -> None:
+        """Count a proposal as undecided before it is sent: its partition may be opened in a pause (rule 3)."""
+        self._unsent[key] = self._undecided[key] = proposal
 
     def _send(self) -> None:
         self._undecided |= self._unsent

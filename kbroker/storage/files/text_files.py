@@ -158,7 +158,7 @@ def _topic_id(metadata: bytes) -> UUID | None:
 
 
 def _checkpoint(lines: list[str]) -> bytes:
-    return "".join(f"{line}\n" for line in (_VERSION, str(len(lines)), *lines)).encode()
+    return "\n".join([_VERSION, str(len(lines)), *lines, ""]).encode()
 
 
 def _lines(disk: Disk, path: str) -> list[str]:

@@ -38,7 +38,7 @@ class ReplicaCheck:
             Callable[[Partition, RecordBatch], None]
         ] = []  # called with each batch that becomes readable
         self._sim = sim
-        self._seen: dict[Partition, tuple[int, int]] = {}  # watermark and leader epoch
+        self._seen: dict[Partition, tuple[int, int]] = {}  # watermark, and the epoch that it leads
         for broker in sim.brokers:
             broker.observers.append(self._observe)
 
@@ -82,10 +82,11 @@ class ReplicaCheck:
             return
         for partition in broker.node.partitions._by_name.values():  # a copy costs too much for every event
             watermark, epoch = self._seen.get(partition, (0, -1))
-            if partition.high_watermark == watermark and partition.leader_epoch == epoch:
+            led = partition.leader_epoch if partition.is_leader else -1
+            if partition.high_watermark == watermark and led == epoch:
                 continue
-            self._seen[partition] = (partition.high_watermark, partition.leader_epoch)
-            if partition.is_leader and partition.leader_epoch != epoch:
+            self._seen[partition] = (partition.high_watermark, led)
+            if partition.is_leader and led != epoch:
                 self._check_new_leader(broker, partition)
             if partition.high_watermark > watermark:
                 self._check_readable(broker, partition, watermark)
