@@ -5,7 +5,18 @@ from __future__ import annotations
 from bench import client, frames
 from bench.clusters import NODES, Cluster
 from bench.clusters import until as until_served
-from bench.stalls.stage import TIMEOUT_MS, Connection, Stage, Topic, description, production, scenes, until
+from bench.stalls.stage import (
+    TIMEOUT_MS,
+    TOPIC,
+    Connection,
+    Stage,
+    Topic,
+    alteration,
+    description,
+    production,
+    scenes,
+    until,
+)
 from bench.turns import Probe
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import cluster as messages
@@ -71,6 +82,7 @@ def _play(stage: Stage, cluster: Cluster) -> None:
     staying.pop()
     elected = [messages.TopicPartitions(topic=NAME, partitions=indexes)]
     measure("# partitions", messages.ElectLeadersRequest(topic_partitions=elected, timeout_ms=TIMEOUT_MS))
+    measure("min.insync.replicas of # partitions", alteration(TOPIC, [NAME], {"min.insync.replicas": "2"}))
     quorum = [
         messages.TopicData(topic_name=METADATA_TOPIC, partitions=[messages.PartitionData(partition_index=0)])
     ]

@@ -6,6 +6,7 @@ import urllib.request
 
 from bench.stalls import stage as s
 from bench.stalls.groups import WITHOUT_MEMBER_ID, consumer_heartbeat, join, join_share_group
+from bench.stalls.partitions import fetch_of
 from bench.stalls.stage import Stage, commit, production, scenes, until
 from bench.stalls.transactions import CLIENTS_ADD, addition, ongoing, start_producers
 from kbroker.protocol.messages import groups, topics, transactions
@@ -14,6 +15,7 @@ from kbroker.protocol.records import build_batch
 
 BROKER = 4  # a kind of configs
 MINUTE_SECONDS = 60
+SMALL_BATCH_LOGS = 5  # more than fill one response
 
 
 def scrape(stage: Stage) -> None:
@@ -130,6 +132,39 @@ def compaction(stage: Stage) -> None:
     stage.configure(s.TOPIC, topic.name, {"cleanup.policy": "delete"})
 
 
+def compacted_fetches(stage: Stage) -> None:
+    """Fetch batches of one record. Compaction empties every other one, and keeps its header for its producer."""
+    config = {"cleanup.policy": "compact", "segment.bytes": str(1 << 20), "min.cleanable.dirty.ratio": "0"}
+    topic = stage.create("small-batches", SMALL_BATCH_LOGS, config)
+    batches = [
+        build_batch([Record(-1, stage.began_ms, b"%d" % number, b"kept")])
+        if number % 2
+        else build_batch(
+            [Record(-1, stage.began_ms, b"key", b"old")],
+            producer_id=number,
+            producer_epoch=0,
+            base_sequence=0,
+        )
+        for number in range(stage.size)
+    ]
+    stage.ask_all(production(topic, batch) for batch in batches)
+    for _ in range(2):  # the second begins a segment
+        stage.ask(production(topic, build_batch([Record(-1, stage.began_ms, b"key", bytes(600_000))])))
+    request = fetch_of(topic, [0] * SMALL_BATCH_LOGS)
+    what = f"{SMALL_BATCH_LOGS} compacted logs of # small batches"
+    stage.measure(what, request)
+
+    def are_emptied() -> bool:
+        stage.probe.ring(s.CLEANER)
+        files = stage.broker.data.glob(f"{topic.name}-*/{0:020}.log")
+        return not any(b"key\x06old" in file.read_bytes() for file in files)
+
+    until("the logs are compacted", are_emptied)
+    (read,) = stage.measure(f"{what}, half of them emptied", request).responses
+    s.check("kept records are sent", True, b"kept" in bytes(read.partitions[0].records))
+    stage.configure(s.TOPIC, topic.name, {"cleanup.policy": "delete"})
+
+
 def retention(stage: Stage) -> None:
     wide = stage.wide
     stage.ask(production(wide, stage.batch(1, producer_id=1 << 40, producer_epoch=0, base_sequence=0)))
@@ -168,4 +203,14 @@ def topic_changes(stage: Stage) -> None:
             until("the folders are gone", lambda: not any(stage.broker.data.glob("*-delete")))
 
 
-SCENES = scenes(scrape, checkpoints, scrubber, timeouts, offset_expiry, compaction, retention, topic_changes)
+SCENES = scenes(
+    scrape,
+    checkpoints,
+    scrubber,
+    timeouts,
+    offset_expiry,
+    compaction,
+    compacted_fetches,
+    retention,
+    topic_changes,
+)

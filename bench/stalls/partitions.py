@@ -16,6 +16,7 @@ from bench.stalls.stage import (
     scenes,
     search,
 )
+from kbroker.cooperative import SLICE
 from kbroker.protocol import compression
 from kbroker.protocol.messages import cluster, fetch, list_offsets, topics, transactions
 from kbroker.protocol.wire import Message
@@ -28,6 +29,10 @@ DEEP = 100
 
 def produce(stage: Stage) -> None:
     stage.measure("# partitions", production(stage.wide, stage.batch(1)))
+    some = stage.wide.partitions[: SLICE - 1]  # the most that do not make a large request
+    stage.measure(
+        f"{len(some):,} partitions", production(stage.wide._replace(partitions=some), stage.batch(1))
+    )
     for name, codec in compression.CODECS.items():
         stage.measure(
             f"a batch of # records, {name}", production(stage.narrow, stage.batch(stage.size, codec))
