@@ -7,6 +7,7 @@ wire versions.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, cast
@@ -88,7 +89,7 @@ class GroupCoordinator:
         self._clock = clock
         self._random = random
         self.shards = Shards(GROUPS_TOPIC, self._new_shard, state=state, partitions=partitions, leased=leased)
-        self._to_expire: Iterator[HostedGroup] = iter(())
+        self._to_expire: deque[HostedGroup] = deque()
         self._timer: Timer | None = None
         self._configs: dict[str, GroupConfig] = {}  # by group id; "" for all groups without overrides
         self.env = GroupEnvironment(
@@ -353,7 +354,7 @@ class GroupCoordinator:
         self._timer = self._clock.call_at(self._clock.monotonic() + seconds, call)
 
     def _begin_expiry(self) -> None:
-        self._to_expire = iter(list(self.hosted_groups()))
+        self._to_expire = deque(self.hosted_groups())
         self._expire_some()
 
     def _expire_some(self) -> None:
@@ -362,11 +363,11 @@ class GroupCoordinator:
         for _ in range(GROUPS_PER_SLICE):
             if left <= 0:
                 break
-            hosted = next(self._to_expire, None)
-            if hosted is None:
+            if not self._to_expire:
                 return self._schedule(
                     self._settings.offsets_retention_check_interval_ms * 0.001, self._begin_expiry
                 )
+            hosted = self._to_expire.popleft()  # so that expired groups are freed one by one
             left -= len(hosted.offsets.committed)
             try:
                 hosted.shard.expire(hosted, retention_ms)

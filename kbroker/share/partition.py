@@ -171,8 +171,9 @@ class SharePartition:
         self.partition.unwatch(self)
         self._context.alarms.cancel(self)
         self._context.forget(self.key)
-        waiting, self._waiting, self._writing = (self._writing or []) + self._waiting, [], None
-        _tell(waiting, why)
+        if self._writing is not None or self._waiting:
+            waiting, self._waiting, self._writing = (self._writing or []) + self._waiting, [], None
+            _tell(waiting, why)
         self._wake()
 
     def _end_if_unused(self) -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Protocol, cast
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.config.groups import GroupConfig
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Pace, RoundRobin, Work
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.shards import Shards, coordinator_of
@@ -104,14 +104,17 @@ class Shares:
         """Follow a change of the cluster state. `Replicas` and the groups must have applied it before."""
         self.shards.load_led(change)
         if change.topics_deleted:
-            deleted = {topic.id.bytes for topic in change.topics_deleted}
-            for shard in self.shards:
-                shard.topics_deleted(deleted)
+            self._loaders.add(self._drop_states({topic.id.bytes for topic in change.topics_deleted}))
         if change.configs_changed:
             for group_id, led in list(self._led.items()):
                 config = self._groups.config_of(group_id)
                 for share in list(led.values()):
                     share.configure(config)
+
+    def _drop_states(self, topic_ids: set[bytes]) -> Work[None]:
+        pace = Pace()
+        for shard in list(self.shards):
+            yield from shard.topics_deleted(topic_ids, pace)
 
     # -- share partitions
 

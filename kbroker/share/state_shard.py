@@ -14,7 +14,7 @@ from uuid import UUID
 
 from kbroker.cluster.entities import PartitionState
 from kbroker.cluster.state import ClusterState
-from kbroker.cooperative import RoundRobin
+from kbroker.cooperative import Pace, RoundRobin, Work
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.record_building import Record
 from kbroker.coordination.state_machine_log import StateMachineLog
@@ -163,10 +163,13 @@ class StateShard:
         # A state that could not be written anew would keep the log of all from being pruned.
         self.state_log.append([record], done, committed, admitted=whole and key in unsaved)
 
-    def topics_deleted(self, topic_ids: set[bytes]) -> None:
+    def topics_deleted(self, topic_ids: set[bytes], pace: Pace) -> Work[None]:
         """Drop the states of deleted topics. Loading leaves them out too, and pruning removes their records."""
-        for key in [key for key in self.states if key.topic_id in topic_ids]:
-            del self.states[key]
+        for key in list(self.states):
+            if key.topic_id in topic_ids:
+                self.states.pop(key, None)
+            if pace.over():
+                yield
 
     # -- pruning
 
