@@ -38,7 +38,7 @@ class WebServer(uvicorn.Server):
         """`is_fast` parses HTTP by httptools, where that is installed: h11 takes most of a short request's time."""
         config = uvicorn.Config(
             app,
-            http="kbroker.web.fast_http:FastHttp" if is_fast and find_spec("httptools") else "h11",
+            http=_fast_http() if is_fast and find_spec("httptools") else "h11",
             ws="none",
             lifespan="off",
             log_config=None,
@@ -76,6 +76,12 @@ class WebServer(uvicorn.Server):
         finally:
             self.should_exit = True
             await running
+
+
+def _fast_http() -> type[asyncio.Protocol]:
+    from kbroker.web.fast_http import FastHttp
+
+    return FastHttp
 
 
 async def until_signal(on_ready: Callable[[], None]) -> None:
