@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from kbroker.schemas import InvalidSchema, SchemaTooLarge, incompatibilities, parse
+from kbroker.schemas import InvalidSchema, SchemaTooLarge, comparison, incompatibilities, parse
 from kbroker.schemas.json_schema import reading
 from tests.schemas.samples import JSON_SCHEMAS
 
@@ -249,14 +249,12 @@ def test_a_long_search_for_matching_branches_is_refused_early():
         reasons({"oneOf": events[::-1]}, {"oneOf": events})
 
 
-@pytest.mark.long
-def test_a_comparison_of_too_many_steps_is_refused():
-    wide = {
-        "oneOf": [closed(kind={"const": n}, **dict.fromkeys("abcdefghijkl", STRING)) for n in range(1500)]
-    }
+def test_a_comparison_of_too_many_steps_is_refused(monkeypatch):
+    wide = schema(closed(**{f"p{number}": STRING for number in range(100)}))
+    monkeypatch.setattr(comparison, "COMPARISON_STEPS_MAX", 1000)
 
-    with pytest.raises(SchemaTooLarge, match="more than 500,000 steps"):
-        reasons(wide, wide)
+    with pytest.raises(SchemaTooLarge, match="more than 1,000 steps"):
+        incompatibilities(reader=wide, writer=wide)
 
 
 @pytest.mark.long
