@@ -74,6 +74,9 @@ def pytest_sessionstart() -> None:
 def pytest_collection_finish() -> None:
     """From here on the garbage collector looks at what tests make, not at half a million objects that they are made of."""
     gc.freeze()
+    gc.set_threshold(
+        20_000
+    )  # at Python's 700, collections take a quarter of the time of large requests' tests
     gc.enable()
 
 

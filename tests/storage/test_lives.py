@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.markers import ABORT, COMMIT, Marker, build_marker
 from kbroker.protocol.records import RecordBatch, split_batches
-from tests.support.long import more_examples
+from tests.support.long import long_except, more_examples
 from tests.support.memory_disk import Crashed, MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, ManualClock, batch, config, region_bytes
 from tests.support.transactions import shown, stable_end, told_by
@@ -510,7 +510,7 @@ def test_read_committed_sees_the_committed_records_in_random_histories(seed: int
 
 
 @pytest.mark.parametrize("kind", [LivesOnASlowDisk, LivesOnASlowAndBadDisk])
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", long_except(range(40), *range(12)))
 def test_nothing_acknowledged_is_lost_when_threads_write(kind: type[Lives], seed: int) -> None:
     live(seed, kind)
 
