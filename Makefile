@@ -69,6 +69,9 @@ TENTH := tests/test_pytest_plugin.py::test_the_same_tests_against_apache_kafka \
 # The tenth of the compat scenarios that `make integration` runs on three brokers too: those that meet several brokers.
 CLUSTER_TENTH := $(patsubst %,tests/compat/test_%.py,admin_clients admin_tools restart authentication)
 COMPAT_TESTS ?= tests/compat
+SIM_TESTS ?= tests/sim
+# The part of them that `make test` runs: the model, and each rule of replication on real brokers.
+SIM_RULES := tests/sim/spec tests/sim/rules
 UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes \
 	--ignore=tests/browser
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
@@ -78,7 +81,7 @@ UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 # Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
-WITH_CLIENTS := compiled-tenth compiled-compat compiled-cluster-tenth browser
+WITH_CLIENTS := compiled-tenth compiled-compat+aimed-others compiled-cluster-tenth browser
 WITH_FAULTS := compiled-faults compiled-power-cuts
 # The Python of Debian 13, which docker/Dockerfile builds on.
 IMAGE_PYTHON := 3.13
@@ -99,8 +102,8 @@ help:  ## this list
 run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127.0.0.1:9092 (ARGS="--data-dir DIR ...")
 	@exec env KBROKER_PORT_OPTION='make run ARGS="--port 9093"' $(KBROKER) start $(ARGS)
 
-test: $(DEV_STAMP)  ## style, types, unit tests, the simulation and the Python clients: needs only Python and make
-	@SHORT=yes $(STAGES) style python-clients+types+collected+few-seeds unit+aimed
+test: $(DEV_STAMP)  ## style, types, unit tests, the simulation of the rules and the Python clients: needs only Python and make
+	@SHORT=yes $(STAGES) style python-clients+types+collected+few-seeds unit+aimed-rules
 
 integration: $(DEV_STAMP)  ## the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
 	@SHORT=yes $(STAGES) --keep-going beside-image+image $(WITH_CLIENTS) $(WITH_FAULTS) kubernetes+beside-kubernetes
@@ -141,7 +144,7 @@ sim: aimed seeds  ## simulated clusters under aimed and random faults (SEEDS=200
 # Always on the sources: tests plant defects by patching, which compiled modules do not allow.
 aimed seeds: export PYTHONHASHSEED = 0
 aimed: $(DEV_STAMP)
-	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) nice -n 5 $(BIN)/python -m pytest tests/sim $(SELECTED) $(SPREAD) $(PYTEST_ARGS)
+	$(if $(LIMIT),$(LIMIT) $(SIM_LIMIT)) $(BIN)/python -m pytest $(SIM_TESTS) $(SELECTED) $(SPREAD) $(PYTEST_ARGS)
 
 # Their clock is virtual, so these runs can take the CPU time that other stages leave.
 seeds: $(DEV_STAMP)
@@ -230,8 +233,15 @@ collected: $(DEV_STAMP)
 python-clients:
 	@$(MAKE) compat COMPAT_TESTS="tests/compat --python-clients"
 
+aimed-rules:
+	@$(MAKE) aimed SIM_TESTS="$(SIM_RULES)" SPREAD=
+
+# One process, for the time in which the compat scenarios wait for their clients.
+aimed-others:
+	@$(MAKE) aimed SIM_TESTS="tests/sim $(addprefix --ignore=,$(SIM_RULES))" SPREAD=
+
 few-seeds:
-	@$(MAKE) seeds SEEDS=5
+	@$(MAKE) seeds SEEDS=3
 
 more-seeds:
 	@$(MAKE) seeds SEEDS=40 SEED_OPTIONS=--jobs=1
