@@ -240,11 +240,15 @@ class Partition:
 
     def drop(self, why: ErrorCode) -> None:
         """Stop hosting this partition, and tell waiters and watchers why."""
+        self.stop_serving(why)
+        self.call_watchers()
+
+    def stop_serving(self, why: ErrorCode) -> None:
+        """Do the part of `drop` that cannot wait. The caller owes `call_watchers`."""
         self.gone = why
         self.is_leader = False
         self._replace_roles(None, None)
         self._fail_waiters(why)
-        self.call_watchers()
 
     @property
     def is_replicated(self) -> bool:

@@ -48,7 +48,7 @@ class _Due(Enum):
     """Work for a partition that a large change has put off."""
 
     ROLE = auto()
-    REMOVAL = auto()  # it is dropped, and its log is still open
+    REMOVAL = auto()  # it serves no more; its log is still open, and its watchers are not told yet
 
 
 class Tombstones(Protocol):
@@ -300,6 +300,7 @@ class Replicas:
         if due is _Due.REMOVAL:
             self._forget(partition)
             self._delete_log(partition.tp, later=True)
+            partition.call_watchers()
             return None
         topic = None if due is None else self._state.topics.get(partition.tp.topic)
         # A waiter may look a partition up in the middle of a change that removes it.
@@ -389,7 +390,7 @@ class Replicas:
             later = number >= DELETIONS_PER_TURN
             if later and (partition := self._by_name.get((topic.name, index))) is not None:
                 self._due[partition] = _Due.REMOVAL
-                partition.drop(why)
+                partition.stop_serving(why)
             else:
                 self._delete_log(self._close(topic, index, why), later=later)
 

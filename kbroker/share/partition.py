@@ -237,7 +237,7 @@ class SharePartition:
         KafkaError if the log cannot be read. Without `wait`, raises NotCached in place of reading the disk.
         """
         window, partition = self._window, self.partition
-        if window is None:
+        if window is None or partition.gone is not None:  # `partition_moved` may follow some turns later
             return None
         if window.start < partition.log.start:
             window.archive(window.start, partition.log.start - 1)

@@ -357,6 +357,19 @@ def test_all_partitions_of_a_large_topic_are_dropped_in_the_turn_of_its_deletion
     assert hosted.replicas.by_id(topic.id.bytes, len(partitions) - 2) is None
 
 
+def test_the_watchers_of_a_large_topic_hear_of_its_deletion_over_several_turns(hosted):
+    topic, bell = hosted.create("orders", 2 * DELETIONS_PER_TURN), Bell()
+    for index in range(2 * DELETIONS_PER_TURN):
+        hosted.get("orders", index).watch(bell)
+
+    hosted.do(DeleteTopics([topic.id]))
+    assert DELETIONS_PER_TURN == bell.rings
+    hosted.broker.clock.advance(0)
+    hosted.broker.clock.advance(0)
+
+    assert 2 * DELETIONS_PER_TURN == bell.rings
+
+
 @pytest.mark.parametrize("by_id", [False, True])
 def test_a_new_partition_keeps_its_folder_although_the_deleted_one_of_its_name_was_not_renamed_yet(
     hosted, by_id

@@ -287,6 +287,20 @@ def test_new_partitions_are_assigned_and_a_deleted_topic_takes_its_offsets_along
     assert E.NONE == queue.delete()
 
 
+def test_a_deleted_partition_delivers_nothing_before_its_watchers_are_told(serve):
+    broker, queue = serve(kind=InsideBroker)
+    queue.produce(1)
+    anne = queue.worker()
+    anne.take()
+    anne.acknowledge((0, 0, RELEASE))
+
+    broker.call(lambda node: node.partitions.get("jobs", 0).stop_serving(E.UNKNOWN_TOPIC_OR_PARTITION))
+
+    anne.send_fetch()
+    answer = anne.client.receive()
+    assert not any(each.acquired_records for topic in answer.responses for each in topic.partitions)
+
+
 def test_an_unknown_topic_is_the_error_of_its_partition(serve):
     _, queue = serve()
     request = fetch_request("jobs", "anne", 0, acknowledging(b"no topic has it!"))
