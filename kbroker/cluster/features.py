@@ -24,8 +24,9 @@ MOVES = 7  # the controller balances, empties brokers, and rebuilds the replicas
 CONSUMER_GROUPS = 8  # groups of the consumer protocol (KIP-848) and their records
 SHARE_GROUPS = 9  # share groups (KIP-932), their records and their calls between brokers
 NETWORK_ACLS = 10  # ACLs whose host is a network match (KIP-1276)
+VOTER_CHANGES = 11  # the voter set changes through the cluster's log
 
-LEVEL = NETWORK_ACLS  # the highest that this version knows
+LEVEL = VOTER_CHANGES  # the highest that this version knows
 
 
 class FirstUse(NamedTuple):
