@@ -1,6 +1,6 @@
 """`Upkeep`: the controller's care for partitions: preferred leaders, unclean elections, replicas of internal topics.
 
-Pure, like the `Controller`. It looks at the partitions only after the state has changed, or when a rebalance is due.
+Pure, like `Fencing`. It looks at the partitions only after the state has changed, or when a rebalance is due.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from uuid import UUID
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.condition import SOUND
-from kbroker.cluster.controller import Decision
+from kbroker.cluster.decision import Decision
 from kbroker.cluster.entities import Change, PartitionState, Topic
 from kbroker.cluster.internal_topics import internal_topics
 from kbroker.cluster.placement import extended

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import Enum
 
-from kbroker.cluster.controller import Decision
+from kbroker.cluster.decision import Decision
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.config.options import ResourceType

@@ -14,11 +14,11 @@ from uuid import UUID
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
+from kbroker.cluster.controller.seat import Seat
 from kbroker.cluster.heartbeats import Heartbeats
 from kbroker.cluster.isolation import Isolation
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.log import Done
-from kbroker.cluster.moves.mover import Mover
 from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Broker, Change
@@ -59,7 +59,7 @@ class Membership:
     """Everything that a broker of a cluster has beyond a single one."""
 
     log: RaftLog  # from `open_log` on
-    mover: Mover
+    seat: Seat
     _heartbeats: Heartbeats
 
     def __init__(
@@ -179,24 +179,17 @@ class Membership:
             on_refused=self._log_refused,
             on_failure=self._directory.health.fail,
         )
+        self.seat = Seat(self.log, self.links, settings=self._settings, clock=self._clock)
         self._heartbeats = Heartbeats(
             self.log,
             self.links,
+            self.seat,
             settings=self._settings,
             clock=self._clock,
             on_lease=self._event.set,
             writable=self._is_writable,
             unreached=lambda: [] if self._replicator is None else self._replicator.unreached(),
         )
-        self.mover = Mover(
-            self.log,
-            self.links,
-            settings=self._settings,
-            clock=self._clock,
-            elections=self._heartbeats.due_elections,
-        )
-        self.log.on_leader(self._heartbeats.leader_changed)
-        self.log.on_leader(self.mover.leader_changed)
         self.log.on_change(self._changed)
         return self.log
 
@@ -291,10 +284,10 @@ class Membership:
         epoch = self._epoch()
         if self._replicator is not None:
             self._replicator.start(epoch)
-        self.mover.start(partial(measure_usage, services))
         await self._propose(c.UnfenceBroker(self._settings.node_id, epoch))
         self._ready, self._unfenced_at = True, self._clock.monotonic()
         self._heartbeats.registered(epoch, ready=True)
+        self.seat.start(partial(measure_usage, services))
         await self._until(self.leased, LEASE_SECONDS)
         state, links = self.log.state, self.links
         if not state.topics:
@@ -315,7 +308,7 @@ class Membership:
             self.links,
             self._clock,
             leased=self.leased,
-            others_have_controller=self._heartbeats.witnesses.see_controller,
+            others_have_controller=self.seat.witnesses.see_controller,
             has_ended=self.links.refuses,
             on_change=on_change,
         )
@@ -502,7 +495,7 @@ class Membership:
             self._isolation.stop()
         self._heartbeats.stop()
         self.calls.close()
-        self.mover.stop()
+        self.seat.stop()
         self.log.close()
         self.links.close()
 

@@ -362,7 +362,7 @@ class Node:
             propose=self._proposal,
             authenticator=self._authenticator(storage),
             authorizer=self._authorizer(storage),
-            mover=self.membership.mover,
+            seat=self.membership.seat,
         )
         if services.authenticator and services.authorizer:
             services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)

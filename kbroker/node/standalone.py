@@ -24,7 +24,7 @@ class Standalone:
     """The only member of its cluster."""
 
     calls = None  # there is no other broker to call
-    mover = None  # its replicas have nowhere to go
+    seat = None  # it needs no controller
 
     def __init__(self, settings: Settings, directory: LogDirectory, listeners: Listeners) -> None:
         self._settings = settings

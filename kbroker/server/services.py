@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from kbroker.cluster.controller.seat import Seat
     from kbroker.cluster.log import ReplicatedLog
-    from kbroker.cluster.moves.mover import Mover
     from kbroker.config import Settings
     from kbroker.coordination.feature_gate import FeatureGate
     from kbroker.groups.coordinator import GroupCoordinator
@@ -59,4 +59,4 @@ class Services:
     propose: Callable[[Any], Awaited[Any]]
     authenticator: Authenticator | None = None  # None: all listeners are PLAINTEXT
     authorizer: Authorizer | None = None  # None: no ACLs and no audit log
-    mover: Mover | None = None  # None: the broker runs alone
+    seat: Seat | None = None  # None: the broker runs alone

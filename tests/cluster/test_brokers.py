@@ -6,7 +6,7 @@ import pytest
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
-from kbroker.cluster.controller import Controller
+from kbroker.cluster.controller.fencing import Fencing
 from kbroker.cluster.placement import place_in
 from kbroker.cluster.state import ClusterState
 from kbroker.config import ConfigOp, ResourceType
@@ -93,7 +93,7 @@ def test_an_installed_snapshot_names_all_that_differs():
 
 def test_time_in_which_the_controller_did_not_run_is_no_silence_of_the_brokers():
     scene = Scene((0,), brokers=1)
-    controller = Controller(scene.state, session_seconds=9, tick_seconds=0.5, now=0)
+    controller = Fencing(scene.state, session_seconds=9, tick_seconds=0.5, now=0)
 
     controller.tick(3600)
     assert controller.decide({}) is None
@@ -104,7 +104,7 @@ def test_time_in_which_the_controller_did_not_run_is_no_silence_of_the_brokers()
 
 def test_heartbeats_of_a_broker_that_recovers_its_logs_do_not_unfence_it():
     scene = Scene((0,))
-    controller = Controller(scene.state, session_seconds=9, tick_seconds=0.5, now=0)
+    controller = Fencing(scene.state, session_seconds=9, tick_seconds=0.5, now=0)
     controller.heard(0, scene.epoch(0), ready=True)
     scene.register(0)
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from uuid import UUID
 
 from kbroker.cluster import commands as c
-from kbroker.cluster.controller import Decision
+from kbroker.cluster.decision import Decision
 from kbroker.cluster.moves.absences import AWAY_SECONDS, Absences
 from kbroker.cluster.moves.layout import Aims, Usage
 from kbroker.cluster.moves.outlook import Outlook, Stalls, outlook_of

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.moves.layout import Aims, Usage
 from kbroker.cluster.moves.outlook import Outlook, outlook_of
 from kbroker.cluster.moves.planner import Plan, plan
-from kbroker.cluster.moves.policy import Policy
 from kbroker.cluster.unregistering import voter_refusal
 from kbroker.cluster.weak_topics import NAMES_MAX, some
 from kbroker.cooperative import Work
@@ -30,6 +30,9 @@ from kbroker.server.handlers.shared import reason
 from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 
+if TYPE_CHECKING:
+    from kbroker.cluster.moves.mover import Mover
+
 REASONS_MAX = 5  # in the message of a refusal
 BROKERS_MAX = 1000  # that one request may name
 
@@ -42,11 +45,12 @@ def handle_describe_moves(
     Plans anew for each request, and changes nothing. Removals that AlterMoves would refuse are refused alike.
     """
     try:
-        policy = yield from _policy(services)
+        mover = yield from _mover(services)
         intents = services.cluster.state.intents
-        planned = yield from _plan(services, policy, balance=request.balance, remove=request.remove)
+        planned = yield from _plan(services, mover, balance=request.balance, remove=request.remove)
     except KafkaError as error:
         return DescribeMovesResponse(error_code=error.code, error_message=reason(error))
+    policy = None if mover is None else mover.policy
     outlook = yield from outlook_of(planned, () if policy is None else policy.stalls.names)
     obstacles = outlook.obstacles if policy is None else policy.obstacles(outlook, services.clock.monotonic())
     return DescribeMovesResponse(
@@ -98,12 +102,12 @@ def handle_alter_moves(
     voter or of a broker whose replicas have nowhere to go, BROKER_ID_NOT_REGISTERED for an unknown one.
     """
     try:
-        policy = yield from _policy(services)
+        mover = yield from _mover(services)
         if request.cancel:
             _check_registered(services, request.remove)
         elif request.remove:
-            yield from _plan(services, policy, balance=False, remove=request.remove)
-        for command in _commands(services, request) if policy is not None else ():
+            yield from _plan(services, mover, balance=False, remove=request.remove)
+        for command in _commands(services, request) if mover is not None else ():
             if error := (yield from outcome_of(services, command)):
                 raise error
     except KafkaError as error:
@@ -121,23 +125,23 @@ def _commands(services: Services, request: AlterMovesRequest) -> list[c.Command]
     return commands
 
 
-def _policy(services: Services) -> Work[Policy | None]:
-    """Catch up, and return the controller's policy; None on a single broker. KafkaError on any other broker."""
-    if services.mover is None:
+def _mover(services: Services) -> Work[Mover | None]:
+    """Catch up, and return the controller's mover; None on a single broker. KafkaError on any other broker."""
+    if services.seat is None:
         return None
-    if services.mover.policy is not None and (behind := (yield from catch_up(services))):
+    if services.seat.active is not None and (behind := (yield from catch_up(services))):
         raise behind
-    if services.mover.policy is None:
+    if services.seat.active is None:
         raise KafkaError(ErrorCode.NOT_CONTROLLER)
     features.check(c.BeginBalance(), services.cluster.state.brokers.values())
-    return services.mover.policy
+    return services.seat.active.mover
 
 
-def _plan(services: Services, policy: Policy | None, *, balance: bool, remove: Sequence[int]) -> Work[Plan]:
+def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Sequence[int]) -> Work[Plan]:
     """Plan with these further aims. KafkaError if one of the removals could not end."""
-    state, mover, now = services.cluster.state, services.mover, services.clock.monotonic()
+    state, now = services.cluster.state, services.clock.monotonic()
     _check_registered(services, remove)
-    if mover is None or policy is None:
+    if mover is None:
         if remove:
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST, f"Broker {remove[0]} runs alone, and is the whole cluster."
@@ -146,9 +150,9 @@ def _plan(services: Services, policy: Policy | None, *, balance: bool, remove: S
     for voter in services.cluster.status.voters:
         if voter.id in remove:
             raise voter_refusal(voter.id)
-    aims = policy.aims(now, balance=balance, leaving=remove)
+    aims = mover.policy.aims(now, balance=balance, leaving=remove)
     usage: dict[int, Usage] = {}
-    if aims.balance or aims.leaving or policy.has_work(now):
+    if aims.balance or aims.leaving or mover.policy.has_work(now):
         collected: Awaited[dict[int, Usage]] = Awaited()
         mover.collect_usage(collected)
         usage = yield from collected

@@ -1,4 +1,4 @@
-"""`Controller`: decides which brokers are fenced. Lives on the Raft leader, for as long as that leads.
+"""`Fencing`: decides which brokers are fenced.
 
 Pure: heartbeats and the time come in, commands go out. Heartbeats stay in its memory; only their consequences are logged.
 """
@@ -6,22 +6,13 @@ Pure: heartbeats and the time come in, commands go out. Heartbeats stay in its m
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple
 
 from kbroker.cluster import commands as c
+from kbroker.cluster.decision import Decision
 from kbroker.cluster.state import Broker, ClusterState
 
 
-class Decision(NamedTuple):
-    """A command to propose, with the words of its log line."""
-
-    command: c.Command | None  # None: only the line
-    event: str
-    facts: dict[str, object]
-    warning: bool = False
-
-
-class Controller:
+class Fencing:
     """The sessions of all brokers. Each begins with a full session, also when the controller is new."""
 
     def __init__(

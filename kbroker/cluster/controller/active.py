@@ -1,0 +1,97 @@
+"""`ActiveController`: all that the controller decides in one term. It is dropped when its broker ceases to lead."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+
+from kbroker.cluster.controller.fencing import Fencing
+from kbroker.cluster.decision import Decision, Proposer
+from kbroker.cluster.moves.mover import Mover
+from kbroker.cluster.moves.policy import Policy
+from kbroker.cluster.moves.usage import UsageExchange
+from kbroker.cluster.peers import Peers
+from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.state import Change
+from kbroker.cluster.upkeep import Upkeep
+from kbroker.config import Settings
+from kbroker.seams import Clock
+
+
+class ActiveController:
+    """Fences from its first moment. Upkeep and moves begin with `start`; fencing never waits for a plan of moves."""
+
+    def __init__(
+        self,
+        log: RaftLog,
+        peers: Peers,
+        usage: UsageExchange,
+        *,
+        settings: Settings,
+        clock: Clock,
+        tick_seconds: float,
+        ended: Callable[[], Mapping[int, int]],  # the epochs of brokers whose process is known to be gone
+    ) -> None:
+        state, now = log.state, clock.monotonic()
+        self._clock = clock
+        self._ended = ended
+        self._proposer = Proposer(log)
+        self._fencing = Fencing(
+            state,
+            session_seconds=settings.broker_session_timeout_ms / 1000,
+            tick_seconds=tick_seconds,
+            now=now,
+        )
+        self._upkeep = Upkeep(state, settings, voters=peers.voters, now=now)
+        self.mover = Mover(log, peers, usage, Policy(state, settings, self._upkeep.due_elections), clock)
+        self._is_started = False
+        self._is_stopped = False
+
+    def start(self) -> None:
+        """Begin upkeep and moves: this broker has recovered its logs, and has the dynamic configs."""
+        self._is_started = True
+        self.mover.start()
+
+    def stop(self) -> None:
+        """Decide no more."""
+        self._is_stopped = True
+        self.mover.stop()
+
+    def heard(
+        self, broker: int, epoch: int, *, ready: bool, current: bool, writable: bool, unreached: Sequence[int]
+    ) -> bool:
+        """Take a heartbeat. Return whether it renews the broker's lease."""
+        self._upkeep.heard(broker, self._clock.monotonic(), writable=writable, unreached=unreached)
+        renews = self._fencing.heard(broker, epoch, ready=ready, current=current)
+        if not renews:
+            self.fence()
+        return renews
+
+    def state_changed(self, change: Change) -> None:
+        """Tell the parts of a change of the cluster's state."""
+        self._upkeep.state_changed(change)
+        self.mover.state_changed(change)
+
+    def tick(self) -> None:
+        """Count the time since the last tick, and propose what is due."""
+        now = self._clock.monotonic()
+        self._fencing.tick(now)
+        self.fence()
+        if self._is_started and self._may_decide:
+            self._carry_out(self._upkeep.decide(now))
+
+    def fence(self) -> None:
+        """Fence or unfence the next broker, if one is due."""
+        if self._may_decide:
+            self._carry_out(self._fencing.decide(self._ended()))
+
+    @property
+    def _may_decide(self) -> bool:
+        return not (self._is_stopped or self._proposer.is_busy)
+
+    def _carry_out(self, decision: Decision | None) -> None:
+        if decision is not None:
+            self._proposer.carry_out(decision, self._carried_out)
+
+    def _carried_out(self, is_applied: bool) -> None:
+        if is_applied:  # else the next tick decides anew
+            self.fence()

@@ -1,0 +1,136 @@
+"""`Seat`: makes an `ActiveController` when its broker wins a term, and keeps what a successor needs meanwhile."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kbroker.cluster.controller.active import ActiveController
+from kbroker.cluster.moves.layout import Usage
+from kbroker.cluster.moves.usage import UsageExchange
+from kbroker.cluster.peers import Peers
+from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.state import Change
+from kbroker.cluster.witnesses import Witnesses
+from kbroker.config import Settings
+from kbroker.cooperative import RoundRobin, Work
+from kbroker.model import BrokerId
+from kbroker.observe import logs
+from kbroker.seams import Clock
+
+logger = logs.get_logger("cluster")
+
+TICK_SECONDS_MAX = 0.5  # by so much a silent broker is fenced later than its session ends
+BEATS_PER_SESSION_MIN = 4
+# The controller believes what another broker sees only if that broker has answered it within this time.
+WITNESS_MS_MAX = 1000
+
+
+class Seat:
+    """Every broker of a cluster has one. Build it before `Heartbeats`: a link's view precedes its first heartbeat."""
+
+    def __init__(self, log: RaftLog, peers: Peers, *, settings: Settings, clock: Clock) -> None:
+        self._log = log
+        self._peers = peers
+        self._settings = settings
+        self._clock = clock
+        self.active: ActiveController | None = None
+        self.witnesses = Witnesses(peers, self._fence)
+        self.beat_seconds = (
+            min(
+                settings.broker_heartbeat_interval_ms,
+                settings.broker_session_timeout_ms / BEATS_PER_SESSION_MIN,
+            )
+            / 1000
+        )
+        self.tick_seconds = min(self.beat_seconds, TICK_SECONDS_MAX)
+        # Epochs by broker. The one that has ended may have been the controller, and its successor must know.
+        self._ended: dict[int, int] = {}
+        self._measure: Callable[[], Work[Usage | None]] | None = None  # from `start` on
+        self._usage = UsageExchange(peers, clock, RoundRobin(clock, _measuring_broke), self._own_usage)
+        log.on_leader(self._leader_changed)
+        log.on_change(self._changed)
+        peers.on_connected(self._connected)
+        peers.on_disconnected(self._disconnected)
+        peers.on_gone(self._gone)
+
+    def start(self, measure: Callable[[], Work[Usage | None]]) -> None:
+        """Answer the controller with `measure`, and let a controller do more than fence."""
+        self._measure = measure
+        if self.active is not None:
+            self.active.start()
+
+    def stop(self) -> None:
+        """Drop the controller, if this broker is it."""
+        if self.active is not None:
+            self.active.stop()
+        self.active = None
+
+    def saw_running(self, broker: int) -> None:
+        """Forget that a broker seemed to have ended."""
+        self._ended.pop(broker, None)
+
+    def _leader_changed(self) -> None:
+        self.stop()
+        if self._log.leader != self._peers.node_id:
+            return
+        self.active = ActiveController(
+            self._log,
+            self._peers,
+            self._usage,
+            settings=self._settings,
+            clock=self._clock,
+            tick_seconds=self.tick_seconds,
+            ended=self._surely_ended,
+        )
+        if self._measure is not None:
+            self.active.start()
+        self._fence()
+
+    def _own_usage(self) -> Work[Usage | None]:
+        return None if self._measure is None else (yield from self._measure())
+
+    def _fence(self) -> None:
+        if self.active is not None:
+            self.active.fence()
+
+    def _changed(self, change: Change) -> None:
+        if self.active is not None:
+            self.active.state_changed(change)
+
+    def _connected(self, peer: BrokerId) -> None:
+        broker = self._log.state.brokers.get(peer)
+        if broker is not None and broker.incarnation == self._peers.incarnation_of(peer):
+            self.saw_running(peer)  # a firewall or a proxy had refused the connection
+
+    def _disconnected(self, peer: BrokerId) -> None:
+        if self.active is not None:
+            self.active.mover.look_again()
+
+    def _gone(self, peer: BrokerId) -> None:
+        broker = self._log.state.brokers.get(peer)
+        if broker is not None:
+            self._ended[peer] = broker.epoch
+            self._fence()
+
+    def _surely_ended(self) -> dict[int, int]:
+        """Return `_ended` without brokers that may run behind a firewall. These keep their session, and their lease."""
+        peers, unfenced = self._peers, self._log.state.unfenced
+        suspects = [
+            unfenced[id]
+            for id, epoch in self._ended.items()
+            if id in unfenced and unfenced[id].epoch == epoch
+        ]
+        if suspects and peers.voters.is_majority([peers.node_id, *peers.connected]):
+            status = self._log.status
+            awake = [
+                each.id
+                for each in status.voters + status.observers
+                if 0 <= each.heard_ms_ago <= WITNESS_MS_MAX
+            ]
+            suspects = [each for each in suspects if self.witnesses.see_running(each, awake)]
+        spared = {each.id for each in suspects}
+        return {id: epoch for id, epoch in self._ended.items() if id not in spared}
+
+
+def _measuring_broke(error: Exception) -> None:
+    logger.exception("measuring the disk for the controller broke", error)
