@@ -59,7 +59,7 @@ class Peers(Protocol):
 
     @property
     def voters(self) -> Voters:
-        """The voter set. Every connected peer has the same voters."""
+        """The latest voter set, which the cluster's log changes in place. A peer's may be older or newer."""
 
     @property
     def connected(self) -> Collection[BrokerId]:

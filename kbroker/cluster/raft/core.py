@@ -6,24 +6,24 @@ PySyncObj's handler cuts off entries that match, and commits entries that it has
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from math import inf
 
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft.elections import Elections
 from kbroker.cluster.raft.engine import Engine, Send
 from kbroker.cluster.raft.followers import Followers
-from kbroker.cluster.raft.format import Snapshot
+from kbroker.cluster.raft.format import Snapshot, with_voters
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.timing import QUORUM_SECONDS, RaftTime
-from kbroker.cluster.voters import Voters
+from kbroker.cluster.voters import Voters, VoterSet
 from kbroker.errors import ProtocolError
 from kbroker.model import NO_BROKER
 from kbroker.seams import Random
 
 
 class Core:
-    """One member of the Raft group, with or without a vote."""
+    """One member of the Raft group, with or without a vote. It keeps `voters` equal to the journal's latest set."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Core:
         self.members: list[tuple[int, int, int, int]] = []  # as a leader last reported them
         self.members_at = 0.0  # the time of that report
         self.acknowledged: dict[int, int] = {}  # per broker, a committed entry that it had on its disk
-        self.engine = Engine(node_id, voters, journal, now=time.now, send=send, on_commit=on_commit)
+        self.engine = Engine(node_id, journal, now=time.now, send=send, on_commit=on_commit)
         self._node_id = node_id
         self._voters = voters
         self._journal = journal
@@ -53,10 +53,12 @@ class Core:
             node_id, voters, journal, self.engine, self.connected, time=time, random=random, send=send
         )
         self._followers: Followers | None = None
-        self._handing_over = False
+        self._successors: Collection[int] | None = None  # while this broker hands the lead over
         self._applied_index = journal.commit_index
         self._verified = (0, 0)  # a term, and the index up to which the journal equals that of its leader
         self._append_sent_at: float | None = None  # of that leader's last Append
+        self._voter_set: VoterSet | None = None
+        self._follow_voters()
 
     @property
     def due(self) -> float:
@@ -71,11 +73,28 @@ class Core:
     @property
     def takes_proposals(self) -> bool:
         """Whether there is a leader for proposals. One that hands over takes none, so that a follower catches up."""
-        return self.engine.leader != NO_BROKER and not (self._handing_over and self.engine.leads)
+        return self.engine.leader != NO_BROKER and (self._successors is None or not self.engine.leads)
 
-    def set_handing_over(self, handing_over: bool) -> None:
-        """Begin or end the attempt to let another voter lead."""
-        self._handing_over = handing_over
+    @property
+    def ready_brokers(self) -> frozenset[int]:
+        """A leader, and its followers that are no learners and have just held all committed entries."""
+        if self._followers is None or not self.engine.leads:
+            return frozenset()
+        return frozenset([self._node_id, *self._followers.ready(self._time.now())])
+
+    def set_successors(self, successors: Collection[int] | None) -> None:
+        """Begin the attempt to let one of these voters lead, or end it with None."""
+        self._successors = successors
+
+    def set_held_back(self, held_back: bool) -> None:
+        """Keep this voter from standing for election, or let it stand again."""
+        self._elections.held_back = held_back
+
+    def change_voters(self, voter_set: VoterSet) -> None:
+        """Append a set as the leader, and count by it from now on. `VoterChanges` knows when that is safe."""
+        assert self.engine.leads
+        self.engine.submit(with_voters(voter_set))
+        self._follow_voters()
 
     def tick(self) -> None:
         """Act on time-outs, hand out committed entries, and send the followers what is new."""
@@ -90,8 +109,9 @@ class Core:
             )
         now = self._time.now()
         self._followers.send(now, self._applied_index)
-        if self._handing_over:
-            self.engine.hand_over()
+        if self._successors is not None:
+            others = self._voters.without(self._node_id)
+            self.engine.hand_over(each for each in others if each in self._successors)
         self._note_progress(
             self._followers.members(now), self._followers.settled_index, self._journal.commit_index
         )
@@ -126,7 +146,10 @@ class Core:
             return False
         if snapshot.term > self.engine.term:
             self._raise_term(snapshot.term)
+        if self.engine.leader == NO_BROKER:
+            self.engine.follow(self.engine.term)  # a candidate has counted the votes of another set
         journal.reset(snapshot)
+        self._follow_voters()
         self.engine.skip_to(snapshot.index)
         return True
 
@@ -150,6 +173,12 @@ class Core:
             case _:
                 self._elections.receive(sender, message)
 
+    def _follow_voters(self) -> None:
+        if self._voter_set is not self._journal.voter_set:
+            self._voter_set = self._journal.voter_set
+            self._voters.replace(self._voter_set)
+            self.engine.set_voters(self._voter_set.ids)
+
     def _raise_term(self, term: int) -> None:
         self.engine.follow(term)
         self._followers = None
@@ -168,7 +197,7 @@ class Core:
 
     def _append(self, leader: int, message: m.Append) -> None:
         journal, previous = self._journal, message.previous_index
-        if self.engine.leads or leader not in self._voters:
+        if self.engine.leads:  # the sender need not be among the voters: this broker may lack its promotion
             raise ProtocolError(f"broker {leader} sends entries, and does not lead term {message.term}")
         self.engine.follow(message.term, leader)
         self._elections.leader_heard()
@@ -181,16 +210,23 @@ class Core:
             try_index = journal.last_index if previous > journal.last_index else journal.commit_index
             self._send(leader, m.Rejected(message.term, previous, try_index, journal.ballot.learning))
             return
-        for index, (term, data) in enumerate(message.entries, previous + 1):
+        try:
+            self._take_entries(leader, message)
+        finally:
+            self._follow_voters()
+        self._verified = max(self._verified, (message.term, previous + len(message.entries)))
+        self._append_sent_at = message.sent_at
+        self.engine.commit_to(min(message.commit_index, self._verified[1]))
+        self._acknowledge()
+
+    def _take_entries(self, leader: int, message: m.Append) -> None:
+        journal = self._journal
+        for index, (term, data) in enumerate(message.entries, message.previous_index + 1):
             if index > journal.base_index and journal.term_at(index) != term:
                 if index <= journal.last_index:
                     self._check_uncommitted(leader, index)
                     journal.truncate_from(index)
                 journal.add(data, index, term)
-        self._verified = max(self._verified, (message.term, previous + len(message.entries)))
-        self._append_sent_at = message.sent_at
-        self.engine.commit_to(min(message.commit_index, self._verified[1]))
-        self._acknowledge()
 
     def _check_uncommitted(self, leader: int, index: int) -> None:
         if index <= self._journal.commit_index:

@@ -2,6 +2,9 @@
 
 A voter first asks for pre-votes, which change nothing (Ongaro's thesis, 9.6). So asking is harmless, and a voter asks
 as soon as it has no link to a leader: at a start, and when the leader's connection is closed.
+
+Every broker but a learner answers, also one that takes itself or the candidate for no voter: its set may be the older
+one. A candidate counts only the answers of its own set.
 """
 
 from __future__ import annotations
@@ -43,6 +46,7 @@ class Elections:
         send: Send,
     ) -> None:
         assert journal.origin is not None
+        self.held_back = False  # this voter does not stand by itself
         self._node_id = node_id
         self._voters = voters
         self._founder = journal.origin.founder
@@ -102,7 +106,7 @@ class Elections:
     def receive(self, sender: int, message: m.RaftMessage) -> None:
         """Handle a message of an election. Its term is the current one or an earlier one."""
         engine = self._engine
-        if not self._may_vote() or sender not in self._voters:
+        if self._journal.ballot.learning:
             return
         if message.term < engine.term:
             if isinstance(message, m.RequestPreVote | m.RequestVote):
@@ -115,10 +119,11 @@ class Elections:
                 self._count_pre_vote(sender)
             case m.RequestVote():
                 self._answer_vote(sender, message)
-            case m.Vote() if sender not in self._votes:  # PySyncObj would count a repeated vote again
+            # PySyncObj would count a repeated vote again, and that of anybody.
+            case m.Vote() if sender not in self._votes and sender in self._voters:
                 self._votes.add(sender)
                 engine.count_vote(sender, message)
-            case m.TimeoutNow() if sender == engine.leader:
+            case m.TimeoutNow() if sender == engine.leader and self._may_stand():
                 self._stand()
         if engine.leads:
             self.leader_heard()
@@ -166,13 +171,13 @@ class Elections:
     def _wait(self, seconds: float) -> None:
         self._deadline = self._time.now() + seconds * (1 + self._random.random() / 2)
 
-    def _may_vote(self) -> bool:
+    def _may_stand(self) -> bool:
         return self._node_id in self._voters and not self._journal.ballot.learning
 
     def _can_win(self) -> bool:
         # The first election waits until every voter has its journal: one that got it later would be a learner.
         needed = len(self._voters) if self._engine.term == FIRST_TERM else self._voters.majority
-        return self._may_vote() and len(self._reachable()) + 1 >= needed
+        return self._may_stand() and not self.held_back and len(self._reachable()) + 1 >= needed
 
     def _reachable(self) -> list[int]:
         return [voter for voter in self._voters if voter in self._connected]

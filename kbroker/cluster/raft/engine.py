@@ -6,7 +6,7 @@ proposals, counts commits, steps down without a majority, and hands out committe
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from math import inf
 from typing import Any
 
@@ -14,7 +14,6 @@ from kbroker.cluster.raft import library
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.library import syncobj
-from kbroker.cluster.voters import Voters
 from kbroker.model import NO_BROKER
 
 Send = Callable[[int, m.Message], None]
@@ -69,25 +68,28 @@ class _Transport(syncobj.Transport):  # type: ignore[misc]
 
 
 class Engine:
-    """One broker's `SyncObj`. Entries up to the journal's commit index count as applied."""
+    """One broker's `SyncObj`. Entries up to the journal's commit index count as applied.
+
+    It takes this broker for a voter, always: the caller lets only voters stand, and demotes no leader.
+    """
 
     def __init__(
         self,
         node_id: int,
-        voters: Voters,
         journal: Journal,
         *,
         now: Callable[[], float],
         send: Send,
         on_commit: Callable[[int, bytes], None],
     ) -> None:
+        self._node_id = node_id
         self._journal = journal
         self._now = now
         self._transport = _Transport(journal, send)
         library.now.set(now())
         self._raft: Any = _Trimmed(
-            _Node(node_id) if node_id in voters else None,
-            [_Node(voter) for voter in voters.without(node_id)],
+            _Node(node_id),
+            [],
             syncobj.SyncObjConf(
                 autoTick=False, journalFile=journal, commandsWaitLeader=False, commandsQueueSize=0
             ),
@@ -111,6 +113,14 @@ class Engine:
     def leads(self) -> bool:
         """Whether this broker is the leader."""
         return bool(self._raft._isLeader())
+
+    def set_voters(self, voters: Iterable[int]) -> None:
+        """Count majorities among these brokers from now on. A new voter counts as alive, and as holding nothing."""
+        others = {_Node(voter) for voter in voters if voter != self._node_id}
+        for node in others - self._raft._SyncObj__otherNodes:
+            self._raft._SyncObj__raftMatchIndex[node] = 0
+            self._raft._SyncObj__lastResponseTime[node] = self._now()
+        self._raft._SyncObj__otherNodes = others
 
     def set_connected(self, peer: int, connected: bool) -> None:
         """Note whether a peer can be reached."""
@@ -149,7 +159,7 @@ class Engine:
         )
 
     def count_vote(self, voter: int, vote: m.Vote) -> None:
-        """Count a vote, and lead with a majority. The caller leaves out repeated ones."""
+        """Count a vote, and lead with a majority. The caller leaves out repeated ones, and those of outsiders."""
         self._receive(voter, type="response_vote", term=vote.term)
 
     def count_answer(self, voter: int, index: int) -> None:
@@ -160,9 +170,12 @@ class Engine:
         """Forget which entries a voter holds: it may come back without them."""
         self._raft._SyncObj__raftMatchIndex[_Node(voter)] = 0
 
-    def hand_over(self) -> None:
-        """Tell a voter that holds all entries, if there is one, to stand for election."""
-        self._raft.transferLeadership()
+    def hand_over(self, successors: Iterable[int]) -> None:
+        """Tell one of these voters that holds all entries, if there is one, to stand for election."""
+        held = self._raft._SyncObj__raftMatchIndex
+        best = max(((held.get(_Node(voter), 0), voter) for voter in successors), default=None)
+        if best is not None:
+            self._raft.transferLeadership(_Node(best[1]))
 
     def follow(self, term: int, leader: int = NO_BROKER) -> None:
         """Become a follower in the current term or a later one."""

@@ -2,6 +2,9 @@
 
 A follower gets entries only when it has acknowledged all that it was sent. Until then it gets heartbeats, which also
 find the last entry that both logs share. So one batch is in flight per follower, and stale answers are recognised.
+
+A demoted broker gets the entry that demotes it only once that is committed. With it, the broker would neither stand nor
+vote for those who lack the entry, and the loss of the leader alone could stop the cluster.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ class _Follower:
     match_index: int = 0  # acknowledged; 0 until the logs are known to agree somewhere
     applied_index: int = 0
     told: tuple[int, int] | None = None  # commit index and settled index of the last Append
+    ready_at: float = -inf  # when it last held the commit index, as no learner
 
 
 @dataclass(slots=True)
@@ -70,6 +74,10 @@ class Followers:
         others = (self._confirmed_at.get(voter, -inf) for voter in self._voters.without(self._node_id))
         return sorted([self._real_time(), *others])[-self._voters.majority]
 
+    def ready(self, now: float) -> list[int]:
+        """Return the followers that are no learners, and have just held all committed entries."""
+        return [peer for peer, each in self._followers.items() if now - each.ready_at < LEASE_SECONDS]
+
     def send(self, now: float, applied_index: int) -> None:
         """Send each follower what is new for it, or a heartbeat if one is due."""
         journal = self._journal
@@ -82,11 +90,19 @@ class Followers:
             follower = self._followers.setdefault(peer, _Follower(journal.last_index))
             previous = follower.sent_index = max(follower.sent_index, journal.base_index)
             idle = follower.match_index == previous
-            entries = journal.after(previous, BATCH_BYTES_MAX) if idle else []
+            entries = self._entries_for(peer, previous) if idle else []
             if entries or heartbeat or follower.told is None or (idle and follower.told != news):
                 follower.sent_index += len(entries)
                 follower.told = news
                 self._send(peer, self._append(previous, entries, now))
+
+    def _entries_for(self, peer: int, previous: int) -> list[tuple[int, bytes]]:
+        journal = self._journal
+        entries, changed_at = journal.after(previous, BATCH_BYTES_MAX), journal.voters_index
+        undecided = changed_at > max(journal.commit_index, previous)
+        if undecided and peer not in self._voters and peer in journal.voter_set_at(changed_at - 1).ids:
+            return entries[: changed_at - previous - 1]
+        return entries
 
     def _append(self, previous: int, entries: list[tuple[int, bytes]], now: float) -> m.Append:
         journal = self._journal
@@ -123,7 +139,11 @@ class Followers:
             seen.index, seen.heard_at = follower.match_index, now
             if follower.match_index == self._journal.last_index:
                 seen.caught_up_at = now
-            if not answer.learning:
+            if answer.learning:
+                follower.ready_at = -inf
+            else:
+                if follower.match_index >= self._journal.commit_index:
+                    follower.ready_at = now
                 # An answer may have waited in the socket during a pause. Only older versions name no time.
                 self._confirmed_at[peer] = self._real_time() if answer.sent_at is None else answer.sent_at
         elif answer.previous_index == follower.sent_index:

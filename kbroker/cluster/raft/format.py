@@ -3,6 +3,9 @@
 8 bytes of header ("kbroraf", version 1), then frames as in `cluster.journal`. The body of a frame is a byte of flags and
 a MessagePack array: `Head` in the first frame, `Write` in all others. The file gets its name when its first frame is
 synced, so that snapshot, entries and vote are replaced in one step. A new field goes to the end, with a default.
+
+An entry that changes the voters is the byte "v" and an array with the `VoterSet`. A snapshot after such an entry begins
+alike, and has the state as the array's second element. Versions with fixed voters refuse both as those of a newer one.
 """
 
 from __future__ import annotations
@@ -12,9 +15,11 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from kbroker.cluster import journal
-from kbroker.errors import StartError
+from kbroker.cluster.voters import VoterSet
+from kbroker.errors import ProtocolError, StartError
 
 HEADER = b"kbroraf\x01"
+VOTERS_MAGIC = b"v"
 # The term of a cluster that has held no election yet.
 FIRST_TERM = 1
 # The errors of msgspec on bytes that it did not write: ValueError for bad UTF-8, RecursionError for deep nesting.
@@ -39,7 +44,7 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
 
     cluster_id: str
     log_id: Count  # random; a cluster that is formed again after `kbroker recover` has another
-    voters: tuple[int, ...]
+    voters: tuple[int, ...]  # until the first entry that changes them
     founder: int
 
 
@@ -95,6 +100,51 @@ class Stored(NamedTuple):
     end: int  # offset where the whole frames end
 
 
+class WithVoters(msgspec.Struct, frozen=True, array_like=True):
+    """The data of an entry or a snapshot that names the voters."""
+
+    voters: VoterSet
+    state: bytes = b""  # of a snapshot
+
+
+_with_voters_decoder = msgspec.msgpack.Decoder(WithVoters)
+
+
+def with_voters(voters: VoterSet, state: bytes = b"") -> bytes:
+    """Return the entry that changes the voters to these, or the data of a snapshot in which they vote."""
+    return VOTERS_MAGIC + msgspec.msgpack.encode(WithVoters(voters, state))
+
+
+def voters_in(data: bytes) -> WithVoters | None:
+    """Return the arguments of `with_voters`. None for other entries and snapshots, ProtocolError for malformed ones."""
+    if not data.startswith(VOTERS_MAGIC):
+        return None
+    try:
+        found = _with_voters_decoder.decode(memoryview(data)[len(VOTERS_MAGIC) :])
+    except UNDECODABLE as error:
+        raise ProtocolError(f"not a set of voters: {error}") from error
+    if not found.voters.ids or list(found.voters.ids) != sorted(set(found.voters.ids)):
+        raise ProtocolError("not a set of voters: its ids are missing, repeated or out of order")
+    return found
+
+
+def voter_sets(
+    origin: Origin, snapshot: Snapshot, entries: list[tuple[int, bytes]]
+) -> list[tuple[int, VoterSet]]:
+    """Return index and voters of a snapshot, and of each entry after it that changes them."""
+    first = voters_in(snapshot.data)
+    sets = [(snapshot.index, VoterSet(origin.voters) if first is None else first.voters)]
+    for index, (_, data) in enumerate(entries, snapshot.index + 1):
+        if found := voters_in(data):
+            sets.append((index, found.voters))
+    return sets
+
+
+def voter_set_of(stored: Stored) -> VoterSet:
+    """Return the latest voters of a file."""
+    return voter_sets(stored.origin, stored.snapshot, stored.entries)[-1][1]
+
+
 def frame(record: Head | Write) -> bytes:
     """Return a record as one frame."""
     return journal.frame_of(bytes((journal.SYNCED_BEFORE,)) + msgspec.msgpack.encode(record))
@@ -125,4 +175,8 @@ def read(data: bytes, path: str) -> Stored:
     last = writes[-1]
     if not 0 <= last.commit_index - head.snapshot.index <= len(entries):
         raise Damaged(path, f"the committed entry {last.commit_index} is missing")
+    try:
+        voter_sets(head.origin, head.snapshot, entries)
+    except ProtocolError as error:
+        raise Damaged(path, str(error)) from error
     return Stored(head.origin, head.snapshot, last.ballot, last.commit_index, entries, end)

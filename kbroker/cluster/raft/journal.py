@@ -6,7 +6,18 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from kbroker.cluster.raft.format import Ballot, Head, Origin, Snapshot, Start, Stored, Write
+from kbroker.cluster.raft.format import (
+    Ballot,
+    Head,
+    Origin,
+    Snapshot,
+    Start,
+    Stored,
+    Write,
+    voter_sets,
+    voters_in,
+)
+from kbroker.cluster.voters import VoterSet
 
 Entry = tuple[bytes, int, int]  # data, index, term: PySyncObj's order
 
@@ -22,11 +33,13 @@ class Journal:
         self.version = 0  # grows with each change that must be synced before anybody learns of it
         self.reset_version = 0  # the last change that cannot be appended to the file
         self._entries: list[Entry] = [(b"", 0, 0)]  # only index and term of the first one count
+        self._voter_sets = [(0, VoterSet(()))]  # by index: the snapshot's, and those of later entries
         if stored is not None:
             self.origin, self.snapshot, self.ballot = stored.origin, stored.snapshot, stored.ballot
             self.commit_index = stored.commit_index
             entries = enumerate([(self.snapshot.term, b""), *stored.entries], self.snapshot.index)
             self._entries = [(data, index, term) for index, (term, data) in entries]
+            self._voter_sets = voter_sets(stored.origin, stored.snapshot, stored.entries)
         self._unwritten_index = self.last_index + 1
 
     @property
@@ -43,6 +56,20 @@ class Journal:
     def last_term(self) -> int:
         """The term of the last entry."""
         return self._entries[-1][2]
+
+    @property
+    def voter_set(self) -> VoterSet:
+        """The latest voters. They act although their entry may not be committed."""
+        return self._voter_sets[-1][1]
+
+    @property
+    def voters_index(self) -> int:
+        """The entry that names the latest voters, or a committed one after it."""
+        return self._voter_sets[-1][0]
+
+    def voter_set_at(self, index: int) -> VoterSet:
+        """Return the voters after an entry, which is the snapshot's or a later one."""
+        return next(voters for since, voters in reversed(self._voter_sets) if since <= index)
 
     def term_at(self, index: int) -> int | None:
         """Return an entry's term; None outside of `base_index` to `last_index`."""
@@ -70,6 +97,8 @@ class Journal:
 
     def reset(self, snapshot: Snapshot) -> None:
         """Replace all entries by another broker's snapshot."""
+        assert self.origin is not None
+        self._voter_sets = voter_sets(self.origin, snapshot, [])
         self.snapshot = snapshot
         self.commit_index = snapshot.index
         self._entries = [(b"", snapshot.index, snapshot.term)]
@@ -80,12 +109,15 @@ class Journal:
     def compact(self, snapshot: Snapshot) -> None:
         """Take a newer snapshot. Entries since the former one stay in memory, for followers that are a little behind."""
         del self._entries[: self.snapshot.index - self.base_index]
+        later = [each for each in self._voter_sets if each[0] > snapshot.index]
+        self._voter_sets = [(snapshot.index, self.voter_set_at(snapshot.index)), *later]
         self.snapshot = snapshot
 
     def truncate_from(self, index: int) -> None:
         """Remove the entry `index` and all after it."""
         assert index > self.commit_index
         del self._entries[index - self.base_index :]
+        self._voter_sets = [each for each in self._voter_sets if each[0] < index]
         self._unwritten_index = min(self._unwritten_index, index)
         self.version += 1
 
@@ -131,6 +163,8 @@ class Journal:
 
     def add(self, data: bytes, index: int, term: int) -> None:
         assert index == self.last_index + 1
+        if found := voters_in(data):
+            self._voter_sets.append((index, found.voters))
         self._entries.append((data, index, term))
         self.version += 1
 

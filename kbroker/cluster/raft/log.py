@@ -7,7 +7,7 @@ calls back, and it sends and applies only what relies on nothing unsynced.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from math import inf
 
 from kbroker.cluster import commands
@@ -18,6 +18,7 @@ from kbroker.cluster.log import Done, LogStatus, MemberStatus
 from kbroker.cluster.peers import Channel, Peers
 from kbroker.cluster.raft import machine
 from kbroker.cluster.raft import messages as m
+from kbroker.cluster.raft.changes import VoterChanges
 from kbroker.cluster.raft.core import Core
 from kbroker.cluster.raft.enrollment import Enrollment
 from kbroker.cluster.raft.format import Snapshot
@@ -80,13 +81,15 @@ class RaftLog:
         self._change_listeners: list[Callable[[Change], None]] = []
         self._leader_listeners: list[Callable[[], None]] = []
         self._applied_listeners: list[Callable[[], None]] = []
+        self._voter_listeners: list[Callable[[], None]] = []
         self._refusal: KafkaError | None = None  # set when the log is closed
         self._timer: Timer | None = None
         self._step_at = inf
         self._route = (0, int(NO_BROKER))  # term and leader to which proposals were sent
         self._leader_term = 0  # of `leader`
-        self._promoting = False  # a learner's barrier is under way
+        self._catching_up = False  # a learner's barrier is under way
         self._handing_over: list[Callable[[], None]] = []
+        self._successors: Collection[int] = ()
         self._hand_over_until = inf
         # Snapshots and entries (term, data) to apply, each after the journal's version that must be synced first.
         self._committed: deque[tuple[int, Snapshot | tuple[int, bytes]]] = deque()
@@ -131,10 +134,12 @@ class RaftLog:
             damage=damage,
         )
         self._proposals = Proposals(peers.node_id, self._enrollment.start_id, clock)
+        self._changes = VoterChanges(peers.node_id, journal, self._machine, clock)
         if journal.origin is not None:
             committed = journal.after(journal.base_index)[: journal.commit_index - journal.base_index]
             self._machine.load(journal.snapshot, committed, self._store.path)
             self._start_core()
+        self._told_voters = journal.voter_set, self.committed_voters
         peers.on_message(Channel.RAFT, self._receive)
         peers.on_message(Channel.FORMING, self._receive)
         peers.on_connected(self._connected)
@@ -174,6 +179,23 @@ class RaftLog:
         return -inf if self._core is None else self._core.confirmed_at
 
     @property
+    def committed_voters(self) -> tuple[int, ...]:
+        """The voters as of `applied_index`. `Peers.voters` has the latest."""
+        if self._machine.voters is not None:
+            return self._machine.voters.ids
+        return self._journal.origin.voters if self._journal.origin and self._machine.index else ()
+
+    @property
+    def changing_voters(self) -> bool:
+        """Whether the latest voters are not applied yet."""
+        return self._changes.under_way
+
+    @property
+    def ready_brokers(self) -> frozenset[int]:
+        """The brokers that could vote now: connected, caught up and no learners. Empty unless this broker leads."""
+        return frozenset() if self._core is None else self._core.ready_brokers
+
+    @property
     def is_stuck(self) -> bool:
         """Whether nothing can be applied, because the journal lacks space or a descriptor."""
         return self._store.lacks_room
@@ -198,6 +220,10 @@ class RaftLog:
         """Call `call` when `applied_index` has risen."""
         self._applied_listeners.append(call)
 
+    def on_voters(self, call: Callable[[], None]) -> None:
+        """Call `call` after the latest or the committed voters have changed."""
+        self._voter_listeners.append(call)
+
     def propose(self, command: Command, done: Done) -> None:
         """Call `done(result, None)` once the command is durable on a majority and applied, or `done(None, KafkaError)`."""
         self._propose(commands.encode(command), done)
@@ -213,12 +239,24 @@ class RaftLog:
         """Call `done(None, None)` once all that was committed before, and all that this broker proposed, is applied."""
         self._propose(b"", done)
 
-    def hand_over(self, done: Callable[[], None]) -> None:
-        """Let another voter lead. Call `done` when this broker does not lead, or when no other can take over."""
+    def promote(self, broker: int, done: Done) -> None:
+        """Make one of the `ready_brokers` a voter. Call `done(None, None)` once that is applied, or with a KafkaError.
+
+        NOT_CONTROLLER if this broker does not lead or stops leading; in the second case it may still be applied.
+        """
+        self._change_voters(broker, done, votes=True)
+
+    def demote(self, broker: int, done: Done) -> None:
+        """Take the vote from another broker, and answer as `promote` does. A leader hands over before its demotion."""
+        self._change_voters(broker, done, votes=False)
+
+    def hand_over(self, done: Callable[[], None], to: Collection[int] | None = None) -> None:
+        """Let another voter lead, or one of `to`. Call `done` when this broker does not lead, or none can take over."""
         if self._refusal is not None or self._core is None or not self._core.engine.leads:
             done()
             return
         self._handing_over.append(done)
+        self._successors = self._peers.voters.ids if to is None else to
         self._hand_over_until = self._clock.monotonic() + HAND_OVER_SECONDS
         self._wake()
 
@@ -233,6 +271,13 @@ class RaftLog:
             done(None, self._refusal)
             return
         self._proposals.add(command, done, term)
+        self._wake()
+
+    def _change_voters(self, broker: int, done: Done, *, votes: bool) -> None:
+        if self._refusal is not None or self._core is None or self._handing_over:
+            done(None, self._refusal or KafkaError(ErrorCode.NOT_CONTROLLER))
+            return
+        self._changes.begin(self._core, broker, done, votes=votes)
         self._wake()
 
     def _connected(self, peer: int) -> None:
@@ -367,10 +412,12 @@ class RaftLog:
         self._apply(core)
         if self._refusal is not None:
             return
-        core.set_handing_over(bool(self._handing_over))
+        core.set_successors(self._successors if self._handing_over else None)
         self._submit(core)
         core.tick()
+        self._announce_voters()
         self._announce_leader(core)
+        self._changes.answer(core)
         self._proposals.answer(core.settled_index)
         if self._can_apply() or self._route != (core.engine.term, core.engine.leader):
             self._wake()
@@ -386,19 +433,20 @@ class RaftLog:
             self._proposals.end_decisions(engine.term if engine.leads else None)
         if not core.takes_proposals:
             return
-        if self._journal.ballot.learning and not self._promoting:
-            self._promoting = True
-            self.barrier(lambda _, error: self._promote(core, error))
+        if self._journal.ballot.learning and not self._catching_up:
+            self._catching_up = True
+            self.barrier(lambda _, error: self._end_learning(core, error))
         for entry in self._proposals.take_unsent():
             engine.submit(entry)
 
-    def _promote(self, core: Core, error: BaseException | None) -> None:
+    def _end_learning(self, core: Core, error: BaseException | None) -> None:
         """Let a learner vote: a majority without it has committed a new entry, and it holds all entries up to that."""
-        self._promoting = False
+        self._catching_up = False
         if error is None:
             core.engine.spend_vote()  # it may have voted in this term on its former disk
             self._journal.set_learning(False)
-            logger.info("voter has caught up and votes again", index=self._machine.index)
+            if self._peers.node_id in self._peers.voters:
+                logger.info("voter has caught up and votes again", index=self._machine.index)
 
     def _can_apply(self) -> bool:
         return bool(self._committed) and self._committed[0][0] <= self._store.synced_version
@@ -441,6 +489,16 @@ class RaftLog:
         if not change.empty:
             for call in self._change_listeners:
                 call_back(call, change)
+
+    def _announce_voters(self) -> None:
+        before, self._told_voters = self._told_voters, (self._journal.voter_set, self.committed_voters)
+        if before == self._told_voters or self._refusal is not None:
+            return
+        if before[1] not in ((), self.committed_voters):
+            now, was = (",".join(map(str, ids)) for ids in (self.committed_voters, before[1]))
+            logger.info("voters changed", voters=now, was=was)
+        for call in self._voter_listeners:
+            call_back(call)
 
     def _announce_leader(self, core: Core) -> None:
         engine = core.engine
@@ -488,6 +546,7 @@ class RaftLog:
         self._store.close()
         self._committed.clear()
         self._proposals.close(refusal)
+        self._changes.end(refusal)
         self._hand_over_until = -inf
         self._end_hand_over()
 

@@ -1,7 +1,7 @@
 """`StateMachine`: applies committed entries to the `ClusterState`, each proposal once and in its broker's order.
 
-An entry is PySyncObj's no-op, or a zero byte and a `Proposal`. A snapshot is the state with the number of the last
-proposal that was applied for each broker. Knows no Raft.
+An entry is PySyncObj's no-op, a set of voters, or a zero byte and a `Proposal`. A snapshot is the state with the number
+of the last proposal that was applied for each broker, and with the voters once they have changed. Knows no Raft.
 """
 
 from __future__ import annotations
@@ -11,10 +11,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from kbroker.cluster import commands, journal
-from kbroker.cluster.raft.format import UNDECODABLE, Count, Snapshot
+from kbroker.cluster import commands, features, journal
+from kbroker.cluster.raft.format import UNDECODABLE, Count, Snapshot, voters_in, with_voters
 from kbroker.cluster.state import Change, ClusterState
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.cluster.voters import VoterSet
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.observe import logs
 
 logger = logs.get_logger("cluster")
@@ -42,7 +43,7 @@ class Proposal(msgspec.Struct, frozen=True, array_like=True):
 class Outcome(NamedTuple):
     """The result of a proposal, or its error, and what it changed."""
 
-    proposal: Proposal
+    proposal: Proposal | None  # None for a change of voters
     result: Any
     error: KafkaError | None
     change: Change
@@ -71,9 +72,14 @@ def decode(entry: bytes) -> tuple[Proposal, commands.Command | None]:
         raise Unreadable(str(error)) from error
 
 
-def first_snapshot(state: ClusterState, index: int, term: int) -> Snapshot:
-    """Return the snapshot with which a cluster begins."""
-    return Snapshot(index, term, msgspec.msgpack.encode(_Saved(state.snapshot(), {})))
+def first_snapshot(state: ClusterState, index: int, term: int, voters: VoterSet | None = None) -> Snapshot:
+    """Return the snapshot with which a cluster begins. Without `voters`, those of the log's origin vote."""
+    return Snapshot(index, term, _snapshot_data(_Saved(state.snapshot(), {}), voters))
+
+
+def _snapshot_data(saved: _Saved, voters: VoterSet | None) -> bytes:
+    data = msgspec.msgpack.encode(saved)
+    return data if voters is None else with_voters(voters, data)
 
 
 class StateMachine:
@@ -83,6 +89,7 @@ class StateMachine:
         self.state = ClusterState()
         self.index = 0
         self.term = 0
+        self.voters: VoterSet | None = None  # None: those of the log's origin
         self._applied: dict[int, dict[int, int]] = {}  # broker -> start id, oldest first -> last number
 
     def load(self, snapshot: Snapshot, entries: Iterable[tuple[int, bytes]], path: str) -> None:
@@ -100,6 +107,13 @@ class StateMachine:
 
     def apply(self, term: int, entry: bytes) -> Outcome | None:
         """Apply the next entry. Return None for a no-op, a repeated proposal, and one that has overtaken another."""
+        try:
+            found = voters_in(entry)
+        except ProtocolError as error:
+            raise Unreadable(str(error)) from error
+        if found:
+            self.index, self.term, self.voters = self.index + 1, term, found.voters
+            return Outcome(None, None, None, self.state.apply(commands.UseLevel(features.VOTER_CHANGES))[1])
         proposal, command = (None, None) if entry == NO_OP else decode(entry)
         self.index += 1
         self.term = term
@@ -125,16 +139,17 @@ class StateMachine:
 
     def snapshot(self) -> Snapshot:
         """Return the state as a snapshot."""
-        return Snapshot(
-            self.index, self.term, msgspec.msgpack.encode(_Saved(self.state.snapshot(), self._applied))
-        )
+        saved = _Saved(self.state.snapshot(), self._applied)
+        return Snapshot(self.index, self.term, _snapshot_data(saved, self.voters))
 
     def install(self, snapshot: Snapshot) -> Change:
         """Change the state in place to that of a snapshot; Unreadable on other bytes."""
         try:
-            saved = msgspec.msgpack.decode(snapshot.data, type=_Saved)
+            found = voters_in(snapshot.data)
+            saved = msgspec.msgpack.decode(found.state if found else snapshot.data, type=_Saved)
             change = self.state.install(saved.state)
-        except UNDECODABLE as error:
+        except (ProtocolError, *UNDECODABLE) as error:
             raise Unreadable(str(error)) from error
+        self.voters = found.voters if found else None
         self.index, self.term, self._applied = snapshot.index, snapshot.term, saved.applied
         return change

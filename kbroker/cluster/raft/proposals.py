@@ -116,7 +116,9 @@ class Proposals:
     def applied(self, index: int, outcome: Outcome) -> None:
         """Note that a proposal of any broker was applied as the entry `index`."""
         proposal = outcome.proposal
-        if (proposal.broker, proposal.start_id) != self._identity or proposal.number not in self._waiting:
+        if proposal is None or (proposal.broker, proposal.start_id) != self._identity:
+            return
+        if proposal.number not in self._waiting:
             return
         now = self._clock.monotonic()
         self._resend_at = now + RESEND_SECONDS

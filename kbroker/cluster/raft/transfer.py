@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kbroker.cluster.raft.engine import Send
-from kbroker.cluster.raft.format import Snapshot
+from kbroker.cluster.raft.format import Snapshot, voters_in
 from kbroker.cluster.raft.messages import FetchSnapshot, SnapshotPiece
 from kbroker.errors import ProtocolError
 from kbroker.model import NO_BROKER
@@ -67,6 +67,7 @@ class Download:
         self.forget(sender)
         if (len(data), crc32c(data)) != (piece.size, piece.crc):
             raise ProtocolError(f"the snapshot of broker {sender} arrived damaged; it is fetched again")
+        voters_in(data)  # raises before the journal has changed
         return Snapshot(piece.index, piece.term, data)
 
     def _ask(self) -> None:

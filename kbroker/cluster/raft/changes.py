@@ -1,0 +1,135 @@
+"""`VoterChanges`: a leader's promotions and demotions, from the request to the answer. Decides whether one is safe.
+
+One id changes at a time, so that every majority of a set meets every majority of the next. That holds across leaders
+only if each has committed an entry of its own term first. Which change is wanted is the controller's business.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from kbroker.cluster import features
+from kbroker.cluster.log import Done
+from kbroker.cluster.raft.core import Core
+from kbroker.cluster.raft.journal import Journal
+from kbroker.cluster.raft.machine import StateMachine
+from kbroker.cluster.raft.proposals import TIMEOUT_SECONDS, call_back
+from kbroker.cluster.voters import Voters, VoterSet
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.seams import Clock
+
+
+@dataclass(frozen=True, slots=True)
+class _Waiting:
+    """A change that is appended, and not applied yet."""
+
+    index: int
+    term: int
+    deadline: float
+    done: Done
+
+
+class VoterChanges:
+    """The changes that one start of a broker asks for."""
+
+    def __init__(self, node_id: int, journal: Journal, machine: StateMachine, clock: Clock) -> None:
+        self._node_id = node_id
+        self._journal = journal
+        self._machine = machine
+        self._clock = clock
+        self._waiting: _Waiting | None = None
+
+    @property
+    def under_way(self) -> bool:
+        """Whether the latest set is not applied yet."""
+        return self._journal.voters_index > self._machine.index
+
+    def begin(self, core: Core, broker: int, done: Done, *, votes: bool) -> None:
+        """Append the set in which `broker` votes or does not, or answer with the reason against it."""
+        self.answer(core)
+        try:
+            self._check_leader(core)
+            ids = self._with(broker, core) if votes else self._without(broker)
+            self._check_majority(Voters(ids), core)
+        except KafkaError as refusal:
+            done(None, refusal)
+            return
+        brokers, endpoints = self._machine.state.brokers, self._journal.voter_set.endpoints
+        core.change_voters(
+            VoterSet(
+                ids,
+                {id: tuple(brokers[id].endpoints) if id in brokers else endpoints.get(id, ()) for id in ids},
+            )
+        )
+        deadline = self._clock.monotonic() + TIMEOUT_SECONDS
+        self._waiting = _Waiting(self._journal.last_index, core.engine.term, deadline, done)
+
+    def answer(self, core: Core) -> None:
+        """End the waiting change if it is applied, if its leader's term has ended, or if its time is over."""
+        waiting = self._waiting
+        if waiting is None:
+            return
+        if self._machine.index >= waiting.index and self._journal.term_at(waiting.index) == waiting.term:
+            self.end(None)
+        elif not core.engine.leads or core.engine.term != waiting.term:
+            self.end(KafkaError(ErrorCode.NOT_CONTROLLER))
+        elif self._clock.monotonic() >= waiting.deadline:
+            why = f"The new voters did not confirm the change within {TIMEOUT_SECONDS:g} s. It may still be applied."
+            self.end(KafkaError(ErrorCode.REQUEST_TIMED_OUT, why))
+
+    def end(self, error: KafkaError | None) -> None:
+        """Answer the waiting change, if there is one."""
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None:
+            call_back(waiting.done, None, error)
+
+    def _check_leader(self, core: Core) -> None:
+        if not core.engine.leads or self._machine.term < core.engine.term:
+            raise KafkaError(ErrorCode.NOT_CONTROLLER)
+        if self.under_way:
+            raise KafkaError(
+                ErrorCode.REQUEST_TIMED_OUT, "Another change of the voters is under way: try again."
+            )
+        brokers = self._machine.state.brokers
+        features.check_level(features.VOTER_CHANGES, brokers.values())
+        for voter in self._journal.voter_set.ids:
+            if voter in core.connected and voter not in brokers:
+                raise KafkaError(
+                    ErrorCode.UNSUPPORTED_VERSION,
+                    f"Voter {voter} runs and has not registered, so its version is unknown: try again.",
+                )
+
+    def _with(self, broker: int, core: Core) -> tuple[int, ...]:
+        ids = self._journal.voter_set.ids
+        if broker in ids:
+            raise KafkaError(ErrorCode.DUPLICATE_VOTER, f"Broker {broker} is a voter already.")
+        if broker not in self._machine.state.brokers:
+            raise KafkaError(
+                ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker} is not registered: start it."
+            )
+        if broker not in core.ready_brokers:
+            raise KafkaError(
+                ErrorCode.REQUEST_TIMED_OUT,
+                f"Broker {broker} has not caught up with the cluster's log: start it, or try again.",
+            )
+        return tuple(sorted([*ids, broker]))
+
+    def _without(self, broker: int) -> tuple[int, ...]:
+        ids = self._journal.voter_set.ids
+        if broker not in ids:
+            raise KafkaError(ErrorCode.VOTER_NOT_FOUND, f"Broker {broker} is no voter.")
+        if broker == self._node_id:  # PySyncObj would go on counting its leader
+            raise KafkaError(
+                ErrorCode.INVALID_REQUEST,
+                f"Broker {broker} is the controller: another voter must take over first.",
+            )
+        return tuple(id for id in ids if id != broker)
+
+    def _check_majority(self, voters: Voters, core: Core) -> None:
+        ready = core.ready_brokers
+        if not voters.is_majority(ready):
+            missing = ", ".join(map(str, voters.without(*ready)))
+            raise KafkaError(
+                ErrorCode.NOT_ENOUGH_REPLICAS,
+                f"The new voters would have no majority that runs: start broker {missing} first.",
+            )
