@@ -7,13 +7,14 @@ from kbroker.errors import ErrorCode, KafkaError
 
 _GIVE_CERTIFICATE = "give one by --cert FILE, and --key FILE where the key is in a file of its own"
 ADD_NAME = "or have this one put into its subjectAltName"
+CUT_OFF = "A broker that is cut off from the controller closes connections too: start the missing voters"
 
 # {} stands for the error's detail.
 FIXES = {
-    Cause.TLS_EXPECTED: "if it is a TLS listener, say --tls",
+    Cause.TLS_EXPECTED: f"if it is a TLS listener, say --tls. {CUT_OFF}",
     Cause.TLS_UNEXPECTED: "if it is a listener without TLS, leave out --tls, and --ca, --cert and --key, which imply it",
     Cause.SILENT_WITHOUT_TLS: "is the broker hung, or this a TLS listener (--tls)?",
-    Cause.CLOSED_AFTER_HANDSHAKE: f"if it asks for a client certificate, {_GIVE_CERTIFICATE}",
+    Cause.CLOSED_AFTER_HANDSHAKE: f"if it asks for a client certificate, {_GIVE_CERTIFICATE}. {CUT_OFF}",
     # The least that must be trusted comes first: a CA's certificate means all whom it signs.
     Cause.BROKER_CERTIFICATE_UNTRUSTED: (
         "give the broker's certificate, or that of the authority that issued it, as --ca FILE"

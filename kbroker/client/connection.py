@@ -329,7 +329,7 @@ async def _open(address: Address, tls: ssl.SSLContext | None, client_id: str) ->
     except Disconnected as error:
         await connection.close()
         raise Unreachable(
-            f"{address} takes connections but does not speak Kafka as asked ({error})",
+            f"{address} takes connections but gives no Kafka answer ({error})",
             Cause.CLOSED_AFTER_HANDSHAKE if tls else Cause.TLS_EXPECTED,
         ) from None
     except BaseException:

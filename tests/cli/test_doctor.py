@@ -233,6 +233,7 @@ def test_plain_text_to_a_tls_port(cli, authority, tmp_path):
     assert ("bootstrap: Kafka", f"{broker_at(detail)} speaks TLS, not plain text") == (check, detail)
     assert cure.startswith("say --tls")
     assert "if it is a TLS listener, say --tls" in other.err
+    assert "cut off from the controller" in other.err  # which a client cannot tell from it
 
 
 def broker_at(detail):

@@ -273,11 +273,13 @@ def _why_no_answer(
     if tls is not None:
         return (
             f"{address} ends the connection after the handshake ({reason}): it may not take our certificate",
-            "give a client certificate that its ssl.truststore trusts, by --cert and --key; its log says what it missed",
+            "give a client certificate that its ssl.truststore trusts, by --cert and --key; its log says what it missed, "
+            "or that it is cut off from the controller",
         )
     return (
         f"{address} closes the connection at the first request ({reason})",
-        "see the broker's log; it may wait for its cluster, be at a limit of connections, or be older than Kafka 0.10",
+        "see the broker's log; it may be cut off from the controller, wait for its cluster, "
+        "be at a limit of connections, or be older than Kafka 0.10",
     )
 
 
