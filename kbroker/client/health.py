@@ -109,7 +109,8 @@ class Health:
         missing = self._absences([each for each in kept if each not in in_sync])
         reason: str | None
         if leader not in self._up:
-            condition, reason = Condition.OFFLINE, f"no leader: {missing or 'see the log of the controller'}"
+            why = refusal.reason if leader < 0 and refusal is not None else missing
+            condition, reason = Condition.OFFLINE, f"no leader: {why or 'see the log of the controller'}"
         elif refusal is not None and refusal.refuses_reads:
             condition, reason = Condition.OFFLINE, refusal.reason
         elif len(in_sync) < needed:

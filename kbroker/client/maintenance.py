@@ -1,4 +1,4 @@
-"""Admin calls on partitions: deleting records, electing preferred leaders."""
+"""Admin calls on partitions: deleting records, electing leaders."""
 
 from __future__ import annotations
 
@@ -45,15 +45,16 @@ async def delete_records(
     return results
 
 
-async def elect_preferred(cluster: Cluster, topics: Sequence[str]) -> dict[Place, KafkaError | None]:
-    """Give the partitions of these topics, or of all, to their first replicas. Return those that had another leader."""
+async def elect(cluster: Cluster, topics: Sequence[str], *, unclean: bool) -> dict[Place, KafkaError | None]:
+    """Hold preferred or unclean elections in these topics, or in all. Return the partitions that needed one."""
     named = [
         TopicPartitions(
             topic=name, partitions=[each.partition_index for each in (await cluster.topic(name)).partitions]
         )
         for name in topics
     ]
-    return await cluster.retry(partial(_elect, cluster, ElectLeadersRequest(topic_partitions=named or None)))
+    request = ElectLeadersRequest(election_type=int(unclean), topic_partitions=named or None)
+    return await cluster.retry(partial(_elect, cluster, request))
 
 
 async def _elect(cluster: Cluster, request: ElectLeadersRequest) -> dict[Place, KafkaError | None]:

@@ -239,6 +239,16 @@ class ElectLeaders(msgspec.Struct, frozen=True, array_like=True, tag="elect"):
     unclean: bool = False
 
 
+class ElectUncleanly(msgspec.Struct, frozen=True, array_like=True, tag="elect-uncleanly"):
+    """As an unclean ElectLeaders, with a gap in the leader epochs. Result: None or a KafkaError each.
+
+    An `automatic` election takes no empty replica while an absent one may have records.
+    """
+
+    partitions: Sequence[tuple[UUID, int]]
+    automatic: bool
+
+
 class MoveLeaders(msgspec.Struct, frozen=True, array_like=True, tag="move-leaders"):
     """Give the partitions that these brokers lead to other in-sync replicas, where there are any. Result: None."""
 
@@ -397,6 +407,7 @@ Command = (
     | AdoptTopics
     | AlterInSync
     | ElectLeaders
+    | ElectUncleanly
     | Reassign
     | MoveReplicas
     | SetLeaving

@@ -69,9 +69,13 @@ class Condition(msgspec.Struct, array_like=True):
         """Tell whether a replica has reported the end of its log."""
         return replica in self.unproven or replica in self.offered
 
+    def end_of(self, replica: int) -> int | None:
+        """Return the log end that a replica has reported: 0 for an empty log, None without a report."""
+        return self.unproven.get(replica) or self.offered.get(replica, self.unproven.get(replica))
+
     def rank(self, replica: int) -> tuple[bool, bool, int]:
         """Return a replica's rank in an unclean election: whole logs first, then former members, then long logs."""
-        end = self.unproven.get(replica) or self.offered.get(replica, 0)
+        end = self.end_of(replica) or 0
         return end > 0 and not self.is_damaged(replica), end > 0 and replica in self.unproven, end
 
     def forget(self, replica: int) -> None:

@@ -15,6 +15,7 @@ from kbroker.cluster import commands as c
 from kbroker.cluster.condition import SOUND, Condition, Stage
 from kbroker.cluster.entities import Change, PartitionState, Reassignment, StateView, Topic
 from kbroker.cluster.placement import check_assignment
+from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED, awaited_replicas
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId, LeaderEpoch
 
@@ -202,6 +203,15 @@ class Leadership:
         self._keep_led(partition)
         self._finish_reassignment(topic, partition)
         self._changed(topic, named[1])
+
+    def elect_behind_gap(self, named: tuple[UUID, int], *, automatic: bool) -> None:
+        """Hold an unclean election and skip leader epochs, or raise KafkaError."""
+        _, partition = self._find(*named)
+        # The replica with records may have stopped since the controller has decided.
+        if automatic and partition.leader == NO_BROKER and awaited_replicas(self._state, partition):
+            raise KafkaError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE)
+        self.elect_unclean(named)
+        partition.leader_epoch = LeaderEpoch(partition.leader_epoch + LEADER_EPOCHS_SKIPPED)
 
     def move_leaders(self, brokers: Container[int]) -> None:
         """Elect another member of the set wherever one of `brokers` leads (rule 8)."""

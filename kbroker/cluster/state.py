@@ -26,11 +26,12 @@ from kbroker.model import BrokerId, LeaderEpoch
 from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
-__all__ = ["Broker", "Change", "ClusterState", "PartitionState", "Topic", "TopicResult"]
+__all__ = ["CORDON", "Broker", "Change", "ClusterState", "PartitionState", "Topic", "TopicResult"]
 
 # Deleted topics that are remembered, so that the next start removes their folders after a crash. Folders of topics deleted
 # earlier are renamed to -stray, as those of unknown topics.
 DELETED_MAX = 10_000
+CORDON = "cordoned.log.dirs"
 
 
 TopicResult = Topic | KafkaError
@@ -89,7 +90,7 @@ class ClusterState:
 
     def is_cordoned(self, broker: int) -> bool:
         """Tell whether a broker's `cordoned.log.dirs` names its log directory (KIP-1066)."""
-        dynamic = self.config(ResourceType.BROKER, str(broker)).get("cordoned.log.dirs")
+        dynamic = self.config(ResourceType.BROKER, str(broker)).get(CORDON)
         if dynamic is not None:  # the broker has refused any other directory
             return bool(dynamic.strip())
         return broker in self.brokers and self.brokers[broker].cordoned
@@ -248,6 +249,10 @@ class ClusterState:
     def _elect_leaders(self, command: c.ElectLeaders, change: Change) -> list[KafkaError | None]:
         leadership = Leadership(self, change)
         elect = leadership.elect_unclean if command.unclean else leadership.elect_preferred
+        return _outcomes(elect, command.partitions)
+
+    def _elect_uncleanly(self, command: c.ElectUncleanly, change: Change) -> list[KafkaError | None]:
+        elect = partial(Leadership(self, change).elect_behind_gap, automatic=command.automatic)
         return _outcomes(elect, command.partitions)
 
     def _move_leaders(self, command: c.MoveLeaders, change: Change) -> None:
@@ -619,6 +624,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.AdoptTopics: ClusterState._adopt_topics,
     c.AlterInSync: ClusterState._alter_in_sync,
     c.ElectLeaders: ClusterState._elect_leaders,
+    c.ElectUncleanly: ClusterState._elect_uncleanly,
     c.MoveLeaders: ClusterState._move_leaders,
     c.HandOver: ClusterState._hand_over,
     c.ReportReplicas: ClusterState._report_replicas,

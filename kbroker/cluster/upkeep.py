@@ -16,10 +16,13 @@ from kbroker.cluster.entities import Change, PartitionState, Topic
 from kbroker.cluster.internal_topics import internal_topics
 from kbroker.cluster.placement import extended
 from kbroker.cluster.reachability import Reachability
-from kbroker.cluster.state import ClusterState
+from kbroker.cluster.state import CORDON, ClusterState
+from kbroker.cluster.unclean import end_of_wait, unclean_election, wait_for_records
 from kbroker.cluster.voters import Voters
 from kbroker.cluster.weak_topics import WeakTopics, some
-from kbroker.config import Settings
+from kbroker.config import ConfigOp, Settings
+from kbroker.config.alter import DELETE
+from kbroker.config.options import ResourceType
 from kbroker.cooperative import Pace, Work, run_now
 from kbroker.model import NO_BROKER
 
@@ -37,6 +40,7 @@ class Upkeep:
         self._paths = Reachability()
         self._weak_topics = WeakTopics(state)
         self._weak_internal_topics: set[str] = set()  # that a warning has named
+        self._waiting: set[str] = set()  # partitions whose unclean election waits, likewise
 
     def state_changed(self, change: Change) -> None:
         """Look at the partitions again."""
@@ -60,6 +64,7 @@ class Upkeep:
                 self._unclean_elections()
                 or self._leaders_on_full_disks()
                 or self._unreached_leaders()
+                or self._cordons_of_removed_brokers()
                 or self._replicas_for_internal_topics()
                 or self._weak_topics.warning(len(self._voters))
             )
@@ -150,29 +155,62 @@ class Upkeep:
         return serving, min(needed, len(serving))
 
     def _unclean_elections(self) -> Decision | None:
-        state = self._state
-        found = {
-            f"{topic.name}-{index}": (topic.id, index)
-            for topic, index, each in state.partitions()
-            if each.leader == NO_BROKER
-            and self._can_choose(each)
-            and self._settings.topic_config(state.topic_config(topic.name)).unclean_leader_election_enable
-        }
+        state, found, waiting = self._state, {}, {}
+        for topic, index, each in state.partitions():
+            if each.leader == NO_BROKER and self._can_choose(each) and self._allows_unclean(topic):
+                if awaited := wait_for_records(state, each):
+                    waiting[f"{topic.name}-{index}"] = awaited
+                else:
+                    found[f"{topic.name}-{index}"] = topic.id, index
         if not found:
-            return None
+            return self._warning_of_waits(waiting)
         return Decision(
-            c.ElectLeaders(list(found.values()), unclean=True),
+            unclean_election(state, list(found.values()), automatic=True),
             "unclean leader election: acknowledged records may be lost",
             {"partitions": some(list(found))},
             warning=True,
         )
 
+    def _allows_unclean(self, topic: Topic) -> bool:
+        config = self._settings.topic_config(self._state.topic_config(topic.name))
+        return config.unclean_leader_election_enable
+
     def _can_choose(self, partition: PartitionState) -> bool:
         """Tell whether a replica runs, and all that run have reported their logs for an unclean election."""
         alive = [each for each in partition.replicas if each in self._state.unfenced]
-        if len(alive) < 2 or self._state.feature_level < features.REPAIR:
+        if not alive or self._state.feature_level < features.REPAIR:
             return bool(alive)
         return all(map((partition.condition or SOUND).has_end_of, alive))
+
+    def _warning_of_waits(self, waiting: dict[str, list[int]]) -> Decision | None:
+        """Name each partition once that has begun to wait for these brokers."""
+        new = [name for name in waiting if name not in self._waiting]
+        self._waiting = set(waiting)
+        if not new:
+            return None
+        awaited = sorted({broker for name in new for broker in waiting[name]})
+        event = "unclean leader election waits: the running replicas are empty, and another may have records"
+        return Decision(None, event, {"partitions": some(new), "cure": end_of_wait(awaited)}, warning=True)
+
+    def _cordons_of_removed_brokers(self) -> Decision | None:
+        """Lift them: a later broker with such an id is another one."""
+        state = self._state
+        removed = [
+            name
+            for (kind, name), overrides in state.configs.items()
+            if kind == ResourceType.BROKER
+            and CORDON in overrides
+            and name.isdecimal()
+            and int(name) not in state.brokers
+        ]
+        if not removed:
+            return None
+        changes = [
+            c.ConfigChange(ResourceType.BROKER, name, [ConfigOp(CORDON, DELETE, None)]) for name in removed
+        ]
+        return Decision(
+            c.AlterConfigs(changes), "cordon of a removed broker lifted", {"brokers": some(removed)}
+        )
 
     def _replicas_for_internal_topics(self) -> Decision | None:
         brokers = max(len(self._voters), len(self._state.brokers))

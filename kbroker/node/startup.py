@@ -14,16 +14,18 @@ from kbroker.cluster import features
 from kbroker.cluster.commands import EpochFloor, RegisterBroker
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import ClusterState
+from kbroker.cluster.unclean import is_before_gap
 from kbroker.config import Settings
 from kbroker.cooperative import breathe
 from kbroker.errors import ErrorCode, KafkaError, StartError
-from kbroker.model import NO_BROKER, Endpoint, TopicPartition
+from kbroker.model import NO_BROKER, NO_EPOCH, Endpoint, TopicPartition
 from kbroker.node import waiting
 from kbroker.observe import logs
 from kbroker.seams import Clock, Disk
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
 from kbroker.storage.files.failures import OF_DAMAGE, FoldersNotSynced, cure_of, passes
+from kbroker.storage.files.text_files import EPOCHS_FILE, read_epochs
 from kbroker.storage.identity import UNKNOWN_EPOCH
 from kbroker.storage.log import PartitionLog
 
@@ -160,8 +162,7 @@ async def open_partitions(services: Services, folders: dict[TopicPartition, UUID
         topic = state.topics.get(tp.topic)
         if topic is not None and topic.id == topic_id and tp.partition < len(topic.partitions):
             if services.node_id not in topic.partitions[tp.partition].replicas:
-                logger.info("folder of a replica that was moved away removed", partition=str(tp))
-                directory.delete(tp)
+                _give_up_moved(directory, tp, topic.partitions[tp.partition].leader_epoch)
                 continue
             await progress.at(number)
             for size in partitions.opening(tp.topic, tp.partition):
@@ -181,6 +182,19 @@ async def open_partitions(services: Services, folders: dict[TopicPartition, UUID
             "being used again cannot be saved: free some space, or mend the error that is logged above, and start again"
         )
     directory.finish_recovery()
+
+
+def _give_up_moved(directory: LogDirectory, tp: TopicPartition, leader_epoch: int) -> None:
+    """Remove the folder of a replica that is elsewhere now, unless the other replicas may lack its records."""
+    try:
+        last_epoch = read_epochs(directory.disk, f"{directory.path}/{tp}/{EPOCHS_FILE}")[-1][0]
+    except (OSError, ValueError, IndexError):
+        last_epoch = NO_EPOCH
+    if is_before_gap(last_epoch, leader_epoch):
+        directory.put_aside(tp, "its replica is elsewhere after a recovery or an unclean election")
+    else:
+        logger.info("folder of a replica that was moved away removed", partition=str(tp))
+        directory.delete(tp)
 
 
 def _open_lost_from_journal(services: Services) -> None:

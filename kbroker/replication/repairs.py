@@ -17,6 +17,7 @@ from kbroker.cluster.condition import SOUND, Stage
 from kbroker.cluster.leadership import obstacle_to_repair
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import Change, Topic
+from kbroker.cluster.unclean import end_of_wait, wait_for_records
 from kbroker.errors import KafkaError
 from kbroker.model import NO_BROKER, TopicPartition
 from kbroker.observe import logs
@@ -207,11 +208,10 @@ class Repairs:
             absent = [
                 str(each) for each in view.isr or view.replicas if each not in self._context.state.unfenced
             ]
-            self._tell(
-                case,
-                "partition has no leader: this replica may lack committed records",
-                f"start broker {' or '.join(absent)}, or accept a loss with unclean.leader.election.enable=true",
-            )
+            cure = f"start broker {' or '.join(absent)}, or accept a loss with unclean.leader.election.enable=true"
+            if awaited := wait_for_records(self._context.state, view):
+                cure = end_of_wait(awaited)
+            self._tell(case, "partition has no leader: this replica may lack committed records", cure)
         return None if condition.has_end_of(own) or own in condition.whole(view.isr) else Finding.OFFERED
 
     def _while_damaged(self, case: _Case) -> Finding | None:

@@ -17,6 +17,7 @@ import pytest
 from confluent_kafka import Producer
 
 from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.cluster import ElectLeadersRequest
 from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Cluster
@@ -306,6 +307,8 @@ def test_records_that_an_unclean_leader_lacks_are_put_aside(watched_cluster):
     cluster.stop(follower)
     shutil.rmtree(cluster[follower].data_dir / "orders-0")
     cluster.start(follower)
+    with RawClient(("127.0.0.1", cluster[follower].port())) as client:
+        client.ask(ElectLeadersRequest(election_type=1, topic_partitions=None), 2)
     assert follower == cluster.leader_of("orders")
 
     cluster.start(leader)

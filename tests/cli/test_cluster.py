@@ -1,5 +1,6 @@
 """`kbroker cluster status` and `elect-leaders`, and the other subcommands while a broker is away."""
 
+import shutil
 import time
 
 import pytest
@@ -67,6 +68,27 @@ def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli,
         assert {"-"} == {row[5] for row in rows if row[1] != "0"}
         assert 3 == len(rows)
         assert "incomplete" in cli("group", "list", code=1).err
+        cluster.kill()
+
+
+def test_status_names_the_broker_whose_records_are_awaited_and_an_unclean_election_gives_them_up(
+    cli, monkeypatch
+):
+    with Cluster(3) as cluster:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster.bootstrap_servers)
+        cli("topic", "create", "t", "-p", 1, "-r", 2, "-c", "unclean.leader.election.enable=true")
+        cli("produce", "t", stdin=b"x\n")
+        whole, emptied = [id for id in range(3) if (cluster[id].data_dir / "t-0").exists()]
+        cluster.stop(whole)
+        cluster.stop(emptied)
+        shutil.rmtree(cluster[emptied].data_dir / "t-0")
+        cluster.start(emptied)
+
+        status_when(
+            cli, lambda found: f"replicas are empty: start broker {whole}," in str(found["partitions"])
+        )
+        assert ["t-0"] == cli("cluster", "elect-leaders", "--unclean", "-o", "json").json["elected"]
+        assert emptied == cluster.leader_of("t")
         cluster.kill()
 
 

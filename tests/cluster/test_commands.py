@@ -17,6 +17,7 @@ EXAMPLES = [
     c.UnfenceBroker(1, 4),
     c.AlterInSync(1, [c.InSyncChange(UUID(int=7), 0, 3, (1, 2), ((2, 9),))]),
     c.ElectLeaders([(UUID(int=7), 0)], unclean=True),
+    c.ElectUncleanly([(ID, 0)], automatic=True),
     c.ReportReplicas(1, 4, [c.ReplicaReport(UUID(int=7), 0, c.Finding.RECOVERED, 2, 100)]),
     c.Reassign([c.NewReplicas(UUID(int=7), 0, (2, 3)), c.NewReplicas(UUID(int=7), 1, None)]),
     c.MoveReplicas([c.PlannedMove(ID, 0, 3, (2, 3))]),

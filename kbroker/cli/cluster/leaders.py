@@ -10,23 +10,29 @@ from kbroker.cli.common import Failure, Session, remote
 
 @click.command("elect-leaders")
 @topics_argument
+@click.option(
+    "--unclean",
+    is_flag=True,
+    help="Instead, let any running replica lead a partition that has no leader, even an empty one. Records may be "
+    "lost. The topic needs unclean.leader.election.enable=true.",
+)
 @remote
-async def elect_leaders(session: Session, topics: tuple[str, ...]) -> None:
+async def elect_leaders(session: Session, topics: tuple[str, ...], unclean: bool) -> None:
     """Give partitions back to their preferred leaders.
 
     The preferred leader is the first replica. Without a TOPIC all topics are meant.
     """
     from kbroker.cli.fixes import say
     from kbroker.client.health import some
-    from kbroker.client.maintenance import elect_preferred
+    from kbroker.client.maintenance import elect
 
     async with session.cluster() as cluster:
-        results = await elect_preferred(cluster, list(dict.fromkeys(topics)))
+        results = await elect(cluster, list(dict.fromkeys(topics)), unclean=unclean)
     errors = {f"{topic}-{index}": error for (topic, index), error in sorted(results.items())}
     elected = [name for name, error in errors.items() if error is None]
     failed = {name: say(error) for name, error in errors.items() if error is not None}
     session.done(
-        f"elected the preferred leaders of {len(elected)} partition(s)",
+        f"elected {'unclean' if unclean else 'the preferred'} leaders of {len(elected)} partition(s)",
         {"elected": elected, "failed": failed},
     )
     if failed:

@@ -12,13 +12,13 @@ from kbroker.cluster.raft import format
 from kbroker.cluster.raft.machine import StateMachine
 from kbroker.cluster.raft.store import remove_local_log, write_whole
 from kbroker.cluster.state import ClusterState
+from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.model import NO_BROKER, TopicPartition
 from kbroker.seams import Disk
 
 KEPT_JOURNAL = f"{journal.RAFT_JOURNAL}.before-recovery"
-# The lost entries may have given out producer ids and leader epochs, which running clients still hold.
+# The lost entries may have given out producer ids, which running clients still hold.
 PRODUCER_IDS_SKIPPED = 1_000_000
-LEADER_EPOCHS_SKIPPED = 1_000
 
 
 @dataclass(frozen=True, slots=True)

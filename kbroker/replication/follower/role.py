@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kbroker.cluster.unclean import is_before_gap
 from kbroker.errors import KafkaError, ProtocolError
 from kbroker.observe import logs
 from kbroker.protocol.records import split_batches
@@ -215,7 +216,12 @@ class Following:
         """Drop the log, and copy the leader's from its first batch at `offset`."""
         partition = self.partition
         # Any other leader holds these records too, or has deleted them on purpose.
-        doubtful = self._is_damaged(partition.leader) or partition.log.epochs.last > partition.leader_epoch
+        last_epoch = partition.log.epochs.last
+        doubtful = (
+            self._is_damaged(partition.leader)
+            or last_epoch > partition.leader_epoch
+            or is_before_gap(last_epoch, partition.leader_epoch)
+        )
         self._cut(offset, restart=True, lost_from=0 if doubtful else partition.log.end)
 
     def _is_damaged(self, replica: int) -> bool:
@@ -228,11 +234,13 @@ class Following:
         log = partition.log
         self._end_fetch()
         self.leader_watermark = self._leader_start = 0
+        lost_from = max(lost_from, log.start)
+        committed = self._may_be_committed_to(lost_from)
         if log.size:
             event = (
                 "log dropped: it is copied anew" if restart else "log truncated to agree with the leader's"
             )
-            tell = logger.warning if offset < partition.high_watermark else logger.info
+            tell = logger.warning if offset < committed else logger.info
             tell(
                 event,
                 partition=str(partition.tp),
@@ -244,11 +252,23 @@ class Following:
         self._truncation = Truncation(
             log, offset, restart=restart, steps=self._context.truncations, done=self._was_cut
         )
-        lost_from = max(lost_from, log.start)
-        if lost_from < partition.high_watermark:
-            salvage(log, lost_from, partial(self._salvaged, lost_from, partition.high_watermark))
+        if lost_from < committed:
+            salvage(log, lost_from, partial(self._salvaged, lost_from, committed))
         else:
             self._truncation.begin()
+
+    def _may_be_committed_to(self, offset: int) -> int:
+        """Return the end of the records from `offset` on that the leader lacks, and that may have been committed."""
+        partition = self.partition
+        log = partition.log
+        # A follower's watermark lags, after a crash by a minute. That matters only where the leader is no clean successor.
+        if (
+            log.size
+            and offset < log.end
+            and is_before_gap(log.epochs.epoch_at(offset), partition.leader_epoch)
+        ):
+            return log.end
+        return partition.high_watermark
 
     def _salvaged(self, first: int, end: int, folder: str | None, error: BaseException | None) -> None:
         if error is None:

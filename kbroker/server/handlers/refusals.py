@@ -1,9 +1,12 @@
-"""DescribeRefusals: the partitions that this broker leads and cannot serve, for causes that Metadata does not show."""
+"""DescribeRefusals: the partitions that this broker cannot serve, for causes that Metadata does not show."""
 
 from __future__ import annotations
 
+from kbroker.cluster.state import PartitionState
+from kbroker.cluster.unclean import end_of_wait, wait_for_records
 from kbroker.cooperative import Work
 from kbroker.errors import KafkaError
+from kbroker.model import NO_BROKER
 from kbroker.protocol.messages.own import DescribeRefusalsRequest, DescribeRefusalsResponse, Refusal
 from kbroker.server.call import Call
 from kbroker.server.services import Services
@@ -15,6 +18,7 @@ def handle_describe_refusals(
     """DescribeRefusals: v0.
 
     Names a log that cannot be opened, a disk that takes no writes, and followers that lag although they are in the ISR.
+    The first running replica of a partition without a leader names the brokers whose records are awaited.
     Opens no partition.
     """
     response = DescribeRefusalsResponse()
@@ -28,8 +32,20 @@ def handle_describe_refusals(
                     response.refusals.append(
                         Refusal(topic=topic.name, partition=index, refuses_reads=is_unopened, reason=reason)
                     )
+            elif view.leader == NO_BROKER and (reason := _wait(services, view)):
+                response.refusals.append(
+                    Refusal(topic=topic.name, partition=index, refuses_reads=True, reason=reason)
+                )
             yield 1
     return response
+
+
+def _wait(services: Services, view: PartitionState) -> str | None:
+    state = services.cluster.state
+    if services.node_id != next(filter(state.unfenced.__contains__, view.replicas), None):
+        return None
+    awaited = wait_for_records(state, view)
+    return f"the running replicas are empty: {end_of_wait(awaited)}" if awaited else None
 
 
 def _disk_fault(services: Services) -> str | None:
