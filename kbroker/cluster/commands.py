@@ -299,6 +299,12 @@ class MoveReplicas(msgspec.Struct, frozen=True, array_like=True, tag="move-repli
     moves: Sequence[PlannedMove]
 
 
+class NoteCrowded(msgspec.Struct, frozen=True, array_like=True, tag="crowded"):
+    """Have the controller spread these partitions over the racks once it can. Result: None or a KafkaError each."""
+
+    partitions: Sequence[tuple[UUID, int]]
+
+
 class SetLeaving(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):
     """Begin or cancel the removal of brokers. One that is not registered is ignored. Result: None."""
 
@@ -410,6 +416,7 @@ Command = (
     | ElectUncleanly
     | Reassign
     | MoveReplicas
+    | NoteCrowded
     | SetLeaving
     | FinishRemoval
     | BeginBalance

@@ -39,7 +39,16 @@ class Intents(msgspec.Struct, frozen=True, array_like=True):
 class PartitionState:
     """A partition's leader, epoch, replicas and in-sync set. Every change raises `version`, Kafka's partition epoch."""
 
-    __slots__ = ("condition", "isr", "leader", "leader_epoch", "reassignment", "replicas", "version")
+    __slots__ = (
+        "condition",
+        "is_crowded",
+        "isr",
+        "leader",
+        "leader_epoch",
+        "reassignment",
+        "replicas",
+        "version",
+    )
 
     def __init__(
         self,
@@ -56,6 +65,7 @@ class PartitionState:
         self.version = version
         self.reassignment: Reassignment | None = None  # meanwhile `replicas` has the old and the new ones
         self.condition: Condition | None = None  # None: no replica is in doubt
+        self.is_crowded = False  # its replicas had to share a rack, and the controller is to spread them
 
     @property
     def adding(self) -> tuple[int, ...]:

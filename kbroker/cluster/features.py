@@ -57,6 +57,7 @@ _LEVELS: dict[type, int] = {
     c.EnableTransactions: TRANSACTIONS,
     c.EnableShareGroups: SHARE_GROUPS,
     c.ElectUncleanly: VOTER_CHANGES,
+    c.NoteCrowded: VOTER_CHANGES,
     c.EnableNetworkAcls: NETWORK_ACLS,  # not AlterAcls with a network: older versions stored those
     **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
 }

@@ -245,7 +245,15 @@ class Leadership:
             raise KafkaError(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
         target = tuple(wanted.replicas or original)
         if target != (original if move is None else move.target):
+            # A user's choice of brokers stays. Another order, or a cancellation, is no such choice.
+            partition.is_crowded = partition.is_crowded and set(target) == set(original)
             self._begin_reassignment(topic, wanted.partition, Reassignment(original, target))
+
+    def note_crowded(self, named: tuple[UUID, int]) -> None:
+        """Have the controller spread a partition over the racks once it can, or raise KafkaError."""
+        topic, partition = self._find(*named)
+        partition.is_crowded = True
+        self._changed(topic, named[1])
 
     def move_by_plan(self, wanted: c.PlannedMove) -> None:
         """Begin, redirect or take back a move of the planner, or raise KafkaError if it has seen an older state."""
@@ -286,6 +294,9 @@ class Leadership:
         if len(staying) < floor or (partition.removing and state.unfenced.keys().isdisjoint(staying)):
             return
         partition.reassignment = None
+        if partition.is_crowded:
+            racks = {state.brokers[id].rack for id in move.target if id in state.brokers}
+            partition.is_crowded = len(racks) < len(move.target)
         self._set_replicas(partition, move.target)
 
     def _set_replicas(self, partition: PartitionState, replicas: Iterable[int]) -> None:

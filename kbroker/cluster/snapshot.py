@@ -45,6 +45,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     intents: Intents = Intents()
     planned: list[tuple[UUID, int]] = []  # those of `reassignments` that the planner has begun
     share_partitions: int = 0  # 0: share groups are not enabled
+    crowded: list[tuple[UUID, int]] = []
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

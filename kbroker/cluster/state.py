@@ -272,6 +272,9 @@ class ClusterState:
     def _move_replicas(self, command: c.MoveReplicas, change: Change) -> list[KafkaError | None]:
         return _outcomes(Leadership(self, change).move_by_plan, command.moves)
 
+    def _note_crowded(self, command: c.NoteCrowded, change: Change) -> list[KafkaError | None]:
+        return _outcomes(Leadership(self, change).note_crowded, command.partitions)
+
     def _raise_epochs(self, command: c.RaiseEpochs, change: Change) -> None:
         self._raise_to_floors(command.floors, change, set())
 
@@ -520,6 +523,7 @@ class ClusterState:
                 tombstone_bounds=sorted(self.tombstone_bounds.values()),
                 transaction_partitions=self.shard_counts.get(TRANSACTIONS_TOPIC, 0),
                 share_partitions=self.shard_counts.get(SHARE_STATE_TOPIC, 0),
+                crowded=[(topic.id, index) for topic, index, each in self.partitions() if each.is_crowded],
                 intents=self.intents,
                 planned=[
                     (topic.id, index) for topic, index, each in self.partitions() if each.is_moved_by_plan
@@ -590,6 +594,8 @@ class ClusterState:
         for topic_id, index, (original, target) in saved.reassignments:
             move = Reassignment(original, target, planned=(topic_id, index) in planned)
             self.topics_by_id[topic_id].partitions[index].reassignment = move
+        for topic_id, index in saved.crowded:
+            self.topics_by_id[topic_id].partitions[index].is_crowded = True
         for topic_id, index, condition in saved.conditions:
             self.topics_by_id[topic_id].partitions[index].condition = condition
 
@@ -630,6 +636,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.ReportReplicas: ClusterState._report_replicas,
     c.Reassign: ClusterState._reassign,
     c.MoveReplicas: ClusterState._move_replicas,
+    c.NoteCrowded: ClusterState._note_crowded,
     c.SetLeaving: ClusterState._set_leaving,
     c.FinishRemoval: ClusterState._finish_removal,
     c.BeginBalance: ClusterState._begin_balance,

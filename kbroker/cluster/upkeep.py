@@ -14,6 +14,7 @@ from kbroker.cluster.condition import SOUND
 from kbroker.cluster.decision import Decision
 from kbroker.cluster.entities import Change, PartitionState, Topic
 from kbroker.cluster.internal_topics import internal_topics
+from kbroker.cluster.moves.crowding import CrowdedPlacements
 from kbroker.cluster.placement import extended
 from kbroker.cluster.reachability import Reachability
 from kbroker.cluster.state import CORDON, ClusterState
@@ -38,12 +39,14 @@ class Upkeep:
         self._stale = True
         self._full: set[int] = set()  # brokers whose disks take no writes
         self._paths = Reachability()
+        self._crowded = CrowdedPlacements(state)
         self._weak_topics = WeakTopics(state)
         self._weak_internal_topics: set[str] = set()  # that a warning has named
         self._waiting: set[str] = set()  # partitions whose unclean election waits, likewise
 
     def state_changed(self, change: Change) -> None:
         """Look at the partitions again."""
+        self._crowded.state_changed(change)
         self._weak_topics.state_changed(change)
         self._stale = True
 
@@ -64,6 +67,7 @@ class Upkeep:
                 self._unclean_elections()
                 or self._leaders_on_full_disks()
                 or self._unreached_leaders()
+                or self._crowded.decide()
                 or self._cordons_of_removed_brokers()
                 or self._replicas_for_internal_topics()
                 or self._weak_topics.warning(len(self._voters))

@@ -233,7 +233,7 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_balance_excluded_topics: tuple[str, ...] = option(
         "kbroker.balance.excluded.topics", LIST, (), dynamic=CLUSTER_WIDE,
-        doc="Topics whose replicas a balance leaves where they are.",
+        doc="Topics whose replicas neither a balance nor the return of a rack moves.",
     )  # fmt: skip
     replica_selector_class: str | None = option(
         "replica.selector.class", STRING, None,

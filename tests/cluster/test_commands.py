@@ -21,6 +21,7 @@ EXAMPLES = [
     c.ReportReplicas(1, 4, [c.ReplicaReport(UUID(int=7), 0, c.Finding.RECOVERED, 2, 100)]),
     c.Reassign([c.NewReplicas(UUID(int=7), 0, (2, 3)), c.NewReplicas(UUID(int=7), 1, None)]),
     c.MoveReplicas([c.PlannedMove(ID, 0, 3, (2, 3))]),
+    c.NoteCrowded([(ID, 0)]),
     c.SetLeaving([3, 4], leaving=True),
     c.FinishRemoval(3, 9),
     c.BeginBalance(),

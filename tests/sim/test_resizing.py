@@ -137,3 +137,32 @@ def test_both_holders_of_a_partition_are_removed_although_one_is_dead(dies_first
         sim.until(lambda: set(sim.newest.state.topics["t"].partitions[0].replicas) <= {0, 1, 2})
 
         assert [b"kept"] == sim.wait(sim.client.values("t"))
+
+
+def test_replicas_return_to_their_rack_under_the_throttle_although_the_controller_is_killed():
+    options = {"kbroker.move.bytes.per.second": str(RATE), "kbroker.rebuild.after.ms": "10000"}
+    values = [bytes([number]) * 50_000 for number in range(20)]  # ten seconds of the rate
+
+    def holders():
+        return [sim.newest.state.topics[name].partitions[0].isr for name in ("t", "new")]
+
+    with SimCluster(5, voters=3, options=options) as sim:
+        for broker, rack in zip(sim.brokers, "ababc", strict=True):
+            broker.options["broker.rack"] = rack
+        sim.start()
+        sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 4]]))
+        for value in values:
+            sim.wait(sim.client.produce("t", 0, value))
+        sim[4].kill()
+        sim.until(lambda: 4 not in sim.newest.state.topics["t"].partitions[0].replicas, 90)
+        sim.wait(sim.client.create_topic("new", replicas=[[0, 1, 2]]))
+
+        sim.start()
+        sim.until(lambda: 4 in holders()[1], 40)
+        (former := sim.controller()).kill()
+        sim.run(1)
+        assert 4 not in holders()[0]
+        sim.start(former)
+        sim.until(lambda: all(4 in each and len(each) == 3 for each in holders()), 90)
+
+        assert values == sim.wait(sim.client.values("t"))

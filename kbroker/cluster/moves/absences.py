@@ -11,6 +11,8 @@ from kbroker.cluster.state import ClusterState
 
 # A broker that is absent for so long is not merely restarting. Moves to it get another target.
 AWAY_SECONDS = 60.0
+# A broker that has served for so long is not crashing at each start. Crowded replicas spread to it.
+STEADY_SECONDS = 15.0
 
 
 class Absences:
@@ -19,6 +21,7 @@ class Absences:
     def __init__(self, state: ClusterState) -> None:
         self._state = state
         self._since: dict[int, float] = {}
+        self._serving_since: dict[int, float] = {}
 
     def __bool__(self) -> bool:
         return bool(self._since)
@@ -27,10 +30,16 @@ class Absences:
         """Follow the state. `holders`: all brokers that have replicas."""
         absent = {*holders, *self._state.brokers} - self._state.unfenced.keys()
         self._since = {id: self._since.get(id, now) for id in absent}
+        self._serving_since = {id: self._serving_since.get(id, now) for id in self._state.unfenced}
 
     def forget_returned(self) -> None:
         """End the absences of brokers that serve, also if they are fenced again before the next update."""
         self._since = {id: since for id, since in self._since.items() if id not in self._state.unfenced}
+        self._serving_since = {id: at for id, at in self._serving_since.items() if id in self._state.unfenced}
+
+    def steady(self, now: float) -> frozenset[int]:
+        """Return the brokers that have served for STEADY_SECONDS without a break."""
+        return frozenset(id for id, since in self._serving_since.items() if now - since >= STEADY_SECONDS)
 
     def longer_than(self, seconds: float, now: float) -> frozenset[int]:
         """Return the brokers that have been absent for so long."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import msgspec
 
 from kbroker.cluster.entities import PartitionState, Topic
+from kbroker.cluster.moves.crowding import crowding, racks_of
 from kbroker.cluster.state import ClusterState
 from kbroker.cooperative import Pace, Work
 from kbroker.model import NO_BROKER
@@ -30,7 +31,8 @@ class Aims:
     leaving: frozenset[int] = frozenset()
     gone: frozenset[int] = frozenset()  # absent for so long that their replicas are rebuilt
     away: frozenset[int] = frozenset()  # absent for so long that moves to them are given up
-    excluded_topics: frozenset[str] = frozenset()  # from a balance
+    spread_to: frozenset[int] = frozenset()  # may take the replicas of crowded partitions
+    excluded_topics: frozenset[str] = frozenset()  # from a balance, and from spreading
     disk_percent_max: int = 80
 
 
@@ -69,7 +71,7 @@ class Layout:
         self.uncordoned = [id for id in self.staying if not state.is_cordoned(id)]
         # take replicas now
         self.open = [id for id in self.uncordoned if id in state.unfenced and id in usage]
-        self.racks = {id: broker.rack for id, broker in state.brokers.items()}
+        self.racks = racks_of(state)
         self.room_bytes = {
             id: each.free_bytes - each.total_bytes * (100 - aims.disk_percent_max) // 100
             for id, each in usage.items()
@@ -116,6 +118,9 @@ class Layout:
         target = () if view.reassignment is None else view.reassignment.target
         if 2 * sum(id in self.vacating and id not in state.unfenced for id in target) >= len(target) > 0:
             return False  # it keeps a replica that will not come back, and cannot end without it
+        original = () if view.reassignment is None else view.reassignment.original
+        if view.is_crowded and crowding(self.racks, target) < crowding(self.racks, original):
+            return True
         return aims.balance or any(id in aims.leaving or id not in state.unfenced for id in view.removing)
 
     def _size_on(self, broker: int, topic: str, index: int) -> int:

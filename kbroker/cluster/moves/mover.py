@@ -13,6 +13,7 @@ from kbroker.cluster.moves.policy import Policy
 from kbroker.cluster.moves.usage import Collected, UsageExchange
 from kbroker.cluster.peers import Peers
 from kbroker.cluster.state import Change
+from kbroker.config.options import ResourceType
 from kbroker.cooperative import RoundRobin, Work
 from kbroker.observe import logs
 from kbroker.seams import Clock, Timer
@@ -69,7 +70,11 @@ class Mover:
             self._is_active
             or change.brokers_changed
             or change.intents_changed
-            or any(topic.partitions[index].is_moved_by_plan for topic, index in change.partitions_changed)
+            or any(kind == ResourceType.BROKER for kind, _ in change.configs_changed)  # a cordon
+            or any(
+                (view := topic.partitions[index]).is_moved_by_plan or view.is_crowded
+                for topic, index in change.partitions_changed
+            )
         ):
             self.look_again()
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from kbroker.cluster.moves.layout import Layout, Placed
 from kbroker.cluster.moves.planner import Plan
 from kbroker.cluster.moves.steps import waits_for_replicas
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Pace, Work, counted
 from kbroker.model import NO_BROKER
 
 # A move whose new replica has not changed its size for so long is reported as stuck. It goes on.
@@ -66,6 +66,8 @@ def outlook_of(plan: Plan, stalled: Container[str]) -> Work[Outlook]:
     layout, outlook, pace = plan.layout, Outlook(), Pace()
     outlook.replicas_after = layout.counts
     outlook.obstacles.update((reason, []) for reason in _broker_obstacles(plan))
+    if layout.aims.balance and not plan.awaited:
+        outlook.obstacles.update((reason, []) for reason in (yield from _rack_obstacles(layout)))
     for each in plan.blocked:
         names, name = outlook.obstacles[each.reason], each.placed.name
         if name not in names[-1:]:  # two replicas of one partition
@@ -97,14 +99,42 @@ def _broker_obstacles(plan: Plan) -> list[str]:
         for id in layout.open
         if aims.balance and layout.room_bytes[id] < 0
     ]
+    reasons += [
+        f"broker {id} takes no replicas: it is cordoned (cordoned.log.dirs)"
+        for id in layout.staying
+        if aims.balance and id not in layout.uncordoned
+    ]
     return reasons
+
+
+def _rack_obstacles(layout: Layout) -> Work[list[str]]:
+    """Name the brokers that keep more replicas than others because their rack has fewer brokers."""
+    racks, sizes = layout.racks, Counter(layout.racks[id] for id in layout.open)
+    even = min((layout.counts[id] for id in layout.open), default=0) + 1
+    full = [id for id in layout.open if layout.counts[id] > even and sizes[racks[id]] < max(sizes.values())]
+    pace, pinned = Pace(), Counter[int]()
+    placements = yield from pace.all_of(counted(each.planned for each in layout.partitions))
+    for replicas, count in placements.items():
+        for id in set(full).intersection(replicas):
+            mates = layout.rack_mates(replicas, id, without=id)
+            others = [other for other in layout.open if other not in replicas and racks[other] != racks[id]]
+            if others and all(layout.rack_mates(replicas, other, without=id) > mates for other in others):
+                pinned[id] += count
+        if pace.over(4 * len(layout.open)):
+            yield None
+    return [
+        f"broker {id} keeps more replicas than others, since partitions stay spread over racks: add brokers to "
+        f"{'those without a rack' if racks[id] is None else f'rack {racks[id]}'} until all racks have as many"
+        for id in full
+        if pinned[id] > even
+    ]
 
 
 def _why_stuck(layout: Layout, placed: Placed, stalled: Container[str]) -> str | None:
     view = placed.view
     if not placed.is_moving:
         waits = waits_for_replicas(layout, placed)
-        return "the balance waits until all replicas are in sync and whole" if waits else None
+        return "the move waits until all replicas are in sync and whole" if waits else None
     if view.leader == NO_BROKER:
         return "there is no leader to copy from: start the brokers of the ISR, or allow an unclean election"
     copying = [id for id in view.adding if id not in view.isr]

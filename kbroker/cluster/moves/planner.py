@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from kbroker.cluster.moves.crowding import could_spread
 from kbroker.cluster.moves.evening import even_out
 from kbroker.cluster.moves.layout import Aims, Layout, Placed, Usage
 from kbroker.cluster.state import ClusterState
@@ -19,10 +20,10 @@ from kbroker.model import NO_BROKER
 
 
 class Blocked(NamedTuple):
-    """A replica that must leave its broker, and cannot."""
+    """A replica that must leave its broker or its rack, and cannot."""
 
     placed: Placed
-    broker: int
+    broker: int  # NO_BROKER: any of the crowded rack
     reason: str  # with the fix
 
 
@@ -49,6 +50,8 @@ def plan(state: ClusterState, aims: Aims, usage: Mapping[int, Usage]) -> Work[Pl
         yield from _spread_over_racks(layout)
         yield from even_out(layout, _Replicas(layout), layout.open)
         yield from even_out(layout, _Leaders(layout), layout.staying)
+    elif aims.spread_to:
+        result.blocked += yield from _spread_crowded(layout)
     return result
 
 
@@ -105,18 +108,22 @@ def _target(layout: Layout, placed: Placed, old: int, of_topic: Counter[int]) ->
         return f"no broker that could take the replica is running: start broker {_either(fitting)}"
     roomy = [id for id in running if layout.has_room(placed, id)]
     if not roomy:
-        return (
-            f"the disk of broker {_either(running)} would be over {layout.aims.disk_percent_max}% full: free some space, "
-            "or raise kbroker.move.disk.percent.max"
-        )
+        return _too_full(layout, running)
     return min(roomy, key=lambda id: (mates[id], of_topic[id], layout.counts[id]))
+
+
+def _too_full(layout: Layout, brokers: list[int]) -> str:
+    return (
+        f"the disk of broker {_either(brokers)} would be over {layout.aims.disk_percent_max}% full: free some space, "
+        "or raise kbroker.move.disk.percent.max"
+    )
 
 
 def _either(brokers: tuple[int, ...] | list[int]) -> str:
     return " or ".join(map(str, brokers))
 
 
-# -- balance
+# -- racks and balance
 
 
 def _may_balance(layout: Layout, placed: Placed) -> bool:
@@ -132,13 +139,28 @@ def _spread_over_racks(layout: Layout) -> Work[None]:
         return
     pace = Pace()
     for placed in layout.partitions:
-        while _may_balance(layout, placed) and (better := _better_rack(layout, placed)):
+        while _may_balance(layout, placed) and (better := _better_rack(layout, placed, layout.open)):
             layout.replace(placed, *better)
         if pace.over(2 + 2 * len(layout.open)):
             yield None
 
 
-def _better_rack(layout: Layout, placed: Placed) -> tuple[int, int] | None:
+def _spread_crowded(layout: Layout) -> Work[list[Blocked]]:
+    """Spread the partitions whose replicas had to share a rack. Return those that only full disks keep from it."""
+    takers = [id for id in layout.open if id in layout.aims.spread_to]
+    blocked, pace = [], Pace()
+    for placed in layout.partitions:
+        if is_due := (placed.view.is_crowded and _may_balance(layout, placed)):
+            while better := _better_rack(layout, placed, takers):
+                layout.replace(placed, *better)
+            if full := [id for id in takers if could_spread(layout.racks, placed.planned, [id])]:
+                blocked.append(Blocked(placed, NO_BROKER, _too_full(layout, full)))
+        if pace.over(4 + 4 * len(takers) if is_due else 1):
+            yield None
+    return blocked
+
+
+def _better_rack(layout: Layout, placed: Placed, among: list[int]) -> tuple[int, int] | None:
     """Return a replica and a broker whose rack has at least two replicas less; None without such a pair."""
     racks, counts = layout.racks, layout.counts
     in_rack = Counter(racks.get(id) for id in placed.planned)
@@ -147,7 +169,7 @@ def _better_rack(layout: Layout, placed: Placed) -> tuple[int, int] | None:
     old = max(placed.planned, key=lambda id: (in_rack[racks.get(id)], counts[id]))
     takers = [
         id
-        for id in layout.open
+        for id in among
         if in_rack[racks[id]] <= in_rack[racks.get(old)] - 2
         and id not in placed.planned
         and layout.has_room(placed, id)

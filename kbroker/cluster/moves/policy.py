@@ -6,8 +6,10 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from uuid import UUID
 
 from kbroker.cluster import commands as c
+from kbroker.cluster import features
 from kbroker.cluster.decision import Decision
 from kbroker.cluster.moves.absences import AWAY_SECONDS, Absences
+from kbroker.cluster.moves.crowding import could_spread, note_crowded, racks_of, takers_of
 from kbroker.cluster.moves.layout import Aims, Usage
 from kbroker.cluster.moves.outlook import Outlook, Stalls, outlook_of
 from kbroker.cluster.moves.planner import plan
@@ -20,7 +22,7 @@ from kbroker.cooperative import Pace, Work
 # Returns the partitions that their preferred leaders could lead, and do not.
 Elections = Callable[[], Work[list[tuple[UUID, int]]]]
 
-_CROWDED = "no broker of another rack can take them: start or add one, then run `kbroker cluster balance`"
+_CROWDED = "no broker of another rack can take them: start or add one"
 
 
 class Policy:
@@ -34,26 +36,38 @@ class Policy:
         self.stalls = Stalls()
         self._holders: set[int] = set()  # brokers with replicas, at the last survey
         self._has_moves = False  # of the controller, at the last survey
+        self._can_spread = False  # a running broker could relieve a crowded partition, at the last survey
         self._told: set[str] = set()  # obstacles that a warning has named
 
     def survey(self, now: float) -> Work[None]:
-        """Find the brokers that hold replicas, and whether the controller's moves are under way."""
+        """Find the brokers that hold replicas, the controller's moves, and crowded partitions that could spread."""
         holders: set[int] = set()
+        crowded: set[tuple[int, ...]] = set()
+        excluded = frozenset(self._settings.kbroker_balance_excluded_topics)
         has_moves, pace = False, Pace()
         for topic in list(self._state.topics.values()):
             for view in topic.partitions:
                 holders.update(view.replicas)
                 has_moves = has_moves or view.is_moved_by_plan
+                if view.is_crowded and topic.name not in excluded:
+                    crowded.add(view.replicas)
                 if pace.over():
                     yield None
-        self._holders, self._has_moves = holders, has_moves
+        racks, takers, can_spread = racks_of(self._state), takers_of(self._state), False
+        for replicas in crowded:
+            can_spread = can_spread or could_spread(racks, replicas, takers)
+            if pace.over(4 + len(takers)):
+                yield None
+        self._holders, self._has_moves, self._can_spread = holders, has_moves, can_spread
         self.absences.update(holders, now)
 
     def has_work(self, now: float) -> bool:
         """Tell whether a plan is needed."""
         intents = self._state.intents
         vacating = self._overdue(now).union(intents.leaving)
-        return intents.balancing or self._has_moves or not vacating.isdisjoint(self._holders)
+        return (
+            intents.balancing or self._has_moves or self._can_spread or not vacating.isdisjoint(self._holders)
+        )
 
     def aims(self, now: float, *, balance: bool = False, leaving: Iterable[int] = ()) -> Aims:
         """Return the present aims, with these further ones."""
@@ -63,6 +77,7 @@ class Policy:
             leaving=frozenset((*leaving, *intents.leaving)),
             gone=frozenset() if self.absences.are_too_many else self._overdue(now),
             away=self.absences.longer_than(AWAY_SECONDS, now),
+            spread_to=self.absences.steady(now) if self._can_spread else frozenset(),
             excluded_topics=frozenset(settings.kbroker_balance_excluded_topics),
             disk_percent_max=settings.kbroker_move_disk_percent_max,
         )
@@ -90,8 +105,17 @@ class Policy:
         if intents != self._state.intents:
             return []
         decisions = self._warnings(outlook, now)
+        unnoted = [(each.topic.id, each.index) for each in steps.crowded if not each.view.is_crowded]
+        if unnoted and self._state.feature_level >= features.VOTER_CHANGES:
+            return [
+                *decisions,
+                note_crowded(unnoted),
+            ]  # before the moves, which the next controller may not see
         if steps.crowded:
-            facts: dict[str, object] = {"why": _CROWDED, "partitions": some(steps.crowded)}
+            facts: dict[str, object] = {
+                "why": _CROWDED,
+                "partitions": some([each.name for each in steps.crowded]),
+            }
             decisions.append(Decision(None, "replicas will share a rack", facts, warning=True))
         if steps.moves:
             decisions.append(
@@ -129,7 +153,7 @@ class Policy:
 def _facts(aims: Aims, moves: list[c.PlannedMove], outlook: Outlook) -> dict[str, object]:
     causes = [f"broker {id} is gone" for id in sorted(aims.gone) if outlook.replicas[id]]
     causes += [f"broker {id} leaves" for id in sorted(aims.leaving) if outlook.replicas[id]]
-    causes += ["balance"] * aims.balance
+    causes += ["balance"] * aims.balance + ["a rack is back"] * bool(aims.spread_to)
     return {
         "why": ", ".join(causes) or "earlier moves are taken back",
         "partitions": len(moves),

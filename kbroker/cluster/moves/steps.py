@@ -24,7 +24,7 @@ class Steps(NamedTuple):
 
     moves: list[PlannedMove]
     is_done: bool
-    crowded: list[str]  # the partitions that these moves spread over the racks worse than before
+    crowded: list[Placed]  # the partitions that these moves spread over the racks worse than before
 
 
 def next_steps(layout: Layout) -> Work[Steps]:
@@ -55,7 +55,7 @@ def next_steps(layout: Layout) -> Work[Steps]:
         if target != (placed.start if move is None else move.target):
             moves.append(PlannedMove(placed.topic.id, placed.index, placed.version, target))
             if _crowds_a_rack(layout, placed.start, target):
-                crowded.append(placed.name)
+                crowded.append(placed)
         if len(moves) == MOVES_PER_COMMAND_MAX:
             break
         if pace.over(10):
@@ -64,7 +64,7 @@ def next_steps(layout: Layout) -> Work[Steps]:
 
 
 def waits_for_replicas(layout: Layout, placed: Placed) -> bool:
-    """Tell whether a partition's move is only for the balance, and the partition is not healthy enough for that."""
+    """Tell whether a partition's move is not urgent, and the partition is not healthy enough for it."""
     view = placed.view
     is_urgent = any(id in layout.vacating and id not in placed.planned for id in placed.start)
     in_sync = set(layout.state.shown_isr(view))

@@ -1,0 +1,101 @@
+"""Partitions whose replicas had to crowd into a rack: which they are, and whether another rack could take one. Pure.
+
+The controller notes them in the cluster's state, and spreads only those unasked. So an assignment by a user stays.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from itertools import islice
+from uuid import UUID
+
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.cluster.decision import Decision
+from kbroker.cluster.entities import Change, PartitionState, StateView
+from kbroker.cluster.names import INTERNAL_TOPICS
+
+Racks = Mapping[int, str | None]  # by broker
+
+NOTES_MAX = 1000  # partitions in one command: each broker looks at its roles in all of them without a pause
+
+
+def crowding(racks: Racks, replicas: Iterable[int]) -> int:
+    """Return the number of pairs of replicas that share a rack."""
+    return sum(count * (count - 1) // 2 for count in Counter(map(racks.get, replicas)).values())
+
+
+def could_spread(racks: Racks, replicas: Collection[int], takers: Iterable[int]) -> bool:
+    """Tell whether one of `takers` could take a replica from a rack that has at least two more than its own."""
+    in_rack = Counter(map(racks.get, replicas))
+    most = max(in_rack.values())
+    return any(id not in replicas and in_rack[racks[id]] <= most - 2 for id in takers)
+
+
+def racks_of(state: StateView) -> Racks:
+    """Return the racks of the registered brokers."""
+    return {id: broker.rack for id, broker in state.brokers.items()}
+
+
+def takers_of(state: StateView) -> list[int]:
+    """Return the brokers that take replicas now."""
+    return list(filter(state.takes_replicas, state.unfenced))
+
+
+def note_crowded(partitions: list[tuple[UUID, int]]) -> Decision:
+    """Return the decision to spread these partitions once that is possible."""
+    event = "replicas share a rack until another rack can take them"
+    return Decision(c.NoteCrowded(partitions), event, {"partitions": len(partitions)})
+
+
+class CrowdedPlacements:
+    """Finds the partitions that were created, or got further replicas unasked, while a rack that they need was away."""
+
+    def __init__(self, state: StateView) -> None:
+        self._state = state
+        self._found: dict[tuple[UUID, int], tuple[int, ...]] = {}  # with their replicas
+
+    def state_changed(self, change: Change) -> None:
+        """Judge new replicas by the brokers that were there when they were placed."""
+        state = self._state
+        if change.brokers_changed or not (change.topics_created or change.partitions_changed):
+            return
+        racks, takers = racks_of(state), takers_of(state)
+        if len(takers) == len(racks) or len(set(racks.values())) < 2:
+            return
+        placed = [(topic, index) for topic in change.topics_created for index in range(len(topic.partitions))]
+        placed += [
+            (topic, index)
+            for topic, index in change.partitions_changed
+            if not (view := topic.partitions[index]).version
+            or (view.adding and topic.name in INTERNAL_TOPICS)
+        ]
+        verdicts: dict[tuple[int, ...], bool] = {}
+        for topic, index in placed:
+            replicas = _target(topic.partitions[index])
+            if replicas not in verdicts:
+                has_better = could_spread(racks, replicas, racks)
+                verdicts[replicas] = has_better and not could_spread(racks, replicas, takers)
+            if verdicts[replicas] and not topic.partitions[index].is_crowded:
+                self._found[topic.id, index] = replicas
+
+    def decide(self) -> Decision | None:
+        """Return the command that notes the next of them. Each is offered until the state has its note."""
+        if self._state.feature_level < features.VOTER_CHANGES:
+            self._found.clear()
+        self._found = {
+            key: replicas for key, replicas in self._found.items() if self._lacks_note(key, replicas)
+        }
+        return note_crowded(list(islice(self._found, NOTES_MAX))) if self._found else None
+
+    def _lacks_note(self, key: tuple[UUID, int], replicas: tuple[int, ...]) -> bool:
+        topic = self._state.topics_by_id.get(key[0])
+        if topic is None:
+            return False
+        view = topic.partitions[key[1]]
+        return not view.is_crowded and _target(view) == replicas
+
+
+def _target(view: PartitionState) -> tuple[int, ...]:
+    return view.replicas if view.reassignment is None else view.reassignment.target
