@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from kbroker.cluster.state import ClusterState
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import render, render_labelled
+from kbroker.racks import Cause, Copies, named_racks, rack_risks
 from kbroker.replication.roles import ReplicationCounters
 from kbroker.server.services import Services
 
@@ -17,6 +19,7 @@ def cluster_metrics(services: Services) -> Iterator[bytes]:
     yield render(m.CONTROLLER, services.cluster.leader) + render(m.TOPICS, len(state.topics))
     yield render(m.CLUSTER_TERM, status.term) + render(m.CLUSTER_INDEX, status.index)
     yield render(m.CLUSTER_REPAIRS, status.repairs)
+    yield from _racks(state, [voter.id for voter in status.voters])
     replicator = services.partitions.replicator
     counters = ReplicationCounters() if replicator is None else replicator.counters
     yield render(m.UNREACHED, 0 if replicator is None else len(replicator.unreached()))
@@ -24,3 +27,25 @@ def cluster_metrics(services: Services) -> Iterator[bytes]:
     yield render_labelled(m.REPLICATED_BYTES, {"in": counters.bytes_in, "out": counters.bytes_out})
     yield render(m.TRUNCATIONS, counters.truncations)
     yield render(m.REPAIRS, counters.repairs) + render(m.SALVAGED, counters.salvaged_offsets)
+
+
+def _racks(state: ClusterState, voters: list[int]) -> Iterator[bytes]:
+    racks = {id: broker.rack for id, broker in state.brokers.items()}
+    work = rack_risks(
+        racks, voters=voters, down=set(voters) - state.unfenced.keys(), partitions=_copies(state)
+    )
+    try:
+        while True:
+            next(work)
+            yield b""
+    except StopIteration as end:
+        found = {(risk.rack, risk.cause) for risk in end.value or ()}
+    series = {(rack, cause.value): (rack, cause) in found for rack in named_racks(racks) for cause in Cause}
+    yield render_labelled(m.RACK_AT_RISK, series)
+
+
+def _copies(state: ClusterState) -> Iterator[Copies]:
+    for topic in list(state.topics.values()):
+        for index, view in enumerate(topic.partitions):
+            needed = min(state.min_insync_replicas(topic.name, view), len(view.replicas) - len(view.adding))
+            yield Copies(topic.name, index, view.replicas, state.shown_isr(view), needed)

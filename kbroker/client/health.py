@@ -1,13 +1,16 @@
-"""Judge a `Survey`: which partitions suffer, and which brokers may be stopped. Pure; knows no terminal."""
+"""Judge a `Survey`: which partitions are unhealthy, and which brokers and racks may be lost. Pure; knows no terminal."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from enum import StrEnum
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from kbroker.client.survey import MinInSync, Survey
+from kbroker.cooperative import run_now
 from kbroker.protocol.messages.metadata import MetadataResponsePartition
+from kbroker.racks import Copies, Risk, rack_risks
 
 
 class Condition(StrEnum):
@@ -86,7 +89,7 @@ class Health:
         return "there is no controller: start the missing voters"
 
     @property
-    def suffering(self) -> list[PartitionHealth]:
+    def unhealthy(self) -> list[PartitionHealth]:
         """The partitions that are not healthy, the worst first."""
         found = [each for each in self.partitions if each.condition != Condition.HEALTHY]
         return sorted(found, key=lambda each: list(Condition).index(each.condition))
@@ -97,6 +100,23 @@ class Health:
         if len(self._survey.members) < 2:
             return []
         return sorted({each.topic for each in self.partitions if each.min_in_sync >= len(each.replicas)})
+
+    @cached_property
+    def rack_risks(self) -> list[Risk] | None:
+        """The reasons why the cluster would not survive the loss of a rack; None with fewer than two racks."""
+        members = self._survey.members
+        work = rack_risks(
+            {id: each.rack for id, each in members.items()},
+            voters=self._survey.quorum.voters or (),
+            down=members.keys() - self._up,
+            partitions=(
+                Copies(
+                    each.topic, each.partition, tuple(each.replicas), tuple(each.in_sync), each.min_in_sync
+                )
+                for each in self.partitions
+            ),
+        )
+        return run_now(work)
 
     def _partition(self, topic: str, part: MetadataResponsePartition) -> PartitionHealth:
         place, leader = (topic, part.partition_index), part.leader_id

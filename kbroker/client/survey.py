@@ -70,6 +70,7 @@ class Survey:
     members: Mapping[int, Member]
     topics: Sequence[MetadataResponseTopic]
     quorum: Quorum = field(default_factory=Quorum)
+    controller: int | None = None  # None without a majority
     silent: frozenset[int] = frozenset()  # brokers that are not fenced, and do not answer
     min_in_sync: Mapping[str, MinInSync] = field(default_factory=dict)
     refusals: Mapping[Place, Refusal] = field(default_factory=dict)
@@ -95,6 +96,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         members=dict(sorted((await _fenced(cluster) | members).items())),
         topics=sorted(answer.topics, key=lambda topic: topic.name or ""),
         quorum=quorum,
+        controller=cluster.controller_id if quorum.leader is None and quorum.has_majority else quorum.leader,
         silent=frozenset(cluster.silent.keys() & members),
         min_in_sync=await _min_in_sync(cluster, answer.topics),
         refusals={(each.topic, each.partition): each for some in refusals.values() for each in some},

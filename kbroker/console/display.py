@@ -9,7 +9,21 @@ from kbroker.client.decoding.decoded import visible as visible
 from kbroker.client.sizes import size_text
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_FIRST_WORDS = ("a", "an", "it", "its", "no", "nobody", "only", "reads", "the", "there", "this", "you")
+_FIRST_WORDS = (
+    "a",
+    "an",
+    "it",
+    "its",
+    "no",
+    "nobody",
+    "only",
+    "reads",
+    "the",
+    "there",
+    "this",
+    "without",
+    "you",
+)
 _SPANS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 

@@ -113,6 +113,10 @@ LEADERLESS = _cluster.add(
     Gauge, "kbroker_leaderless_partitions",
     help="Partitions of the whole cluster that have no leader.",
 )
+RACK_AT_RISK = _cluster.add(
+    Gauge, "kbroker_rack_at_risk", "rack", "cause",
+    help="1 if the loss of this rack would stop the controller or a partition, for this cause. Needs two racks.",
+)
 TOPICS = _cluster.add(
     Gauge, "kbroker_topics",
     help="Topics of the cluster, internal ones included.",

@@ -316,6 +316,21 @@ def test_records_that_an_unclean_leader_lacks_are_put_aside(watched_cluster):
     assert "committed offsets aside" in targets[leader].fired("KbrokerRecordsPutAside")
 
 
+def test_a_cluster_in_two_racks_cannot_lose_the_larger_one(stack, unused_targets):
+    prometheus = unused_targets.pop()
+    options = {node: {"broker.rack": rack} for node, rack in enumerate("aab")}
+    options[2]["kbroker.admin.port"] = prometheus.admin_port
+    stack.enter_context(Cluster(3, OPTIONS, per_broker=options)).create_topic(
+        "orders", 1, replication_factor=3
+    )
+
+    assert "cannot lose rack a" in prometheus.fired("KbrokerRackAtRisk")
+    at_risk = prometheus.wait_for("kbroker_rack_at_risk > 0 and on() count(kbroker_rack_at_risk > 0) == 2")
+    assert {("a", "voters"), ("a", "crowded")} == {
+        (each["metric"]["rack"], each["metric"]["cause"]) for each in at_risk
+    }
+
+
 def test_a_group_whose_leader_sends_no_assignment_keeps_rebalancing(watched):
     _, client, prometheus = watched()
     raw_groups.find(client, "billing")

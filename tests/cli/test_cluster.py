@@ -92,6 +92,22 @@ def test_status_names_the_broker_whose_records_are_awaited_and_an_unclean_electi
         cluster.kill()
 
 
+def test_status_and_doctor_warn_of_a_rack_that_must_not_fail_and_end_with_0(cli, monkeypatch):
+    with Cluster(3, per_broker={id: {"broker.rack": rack} for id, rack in enumerate("abc")}) as cluster:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster.bootstrap_servers)
+        cli("topic", "create", "safe", "-p", 1, "-r", 3)
+        assert ["racks", "yes"] in cli("cluster", "status").rows
+
+        cli("topic", "create", "single", "-p", 1, "-r", 1)
+        found = status_when(cli, lambda found: found["rack_risks"])
+
+        [risk] = found["rack_risks"]
+        assert (True, False, "few-replicas") == (found["ok"], found["survives_rack_loss"], risk["cause"])
+        assert f"without rack {risk['rack']}, single-0 would refuse writes" in cli("cluster", "status").out
+        assert f"warning\tracks\t{risk['reason']}" in cli("doctor").out
+        cluster.kill()
+
+
 @pytest.mark.parametrize(
     ("leave", "come_back"), long_except([("stop", "start"), ("pause", "resume")], ("pause", "resume"))
 )

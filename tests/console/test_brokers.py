@@ -43,3 +43,12 @@ def test_a_broker_that_is_down_shows_its_partitions_and_why_it_has_no_configs():
             configs = visitor.get(f"/brokers/{down}/configs")
 
     assert (503, True) == (configs.status, f"Only broker {down} knows its configs" in configs.text)
+
+
+def test_the_overview_names_a_rack_that_the_cluster_cannot_lose():
+    racks = {id: {"broker.rack": rack} for id, rack in enumerate(["<a>", "<a>", "b"])}
+    with Cluster(3, per_broker=racks) as cluster, console(cluster.bootstrap_servers) as running:
+        page = Visitor.with_link(running.link).get("/")
+
+        assert b"Without rack &lt;a&gt; there is no controller: it has 2 of 3 voters." in page.body
+        cluster.kill()

@@ -137,6 +137,20 @@ groups:
             {{ $labels.instance }} has too few in-sync replicas for {{ $value }} of its partitions.
           runbook: Bring the missing replicas back, as for KbrokerUnderReplicated. Writes then resume by themselves.
 
+      - alert: KbrokerRackAtRisk
+        # Brokers that are down and replicas that lag have their own alerts.
+        expr: kbroker_rack_at_risk{cause!="absent"} > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster would not survive the loss of a rack
+          description: >-
+            {{ $labels.instance }} finds that the cluster cannot lose rack {{ $labels.rack }} ({{ $labels.cause }}).
+          runbook: >-
+            `kbroker cluster status` gives the reason and the fix. Replicas that had to share a rack spread by themselves
+            once the missing rack is back.
+
       - alert: KbrokerLogDamaged
         expr: kbroker_damaged_partitions > 0
         for: 1m

@@ -20,7 +20,7 @@ ROWS_MAX = 20  # of partitions and of moves, on a terminal
 @click.command()
 @remote
 async def status(session: Session) -> None:
-    """Show brokers, their disks, unhealthy partitions, and moves.
+    """Show brokers, their disks, unhealthy partitions, racks that must not fail, and moves.
 
     Changes nothing. The exit code is 1 if a partition refuses reads or writes, or if there is no controller.
     """
@@ -34,16 +34,16 @@ async def status(session: Session) -> None:
     document = {
         "ok": health.ok,
         "cluster_id": cluster.cluster_id,
-        "controller": cluster.controller_id
-        if quorum.leader is None and quorum.has_majority
-        else quorum.leader,
+        "controller": found.controller,
         "voters": None if quorum.voters is None else sorted(quorum.voters),
         "partition_count": len(health.partitions),
         "brokers": [each._asdict() for each in health.brokers],
-        "partitions": [each._asdict() for each in health.suffering],
+        "partitions": [each._asdict() for each in health.unhealthy],
         "fragile_topics": health.fragile_topics,
         "moves": moves_under_way(found),
         "plan": summary(found.plan),
+        "survives_rack_loss": None if health.rack_risks is None else not health.rack_risks,
+        "rack_risks": [each._asdict() for each in health.rack_risks or ()],
     }
     if session.json:
         session.document(document)
@@ -87,6 +87,16 @@ def _show(document: dict[str, Any], brokers: Sequence[BrokerHealth]) -> None:
         ["topics that can lose no broker"],
         [[each] for each in document["fragile_topics"]],
         rows_max=ROWS_MAX,
+    )
+    if document["survives_rack_loss"] is not None:
+        _section("racks", ["survives the loss of any one rack"], [[document["survives_rack_loss"]]])
+    _section(
+        "rack",
+        ["rack at risk", "cause", "reason"],
+        [
+            (each["rack"], each["cause"], f"{each['reason']}; {each['fix']}")
+            for each in document["rack_risks"]
+        ],
     )
     _section(
         "move",

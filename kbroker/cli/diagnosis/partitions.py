@@ -23,7 +23,7 @@ _FINDINGS = {
 
 
 def check_health(health: Health) -> list[Finding]:
-    """Return the finding about all partitions, and warnings of brokers that are down and of fragile topics."""
+    """Return the finding about all partitions, and warnings of brokers that are down, fragile topics and racks."""
     findings = [_partitions(health.partitions)]
     if down := [str(each.id) for each in health.brokers if each.state == "down"]:
         findings.append(warning("brokers", f"down: {some(down)}", "start them, and see their logs"))
@@ -31,6 +31,14 @@ def check_health(health: Health) -> list[Finding]:
         detail = f"{some(health.fragile_topics)} will refuse writes as soon as one broker stops"
         cure = "kbroker topic alter NAME --replication-factor 3, with min.insync.replicas unset"
         findings.append(warning("replicas", detail, cure))
+    if health.rack_risks == []:
+        findings.append(ok("racks", "the cluster survives the loss of any one rack"))
+    by_fix: dict[str, list[str]] = {}
+    for risk in health.rack_risks or ():
+        by_fix.setdefault(risk.fix, []).append(risk.reason)
+    for fix, (reason, *others) in by_fix.items():
+        more = f"; kbroker cluster status names {len(others)} more rack(s)" if others else ""
+        findings.append(warning("racks", reason + more, fix))
     return findings
 
 

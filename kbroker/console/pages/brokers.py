@@ -10,7 +10,7 @@ from kbroker.client import admin
 from kbroker.client.config_sources import DEFAULT, OF_THE_BROKER, SOURCES
 from kbroker.client.errors import Disconnected, Unreachable
 from kbroker.client.health import BrokerHealth, Condition, Health, PartitionHealth
-from kbroker.client.survey import Survey, survey
+from kbroker.client.survey import survey
 from kbroker.console.page import Missing, Page
 from kbroker.console.tables import Keys, Order
 from kbroker.errors import KafkaError
@@ -49,7 +49,7 @@ async def show(page: Page) -> Response:
     return page.render(
         "broker_partitions.html",
         broker=broker,
-        is_controller=_is_controller(page, found, broker),
+        is_controller=broker.id == found.controller,
         listeners=await _listeners(page, broker) if _answers(broker) else {},
         order=order,
         rows=page.rows(order.sorted(replicas)),
@@ -67,7 +67,7 @@ async def configs(page: Page) -> Response:
     return page.render(
         "broker_configs.html",
         broker=broker,
-        is_controller=_is_controller(page, found, broker),
+        is_controller=broker.id == found.controller,
         configs=sorted(described, key=lambda each: (each.config_source == DEFAULT, each.name)),
         sources=SOURCES,
         own=OF_THE_BROKER,
@@ -83,11 +83,6 @@ def _named(page: Page, health: Health) -> BrokerHealth:
 
 def _answers(broker: BrokerHealth) -> bool:
     return broker.state not in ("down", "silent")
-
-
-def _is_controller(page: Page, found: Survey, broker: BrokerHealth) -> bool:
-    leader = page.cluster.controller_id if found.quorum.leader is None else found.quorum.leader
-    return found.quorum.has_majority and broker.id == leader
 
 
 async def _listeners(page: Page, broker: BrokerHealth) -> dict[str, str]:

@@ -1,0 +1,134 @@
+"""Judge whether a cluster survives the loss of any one rack, and say why not. Pure; brokers and clients share it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Container, Iterable, Mapping
+from enum import StrEnum
+from typing import NamedTuple
+
+from kbroker.cooperative import Pace, Work
+
+NAMES_MAX = 3  # of partitions, in one reason
+
+
+class Cause(StrEnum):
+    """The cause of a rack's risk."""
+
+    VOTERS = "voters"  # the rack has too many of them
+    CROWDED = "crowded"  # it has too many replicas of a partition
+    FEW_REPLICAS = "few-replicas"  # a partition needs all its replicas
+    ABSENT = "absent"  # voters or replicas in other racks are down, or not in sync
+
+
+class Copies(NamedTuple):
+    """A partition's replicas."""
+
+    topic: str
+    partition: int
+    replicas: tuple[int, ...]
+    in_sync: tuple[int, ...]  # on brokers that run
+    needed: int  # in sync, for a write with acks=all
+
+
+class Risk(NamedTuple):
+    """A reason why the loss of a rack would stop the controller, or some partitions."""
+
+    rack: str
+    cause: Cause
+    partition_count: int  # 0: the controller
+    reason: str
+    fix: str
+
+
+def named_racks(racks: Mapping[int, str | None]) -> list[str]:
+    """Return the racks to judge: none unless there are at least two."""
+    names = sorted({rack for rack in racks.values() if rack})
+    return names if len(names) > 1 else []
+
+
+def rack_risks(
+    racks: Mapping[int, str | None],
+    *,
+    voters: Collection[int],
+    down: Container[int],
+    partitions: Iterable[Copies],
+) -> Work[list[Risk] | None]:
+    """Return what the loss of one more rack would stop now; None for a cluster with fewer than two racks.
+
+    `racks` has the registered brokers. One without a rack is never lost.
+    """
+    names = named_racks(racks)
+    if not names:
+        return None
+    risks = [risk for rack in names if (risk := _of_voters(racks, rack, voters, down))]
+    verdicts: dict[object, list[tuple[str, Cause]]] = {}  # partitions are many, ways to place them few
+    counts, pace = Counter[tuple[str, Cause]](), Pace()
+    first: dict[tuple[str, Cause], list[str]] = {}
+    for each in partitions:
+        if is_new := each[2:] not in verdicts:
+            verdicts[each[2:]] = _of_partition(racks, each)
+        for verdict in verdicts[each[2:]]:
+            counts[verdict] += 1
+            if counts[verdict] <= NAMES_MAX:
+                first.setdefault(verdict, []).append(f"{each.topic}-{each.partition}")
+        if pace.over(12 if is_new else 4):
+            yield None
+    risks += [_risk(*verdict, first[verdict], count, len(names)) for verdict, count in counts.items()]
+    return sorted(
+        risks, key=lambda risk: (risk.partition_count > 0, list(Cause).index(risk.cause), risk.rack)
+    )
+
+
+def _of_voters(
+    racks: Mapping[int, str | None], rack: str, voters: Collection[int], down: Container[int]
+) -> Risk | None:
+    others, majority = [id for id in voters if racks.get(id) != rack], len(voters) // 2 + 1
+    absent = sorted(id for id in others if id in down)
+    if len(others) == len(voters) or len(others) - len(absent) >= majority:
+        return None
+    if len(others) >= majority:
+        ids = ", ".join(map(str, absent))
+        reason = f"without rack {rack} the voters have no majority, since broker {ids} is down"
+        return Risk(rack, Cause.ABSENT, 0, reason, f"start broker {ids}")
+    reason = f"without rack {rack} there is no controller: it has {len(voters) - len(others)} of {len(voters)} voters"
+    fix = "run brokers in three racks; the controller then moves a vote, unless kbroker.cluster.voter.auto.enable=false"
+    return Risk(rack, Cause.VOTERS, 0, reason, fix)
+
+
+def _of_partition(racks: Mapping[int, str | None], copies: Copies) -> list[tuple[str, Cause]]:
+    """Return the racks that a partition cannot lose."""
+    placed, found = Counter(map(racks.get, copies.replicas)), []
+    for rack, lost in Counter(map(racks.get, copies.in_sync)).items():
+        if not rack or len(copies.in_sync) - lost >= copies.needed:
+            continue
+        if len(copies.replicas) <= copies.needed:
+            found.append((rack, Cause.FEW_REPLICAS))
+        else:
+            is_crowded = len(copies.replicas) - placed[rack] < copies.needed
+            found.append((rack, Cause.CROWDED if is_crowded else Cause.ABSENT))
+    return found
+
+
+def _risk(rack: str, cause: Cause, names: list[str], count: int, rack_count: int) -> Risk:
+    why, fix = _WORDS[cause]
+    if cause == Cause.CROWDED and rack_count < 3:
+        fix = "add brokers in a third rack, then run `kbroker cluster balance`"
+    some = ", ".join(names) + (f" and {count - len(names)} more" if count > len(names) else "")
+    return Risk(rack, cause, count, f"without rack {rack}, {some} would refuse writes: {why}", fix)
+
+
+_WORDS = {
+    Cause.CROWDED: (
+        "too many of their replicas are there",
+        "start the brokers of all racks; run `kbroker cluster balance` if the replicas do not spread by themselves",
+    ),
+    Cause.FEW_REPLICAS: (
+        "they need all their replicas",
+        "kbroker topic alter NAME --replication-factor 3, with min.insync.replicas unset",
+    ),
+    Cause.ABSENT: (
+        "replicas in other racks are not in sync",
+        "start the brokers that are missing, or wait until they have caught up",
+    ),
+}
