@@ -2,7 +2,7 @@
 
 # Number of brokers: 1, or at least voterCount. Default: 3 for a new release; an upgrade keeps the number.
 replicaCount: null
-# The first 3, 5 or 7 brokers vote, and a majority of them must run. This cannot change once the cluster exists.
+# 3, 5 or 7 brokers vote, at first those with the lowest ids, and a majority of them must run. This value cannot change once the cluster exists.
 voterCount: 3
 # A lower replicaCount first empties the brokers that leave.
 resizing:

@@ -13,8 +13,9 @@ ROLLOUT = runpy.run_path(str(CHART / "scripts" / "rollout.py"))
 STATES = {"O": (True, True), "o": (False, True), "N": (True, False), "n": (False, False)}
 
 
-def cost(pods, *partitions, voters=3, down=(), known=True):
+def cost(pods, *partitions, voters=(0, 1, 2), down=(), known=True):
     status = {
+        "voters": list(voters),
         "brokers": [{"id": id, "state": "down" if id in down else "serving"} for id in range(len(pods))],
         "partitions": [
             {"topic": "t", "partition": index, "replicas": replicas, "in_sync": in_sync, "min_in_sync": least}
@@ -22,7 +23,7 @@ def cost(pods, *partitions, voters=3, down=(), known=True):
         ],
     }
     return ROLLOUT["cost"](
-        [ROLLOUT["Pod"](*STATES[each]) for each in pods], voters, status if known else None
+        [ROLLOUT["Pod"](*STATES[each]) for each in pods], len(voters), status if known else None
     )
 
 
@@ -38,12 +39,19 @@ def test_a_second_voter_of_three_is_not_stopped(pods, down):
     )
 
 
-def test_five_voters_spare_a_second_one_unless_a_partition_needs_it():
-    assert cost("oOOOO", voters=5) is None
-    assert "stopping broker 3 while broker 0 is down would leave t-0 without enough replicas in sync" == cost(
-        "oOOOO", ([0, 1, 3], [1, 3], 2), voters=5
+def test_the_voters_are_those_that_the_cluster_names():
+    assert cost("oOOOO", voters=[2, 3, 4]) is None
+    assert "stopping broker 4 while broker 0 is down would leave the voters" in cost(
+        "oOOOO", voters=[0, 3, 4]
     )
-    assert "may leave partitions" in cost("oOOOO", voters=5, known=False)
+
+
+def test_five_voters_spare_a_second_one_unless_a_partition_needs_it():
+    assert cost("oOOOO", voters=range(5)) is None
+    assert "stopping broker 3 while broker 0 is down would leave t-0 without enough replicas in sync" == cost(
+        "oOOOO", ([0, 1, 3], [1, 3], 2), voters=range(5)
+    )
+    assert "may leave partitions" in cost("oOOOO", voters=range(5), known=False)
 
 
 def test_a_replica_out_of_sync_counts_only_if_the_rollout_waits_for_it_first():

@@ -111,7 +111,7 @@ def names_with_volumes(wanted: Json) -> set[str]:
 def check_voters(wanted: Json, installed: Json) -> None:
     if wanted["voters"] != (voters := installed["voters"]):
         raise Refusal(
-            f"this cluster has {voters} voters, and their number cannot change: keep voterCount, and replicaCount at "
+            f"this cluster has {voters} voters, and the chart cannot change that: keep voterCount, and replicaCount at "
             "least as high"
         )
 
@@ -142,7 +142,7 @@ def empty_leaving_brokers(wanted: Json, installed: Json) -> None:
                 f"broker {listed} cannot be emptied, because the cluster does not answer ({failure}): let it run, and "
                 "change listeners.client, tls and sasl in another upgrade than replicaCount"
             ) from None
-        if any(each["replicas"] for each in brokers if str(each["id"]) in leaving):
+        if any(each["replicas"] or each["voter"] for each in brokers if str(each["id"]) in leaving):
             raise Refusal(
                 f"broker {listed} cannot be emptied: {begun.stderr.strip().removeprefix('Error: ')}"
             )

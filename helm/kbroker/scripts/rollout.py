@@ -21,16 +21,18 @@ def stopped(pods: list[Pod]) -> list[int]:
     return [id for id in reversed(range(len(pods))) if pods[id].is_ready and pods[id].is_replaced]
 
 
-def cost(pods: list[Pod], voters: int, status: dict[str, Any] | None) -> str | None:
+def cost(pods: list[Pod], founders: int, status: dict[str, Any] | None) -> str | None:
     """Return the first harm of the rollout, or None. `status` is that of `kbroker cluster status`, if it is known."""
     unready = {id for id, pod in enumerate(pods) if not pod.is_ready}
     brokers, suffering = (status["brokers"], status["partitions"]) if status else ([], [])
     absent = {each["id"] for each in brokers if each["state"] in ("down", "silent")}
+    # Votes move. Without the status, the founders only word the refusal: any other pod that is down causes one.
+    voters = set((status and status["voters"]) or range(founders))
     for id in stopped(pods):
         mended = {other for other in range(id + 1, len(pods)) if other in unready or pods[other].is_replaced}
         down = (unready | absent) - mended - {id}
         while_down = f" while broker {_listed(sorted(down))} is down" if down else ""
-        if id < voters and 2 * len(set(range(voters)) - down - {id}) <= voters:
+        if id in voters and 2 * len(voters - down - {id}) <= len(voters):
             return f"stopping broker {id}{while_down} would leave the voters without a majority"
         if status is None and down:
             return f"stopping broker {id}{while_down} may leave partitions without enough replicas"

@@ -10,7 +10,7 @@
 {{- with and (not .Values.forceUpgrade) $plan.installed.links }}
   {{- /* scripts/preflight.py repeats the first two for rollbacks and for Argo CD. */}}
   {{- if ne (int $plan.voters) (int $plan.installed.voters) }}
-    {{- fail (printf "this cluster has %d voters, and their number cannot change: keep voterCount, and replicaCount at least as high" (int $plan.installed.voters)) }}
+    {{- fail (printf "this cluster has %d voters, and the chart cannot change that: keep voterCount, and replicaCount at least as high" (int $plan.installed.voters)) }}
   {{- end }}
   {{- if not (and (has (first $plan.links) .) (has (first .) $plan.links)) }}
     {{- fail "listeners.interbroker.protocol changes in three upgrades: set listeners.interbroker.acceptBoth=true, then the protocol, then acceptBoth=false" }}
