@@ -59,6 +59,7 @@ nav:
           - Alerts and log lines: operating.md
           - Disks: disks.md
           - Add and remove brokers: resizing.md
+          - Voters: voters.md
           - Upgrade: upgrading.md
           - Back up and restore: backup.md
           - Change a Helm release: kubernetes-changes.md

@@ -319,6 +319,28 @@ class FinishRemoval(msgspec.Struct, frozen=True, array_like=True, tag="removed")
     epoch: int
 
 
+class RemoveOutdated(msgspec.Struct, frozen=True, array_like=True, tag="outdated"):
+    """Begin the removal of fenced brokers, whose feature levels no longer count. Result: None.
+
+    Only the other brokers must know this command. It spares a broker that has registered again since its epoch.
+    """
+
+    epochs: dict[int, int]  # by broker
+
+
+class KeepVoters(msgspec.Struct, frozen=True, array_like=True, tag="voter count"):
+    """Note the number of voters before their first change. Later ones change nothing. Result: None."""
+
+    count: int
+
+
+class WishVote(msgspec.Struct, frozen=True, array_like=True, tag="vote"):
+    """Have a broker vote, or never vote, until it is unregistered. Result: None."""
+
+    broker: int
+    votes: bool
+
+
 class BeginBalance(msgspec.Struct, frozen=True, array_like=True, tag="balance"):
     """Have the controller balance replicas and leaders. Result: None."""
 
@@ -419,6 +441,9 @@ Command = (
     | NoteCrowded
     | SetLeaving
     | FinishRemoval
+    | RemoveOutdated
+    | KeepVoters
+    | WishVote
     | BeginBalance
     | EndBalance
     | ReportReplicas

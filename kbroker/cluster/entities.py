@@ -22,18 +22,36 @@ class Reassignment(NamedTuple):
 
 
 class Intents(msgspec.Struct, frozen=True, array_like=True):
-    """The moves of replicas that users have asked the controller for."""
+    """The moves of replicas and votes that users have asked the controller for."""
 
     leaving: tuple[
         int, ...
     ] = ()  # registered brokers that are emptied, and unregistered once they have stopped
     balances_begun: int = 0
     balances_ended: int = 0
+    voter_count: int = (
+        0  # kept unless `kbroker.cluster.voter.count` is set for all brokers; 0: no change so far
+    )
+    preferred_voters: tuple[int, ...] = ()  # by AddRaftVoter
+    never_voters: tuple[int, ...] = ()  # by RemoveRaftVoter
 
     @property
     def balancing(self) -> bool:
         """Whether a balance is under way."""
         return self.balances_ended < self.balances_begun
+
+    def wish_for(self, broker: int) -> bool | None:
+        """Return whether a user wants a broker to vote; None if the policy decides."""
+        return True if broker in self.preferred_voters else False if broker in self.never_voters else None
+
+    def with_wish(self, broker: int, votes: bool | None) -> Intents:
+        """Return these intents with another wish for a broker's vote."""
+        preferred, never = set(self.preferred_voters) - {broker}, set(self.never_voters) - {broker}
+        if votes is not None:
+            (preferred if votes else never).add(broker)
+        return msgspec.structs.replace(
+            self, preferred_voters=tuple(sorted(preferred)), never_voters=tuple(sorted(never))
+        )
 
 
 class PartitionState:

@@ -60,12 +60,14 @@ _LEVELS: dict[type, int] = {
     c.NoteCrowded: VOTER_CHANGES,
     c.EnableNetworkAcls: NETWORK_ACLS,  # not AlterAcls with a network: older versions stored those
     **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
+    **dict.fromkeys((c.RemoveOutdated, c.KeepVoters, c.WishVote), VOTER_CHANGES),
 }
 
 
 def check(command: c.Command, brokers: Iterable[Broker]) -> None:
     """Raise UNSUPPORTED_VERSION unless all of these brokers can apply `command`."""
-    check_level(level_of(command), brokers)
+    exempt = command.epochs if isinstance(command, c.RemoveOutdated) else ()
+    check_level(level_of(command), (broker for broker in brokers if broker.id not in exempt))
 
 
 def check_level(level: int, brokers: Iterable[Broker]) -> None:
@@ -74,7 +76,8 @@ def check_level(level: int, brokers: Iterable[Broker]) -> None:
     if behind:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,
-            f"This needs feature level {level}: upgrade or unregister broker {', '.join(behind)} first.",
+            f"This needs feature level {level}: upgrade or unregister broker {', '.join(behind)} first "
+            "(kbroker cluster remove).",
         )
 
 

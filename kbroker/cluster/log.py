@@ -37,6 +37,11 @@ class LogStatus(Struct, frozen=True):
     learning: bool = False  # this voter lost entries with its disk, and does not vote until it has caught up
     repairs: int = 0  # times that this broker's journal was found damaged
 
+    @property
+    def voter_ids(self) -> list[int]:
+        """The ids of the present voters."""
+        return [voter.id for voter in self.voters]
+
 
 class ReplicatedLog(Protocol):
     """A log of commands that every broker applies, in the same order, to its `ClusterState`."""

@@ -219,12 +219,33 @@ class ClusterState:
 
     def _forget_broker(self, gone: int, change: Change) -> None:
         self._set_leaving(c.SetLeaving([gone], leaving=False), change)
+        self._set_intents(self.intents.with_wish(gone, None), change)
         self._set_brokers({id: broker for id, broker in self.brokers.items() if id != gone}, change)
 
     def _set_leaving(self, command: c.SetLeaving, change: Change) -> None:
         before, named = set(self.intents.leaving), self.brokers.keys() & command.brokers
         leaving = before | named if command.leaving else before - named
         self._set_intents(replace(self.intents, leaving=tuple(sorted(leaving))), change)
+
+    def _remove_outdated(self, command: c.RemoveOutdated, change: Change) -> None:
+        # From now on they can only return with a version that knows this command.
+        gone = {
+            id: replace(
+                broker, stopping=True, feature_level=max(broker.feature_level, features.VOTER_CHANGES)
+            )
+            for id, broker in self.brokers.items()
+            if broker.fenced and command.epochs.get(id) == broker.epoch
+        }
+        self._set_brokers(self.brokers | gone, change)
+        self._set_leaving(c.SetLeaving(list(gone), leaving=True), change)
+
+    def _keep_voters(self, command: c.KeepVoters, change: Change) -> None:
+        self._set_intents(
+            replace(self.intents, voter_count=self.intents.voter_count or command.count), change
+        )
+
+    def _wish_vote(self, command: c.WishVote, change: Change) -> None:
+        self._set_intents(self.intents.with_wish(command.broker, command.votes), change)
 
     def _begin_balance(self, command: c.BeginBalance, change: Change) -> None:
         self._set_intents(replace(self.intents, balances_begun=self.intents.balances_begun + 1), change)
@@ -234,7 +255,7 @@ class ClusterState:
         self._set_intents(replace(self.intents, balances_ended=ended), change)
 
     def _set_intents(self, intents: Intents, change: Change) -> None:
-        change.intents_changed = intents != self.intents
+        change.intents_changed |= intents != self.intents
         self.intents = intents
 
     def _set_brokers(self, brokers: dict[int, Broker], change: Change) -> None:
@@ -639,6 +660,9 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.NoteCrowded: ClusterState._note_crowded,
     c.SetLeaving: ClusterState._set_leaving,
     c.FinishRemoval: ClusterState._finish_removal,
+    c.RemoveOutdated: ClusterState._remove_outdated,
+    c.KeepVoters: ClusterState._keep_voters,
+    c.WishVote: ClusterState._wish_vote,
     c.BeginBalance: ClusterState._begin_balance,
     c.EndBalance: ClusterState._end_balance,
     c.FenceBroker: ClusterState._fence_broker,

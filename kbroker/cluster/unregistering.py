@@ -1,39 +1,70 @@
-"""Decide whether a broker may be unregistered. Runs at the proposer: the command applies alike in all versions."""
+"""Decide whether the cluster can do without a broker, or without its vote. Pure.
+
+Runs at the proposer: the commands apply alike in all versions.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Collection
 
-from kbroker.cluster.entities import StateView
+from kbroker.cluster import features
+from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode, KafkaError
 
 
-def refusal(state: StateView, voters: Container[int], broker: int) -> KafkaError | None:
-    """Return why the cluster needs a registered broker, with the fix; None if it does not."""
-    if broker not in state.brokers:
-        return None
-    if broker in voters:
-        return voter_refusal(broker)
+def check_replicas(state: ClusterState, broker: int) -> None:
+    """Raise KafkaError if no other registered broker is in the ISR of one of a broker's partitions."""
     others = state.brokers.keys() - {broker}
     held = [
         f"{topic.name}-{index}"
         for topic, index, each in state.partitions()
         if broker in each.isr and others.isdisjoint(each.isr)
     ]
-    if not held:
-        return None
-    more = f" and {len(held) - 1} more" if len(held) > 1 else ""
-    return KafkaError(
-        ErrorCode.INVALID_REQUEST,
-        f"Broker {broker} has the only in-sync replica of {held[0]}{more}. Reassign its partitions while it runs "
-        f"(kbroker cluster remove {broker}), or delete their topics.",
-    )
+    if held:
+        more = f" and {len(held) - 1} more" if len(held) > 1 else ""
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"Broker {broker} has the only in-sync replica of {held[0]}{more}. Reassign its partitions while it runs "
+            f"(kbroker cluster remove {broker}), or delete their topics.",
+        )
 
 
-def voter_refusal(broker: int) -> KafkaError:
-    """Return why a voter cannot leave, with the fix."""
-    return KafkaError(
-        ErrorCode.INVALID_REQUEST,
-        f"Broker {broker} is a voter, and counts for the majority even when it is gone. To replace its machine, "
-        f"start a broker with node.id={broker} on an empty data directory.",
-    )
+def check_removal(
+    state: ClusterState, voters: Collection[int], brokers: Collection[int], *, is_automatic: bool
+) -> None:
+    """Raise KafkaError unless the votes of these brokers can pass to others. `is_automatic`: the policy is on."""
+    going = sorted(set(voters).intersection(brokers))
+    if going and not is_automatic:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"Broker {going[0]} is a voter, and kbroker.cluster.voter.auto.enable is false: set it to true, or take "
+            "the vote away first with kafka-metadata-quorum.sh remove-controller.",
+        )
+    if going:
+        down = set(brokers) - state.unfenced.keys()
+        features.check_level(features.VOTER_CHANGES, (b for b in state.brokers.values() if b.id not in down))
+    # The vote of a broker that is leaving already may have been about to pass to one of these.
+    if going or not set(voters).isdisjoint(state.intents.leaving):
+        check_majority(state, voters, brokers, is_automatic=is_automatic)
+
+
+def check_majority(
+    state: ClusterState, voters: Collection[int], brokers: Collection[int], *, is_automatic: bool
+) -> None:
+    """Raise KafkaError unless a majority of the voters runs when these brokers do not vote."""
+    unwanted = {*brokers, *state.intents.leaving, *state.intents.never_voters}
+    kept = set(voters) - unwanted
+    spare = len(state.unfenced.keys() - unwanted - kept) if is_automatic else 0
+    added = min(spare, len(voters) - len(kept))
+    down = sorted(kept - state.unfenced.keys())
+    size = len(kept) + added
+    if not size:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST, "No running broker would be left to vote: add or start a broker first."
+        )
+    if 2 * len(down) >= size:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"No majority of the voters would be running: start broker {', '.join(map(str, down))} first, or remove "
+            "it too, or add a broker.",
+        )

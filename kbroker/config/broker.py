@@ -96,8 +96,14 @@ class BrokerOptions:
         "for several brokers.",
     )  # fmt: skip
     kbroker_cluster_voter_count: int | None = option(
-        "kbroker.cluster.voter.count", INT, None, at_least=1, at_most=VOTERS_MAX,
-        doc="Number of voters, with kbroker.cluster.seed: the brokers whose node.id is below it vote.",
+        "kbroker.cluster.voter.count", INT, None, at_least=1, at_most=VOTERS_MAX, dynamic=CLUSTER_WIDE,
+        doc="Number of voters. At the first start, with kbroker.cluster.seed: the brokers whose node.id is below it found "
+        "the cluster. Set for all brokers while they run: the number that the cluster keeps. Default: as many as founded "
+        "it; 3 after one founder.",
+    )  # fmt: skip
+    kbroker_cluster_voter_auto_enable: bool = option(
+        "kbroker.cluster.voter.auto.enable", BOOLEAN, True, dynamic=CLUSTER_WIDE,
+        doc="Whether the controller keeps the number of voters, spreads them over racks, and replaces one that stays away.",
     )  # fmt: skip
     kbroker_cluster_listeners: tuple[str, ...] = option(
         "kbroker.cluster.listeners", LIST, (),

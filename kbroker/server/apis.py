@@ -218,6 +218,8 @@ APIS: dict[int, Api] = {
     77: _api("handlers.share_groups.handle_share_group_describe", 1, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)),
     78: _api("handlers.share_fetch.handle_share_fetch", 1, 2, on_group(Op.READ, topics=Op.READ)),
     79: _api("handlers.share_acknowledge.handle_share_acknowledge", 1, 2, on_group(Op.READ, topics=Op.READ)),
+    80: _api("handlers.voters.handle_add_raft_voter", 0, 1, on_cluster(Op.ALTER, audited=True)),
+    81: _api("handlers.voters.handle_remove_raft_voter", 0, 0, on_cluster(Op.ALTER, audited=True)),
     90: _api(
         "handlers.share_offsets.handle_describe_share_group_offsets", 0, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)
     ),

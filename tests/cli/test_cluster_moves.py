@@ -40,7 +40,7 @@ def test_a_fourth_broker_is_filled_emptied_and_unregistered(cli, monkeypatch):
         assert [(3, 1)] * 4 == [(each["replicas"], each["preferred_leaders"]) for each in balanced["brokers"]]
         assert [] == cli("cluster", "balance", "--dry-run").rows
 
-        assert "is a voter" in cli("cluster", "remove", 2, 3, code=1).err
+        assert "replicas cannot move" in cli("cluster", "remove", 2, 3, code=1).err
         assert "is being emptied" in cli("cluster", "remove", 3, "--no-wait").out
         status_when(cli, lambda found: found["brokers"][3]["state"] == "leaving")
         assert [] == cli("cluster", "remove", 3, "--cancel", "-o", "json").json["leaving"]

@@ -91,6 +91,7 @@ from kbroker.protocol.messages.topics import (
     DeleteTopicsRequest,
     DeleteTopicState,
 )
+from kbroker.protocol.messages.voters import AddRaftVoterRequest, RemoveRaftVoterRequest
 from kbroker.protocol.records import Record, build_batch
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
@@ -106,7 +107,8 @@ UNSUPPORTED_VERSION = 35
 ILLEGAL_SASL_STATE = 34
 SECURITY_DISABLED = 54
 REFUSED = {
-    64: ErrorCode.BROKER_ID_NOT_REGISTERED,
+    **dict.fromkeys((64, 80), ErrorCode.BROKER_ID_NOT_REGISTERED),
+    81: ErrorCode.VOTER_NOT_FOUND,
     **dict.fromkeys((17, 36), ILLEGAL_SASL_STATE),  # the listener has no SASL
     **dict.fromkeys((29, 30, 31), SECURITY_DISABLED),  # no authorizer is configured
     69: ErrorCode.GROUP_ID_NOT_FOUND,  # no member has joined
@@ -267,6 +269,8 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
     ),
     60: lambda version, at: DescribeClusterRequest(),
     64: lambda version, at: UnregisterBrokerRequest(broker_id=99),
+    80: lambda version, at: AddRaftVoterRequest(cluster_id=None, voter_id=99),
+    81: lambda version, at: RemoveRaftVoterRequest(cluster_id=None, voter_id=99),
     68: lambda version, at: ConsumerGroupHeartbeatRequest(
         group_id=at.name,
         member_id="member",

@@ -66,21 +66,6 @@ def test_a_fenced_broker_is_described_on_request_until_it_is_unregistered(sim):
     assert ErrorCode.BROKER_ID_NOT_REGISTERED == unregister(sim, 3).error_code
 
 
-def test_a_voter_is_not_unregistered_and_can_be_replaced_as_the_refusal_says(sim):
-    sim.wait(sim.client.create_topic("t", 1, 3))
-    sim.wait(sim.client.produce("t", 0, b"a"))
-    lose(sim, sim[2])
-
-    refused = unregister(sim, 2)
-
-    assert ErrorCode.INVALID_REQUEST == refused.error_code
-    assert "node.id=2 on an empty data directory" in refused.error_message
-    assert 2 in sim[0].state.brokers
-    sim[2].wipe()
-    sim.start()
-    sim.until(lambda: 2 in sim[0].state.topics["t"].partitions[0].isr)
-
-
 def test_a_broker_with_an_only_replica_is_unregistered_once_that_is_moved_or_deleted(sim):
     sim.start(sim.add_broker())
     for name, replicas in {"moved": [3], "deleted": [3], "shared": [3, 0, 1]}.items():

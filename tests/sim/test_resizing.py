@@ -105,7 +105,6 @@ def test_a_leaving_broker_stops_cleanly_and_takes_no_replica_meanwhile(four):
 @pytest.mark.parametrize(
     "broker, code, words",
     [
-        (1, ErrorCode.INVALID_REQUEST, "Broker 1 is a voter"),
         (9, ErrorCode.BROKER_ID_NOT_REGISTERED, "the cluster has 0, 1, 2, 3"),
         (3, ErrorCode.INVALID_REQUEST, "wide-0: 4 replica(s) need as many brokers, and 3 can hold them"),
     ],

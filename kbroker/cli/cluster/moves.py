@@ -81,7 +81,7 @@ async def remove(
     timeout: int | None,
     if_exists: bool,
 ) -> None:
-    """Move all replicas off brokers, so that they can be stopped for good.
+    """Move all replicas and votes off brokers, so that they can be stopped for good.
 
     The controller does the work, and goes on after Ctrl-C. It unregisters each broker once that is empty and has stopped.
     """
@@ -109,14 +109,14 @@ async def remove(
 
 
 def _are_empty(brokers: Sequence[int], plan: DescribeMovesResponse) -> bool:
-    """Tell whether all are empty or unregistered. Failure if one is no longer leaving: it would get replicas again."""
+    """Tell whether none has a replica or a vote. Failure if one is no longer leaving: it would get them again."""
     loads = [each for each in plan.brokers if each.broker_id in brokers]
     for each in loads:
         if each.broker_id not in plan.leaving:
             raise Failure(
                 f"broker {each.broker_id} stays: its removal was cancelled, or it was started again"
             )
-    return not any(each.replicas for each in loads)
+    return not any(each.replicas or each.is_voter for each in loads)
 
 
 def _check_options(*, dry_run: bool, cancel: bool, no_wait: bool, timeout: int | None) -> None:

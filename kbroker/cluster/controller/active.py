@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from kbroker.cluster.controller.fencing import Fencing
+from kbroker.cluster.controller.voter_keeper import VoterKeeper
 from kbroker.cluster.decision import Decision, Proposer
 from kbroker.cluster.moves.mover import Mover
 from kbroker.cluster.moves.policy import Policy
@@ -18,7 +19,7 @@ from kbroker.seams import Clock
 
 
 class ActiveController:
-    """Fences from its first moment. Upkeep and moves begin with `start`; fencing never waits for a plan of moves."""
+    """Fences from its first moment. All else begins with `start`; fencing never waits for moves or voters."""
 
     def __init__(
         self,
@@ -43,11 +44,12 @@ class ActiveController:
         )
         self._upkeep = Upkeep(state, settings, voters=peers.voters, now=now)
         self.mover = Mover(log, peers, usage, Policy(state, settings, self._upkeep.due_elections), clock)
+        self._voters = VoterKeeper(log, peers, settings=settings, clock=clock)
         self._is_started = False
         self._is_stopped = False
 
     def start(self) -> None:
-        """Begin upkeep and moves: this broker has recovered its logs, and has the dynamic configs."""
+        """Begin all else: this broker has recovered its logs, and has the dynamic configs."""
         self._is_started = True
         self.mover.start()
 
@@ -55,6 +57,7 @@ class ActiveController:
         """Decide no more."""
         self._is_stopped = True
         self.mover.stop()
+        self._voters.stop()
 
     def heard(
         self, broker: int, epoch: int, *, ready: bool, current: bool, writable: bool, unreached: Sequence[int]
@@ -70,6 +73,7 @@ class ActiveController:
         """Tell the parts of a change of the cluster's state."""
         self._upkeep.state_changed(change)
         self.mover.state_changed(change)
+        self._voters.state_changed(change)
 
     def tick(self) -> None:
         """Count the time since the last tick, and propose what is due."""
@@ -78,6 +82,8 @@ class ActiveController:
         self.fence()
         if self._is_started and self._may_decide:
             self._carry_out(self._upkeep.decide(now))
+        if self._is_started:
+            self._voters.look()
 
     def fence(self) -> None:
         """Fence or unfence the next broker, if one is due."""

@@ -49,9 +49,15 @@ class Seat:
         self._usage = UsageExchange(peers, clock, RoundRobin(clock, _measuring_broke), self._own_usage)
         log.on_leader(self._leader_changed)
         log.on_change(self._changed)
+        log.on_voters(self._voters_changed)
         peers.on_connected(self._connected)
         peers.on_disconnected(self._disconnected)
         peers.on_gone(self._gone)
+
+    @property
+    def committed_voters(self) -> tuple[int, ...]:
+        """The voters as of the last entry that this broker has applied."""
+        return self._log.committed_voters
 
     def start(self, measure: Callable[[], Work[Usage | None]]) -> None:
         """Answer the controller with `measure`, and let a controller do more than fence."""
@@ -103,6 +109,10 @@ class Seat:
             self.saw_running(peer)  # a firewall or a proxy had refused the connection
 
     def _disconnected(self, peer: BrokerId) -> None:
+        if self.active is not None:
+            self.active.mover.look_again()
+
+    def _voters_changed(self) -> None:
         if self.active is not None:
             self.active.mover.look_again()
 

@@ -106,7 +106,8 @@ class Mover:
         policy, now = self.policy, self._clock.monotonic()
         yield from policy.survey(now)
         self._is_active = policy.has_work(now)
-        if removal := policy.finished_removal(self._peers.connected, now):
+        # A voter stays registered until its vote has passed on.
+        if removal := policy.finished_removal({*self._peers.connected, *self._peers.voters}, now):
             self._carry_out([removal])
         elif not (self._is_active and self._is_running):
             self._end()

@@ -169,6 +169,11 @@ class RaftLog:
         )
 
     @property
+    def founders(self) -> tuple[int, ...]:
+        """The voters with which the cluster was formed; none before this broker has a journal."""
+        return () if self._journal.origin is None else tuple(self._journal.origin.voters)
+
+    @property
     def applied_index(self) -> int:
         """The last entry that the state has."""
         return self._machine.index

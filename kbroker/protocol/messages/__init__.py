@@ -77,6 +77,8 @@ APIS: dict[int, tuple[str, str]] = {
     77: ("share_groups", "ShareGroupDescribe"),
     78: ("share_fetch", "ShareFetch"),
     79: ("share_fetch", "ShareAcknowledge"),
+    80: ("voters", "AddRaftVoter"),
+    81: ("voters", "RemoveRaftVoter"),
     90: ("share_offsets", "DescribeShareGroupOffsets"),
     91: ("share_offsets", "AlterShareGroupOffsets"),
     92: ("share_offsets", "DeleteShareGroupOffsets"),

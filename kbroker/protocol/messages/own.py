@@ -38,6 +38,7 @@ class BrokerLoad(Struct):
     replicas_after: int = int32()
     preferred_leaders: int = int32()
     preferred_leaders_after: int = int32()
+    is_voter: bool = boolean(tag=0)
 
 
 class Move(Struct):

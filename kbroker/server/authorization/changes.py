@@ -13,7 +13,17 @@ from uuid import UUID
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode
 from kbroker.model import uuid_text
-from kbroker.protocol.messages import cluster, groups, offsets, own, quotas, security, topics, transactions
+from kbroker.protocol.messages import (
+    cluster,
+    groups,
+    offsets,
+    own,
+    quotas,
+    security,
+    topics,
+    transactions,
+    voters,
+)
 from kbroker.security.acl_messages import acl_of, filter_of
 
 # the type of the resource, its name, the error code, details
@@ -180,6 +190,13 @@ def _unregister_broker(
     yield "BROKER", str(request.broker_id), response.error_code, None
 
 
+def _change_voter(
+    request: voters.AddRaftVoterRequest | voters.RemoveRaftVoterRequest,
+    response: voters.AddRaftVoterResponse | voters.RemoveRaftVoterResponse,
+) -> Changes:
+    yield "BROKER", str(request.voter_id), response.error_code, None
+
+
 def _write_markers(
     request: transactions.WriteTxnMarkersRequest, response: transactions.WriteTxnMarkersResponse
 ) -> Changes:
@@ -220,6 +237,8 @@ CHANGES: dict[int, Callable[[Any, Any], Changes]] = {
     51: _alter_users,
     57: _update_features,
     64: _unregister_broker,
+    80: _change_voter,
+    81: _change_voter,
     91: _alter_share_offsets,
     92: _delete_share_offsets,
     27502: _alter_moves,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 from kbroker.cluster import commands as c
@@ -11,7 +11,7 @@ from kbroker.cluster import features
 from kbroker.cluster.moves.layout import Aims, Usage
 from kbroker.cluster.moves.outlook import Outlook, outlook_of
 from kbroker.cluster.moves.planner import Plan, plan
-from kbroker.cluster.unregistering import voter_refusal
+from kbroker.cluster.unregistering import check_removal
 from kbroker.cluster.weak_topics import NAMES_MAX, some
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
@@ -45,7 +45,10 @@ def handle_describe_moves(
     Plans anew for each request, and changes nothing. Removals that AlterMoves would refuse are refused alike.
     """
     try:
-        mover = yield from _mover(services)
+        # The plan as it stands is told also while a broker of an older version is down.
+        asks = request.balance or request.remove
+        ignored = request.remove if asks else services.cluster.state.brokers
+        mover = yield from _mover(services, ignored)
         intents = services.cluster.state.intents
         planned = yield from _plan(services, mover, balance=request.balance, remove=request.remove)
     except KafkaError as error:
@@ -53,12 +56,16 @@ def handle_describe_moves(
     policy = None if mover is None else mover.policy
     outlook = yield from outlook_of(planned, () if policy is None else policy.stalls.names)
     obstacles = outlook.obstacles if policy is None else policy.obstacles(outlook, services.clock.monotonic())
+    voters = {*services.cluster.status.voter_ids, *(services.seat.committed_voters if services.seat else ())}
+    obstacles = _held_votes(services, voters) | obstacles
     return DescribeMovesResponse(
         balancing=intents.balancing,
         leaving=list(intents.leaving),
         partitions_left=len(outlook.left),
         bytes_left=sum(each.bytes_left for each in outlook.left),
-        brokers=[_load(outlook, id) for id in sorted({*services.cluster.state.brokers, *outlook.replicas})],
+        brokers=[
+            _load(outlook, id, voters) for id in sorted({*services.cluster.state.brokers, *outlook.replicas})
+        ],
         moves=(yield from _moves(outlook)) if request.include_moves else [],
         obstacles=[
             Obstacle(reason=why, partition_count=len(names), partitions=names[:NAMES_MAX])
@@ -67,13 +74,24 @@ def handle_describe_moves(
     )
 
 
-def _load(outlook: Outlook, broker: int) -> BrokerLoad:
+def _held_votes(services: Services, voters: set[int]) -> dict[str, list[str]]:
+    """Return as an obstacle why the votes of leaving brokers cannot pass to others."""
+    state, is_automatic = services.cluster.state, services.settings.kbroker_cluster_voter_auto_enable
+    try:
+        check_removal(state, voters, state.intents.leaving, is_automatic=is_automatic)
+    except KafkaError as error:
+        return {error.message or error.code.name: []}
+    return {}
+
+
+def _load(outlook: Outlook, broker: int, voters: set[int]) -> BrokerLoad:
     return BrokerLoad(
         broker_id=broker,
         replicas=outlook.replicas[broker],
         replicas_after=outlook.replicas_after[broker],
         preferred_leaders=outlook.leaders[broker],
         preferred_leaders_after=outlook.leaders_after[broker],
+        is_voter=broker in voters,
     )
 
 
@@ -99,10 +117,10 @@ def handle_alter_moves(
     """AlterMoves: v0.
 
     Answers when the intent is in the cluster's state; a repetition does no harm. INVALID_REQUEST for the removal of a
-    voter or of a broker whose replicas have nowhere to go, BROKER_ID_NOT_REGISTERED for an unknown one.
+    broker whose replicas or vote have nowhere to go, BROKER_ID_NOT_REGISTERED for an unknown one.
     """
     try:
-        mover = yield from _mover(services)
+        mover = yield from _mover(services, () if request.cancel else request.remove)
         if request.cancel:
             _check_registered(services, request.remove)
         elif request.remove:
@@ -117,6 +135,8 @@ def handle_alter_moves(
 
 def _commands(services: Services, request: AlterMovesRequest) -> list[c.Command]:
     commands: list[c.Command] = []
+    if not request.cancel and (outdated := _outdated(services, request.remove)):
+        commands.append(c.RemoveOutdated(outdated))
     if request.remove:
         commands.append(c.SetLeaving(sorted(set(request.remove)), leaving=not request.cancel))
     if request.balance:
@@ -125,15 +145,31 @@ def _commands(services: Services, request: AlterMovesRequest) -> list[c.Command]
     return commands
 
 
-def _mover(services: Services) -> Work[Mover | None]:
-    """Catch up, and return the controller's mover; None on a single broker. KafkaError on any other broker."""
+def _outdated(services: Services, remove: Sequence[int]) -> dict[int, int]:
+    """Return the epochs of the fenced brokers whose feature level would block this removal of themselves."""
+    state, named = services.cluster.state, set(remove)
+    level = features.MOVES if named.isdisjoint(services.cluster.status.voter_ids) else features.VOTER_CHANGES
+    fenced = [each for each in state.brokers.values() if each.fenced and each.id in named]
+    if all(each.feature_level >= level for each in fenced):
+        return {}
+    return {each.id: each.epoch for each in fenced if each.feature_level < features.VOTER_CHANGES}
+
+
+def _mover(services: Services, ignored: Collection[int]) -> Work[Mover | None]:
+    """Catch up, and return the controller's mover; None on a single broker. KafkaError on any other broker.
+
+    The feature levels of the `ignored` brokers do not count while they are down.
+    """
     if services.seat is None:
         return None
     if services.seat.active is not None and (behind := (yield from catch_up(services))):
         raise behind
     if services.seat.active is None:
         raise KafkaError(ErrorCode.NOT_CONTROLLER)
-    features.check(c.BeginBalance(), services.cluster.state.brokers.values())
+    brokers = services.cluster.state.brokers.values()
+    features.check_level(
+        features.MOVES, (each for each in brokers if not (each.fenced and each.id in ignored))
+    )
     return services.seat.active.mover
 
 
@@ -147,9 +183,9 @@ def _plan(services: Services, mover: Mover | None, *, balance: bool, remove: Seq
                 ErrorCode.INVALID_REQUEST, f"Broker {remove[0]} runs alone, and is the whole cluster."
             )
         return (yield from plan(state, Aims(), {}))
-    for voter in services.cluster.status.voters:
-        if voter.id in remove:
-            raise voter_refusal(voter.id)
+    if remove:
+        is_automatic = services.settings.kbroker_cluster_voter_auto_enable
+        check_removal(state, services.cluster.status.voter_ids, remove, is_automatic=is_automatic)
     aims = mover.policy.aims(now, balance=balance, leaving=remove)
     usage: dict[int, Usage] = {}
     if aims.balance or aims.leaving or mover.policy.has_work(now):

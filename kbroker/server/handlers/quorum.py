@@ -6,7 +6,7 @@ from kbroker.cluster import unregistering
 from kbroker.cluster.commands import UnregisterBroker
 from kbroker.cluster.log import MemberStatus
 from kbroker.cooperative import Work
-from kbroker.errors import ErrorCode
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, NO_BROKER
 from kbroker.protocol.messages.cluster import (
     DescribeQuorumPartitionData,
@@ -127,15 +127,26 @@ def handle_unregister_broker(
 ) -> Work[UnregisterBrokerResponse]:
     """UnregisterBroker: v0.
 
-    Forgets a broker that has stopped. Its replicas stay assigned to its id. INVALID_REQUEST for a broker that runs, a
-    voter, and a broker with a partition's only in-sync replica.
+    Forgets a broker that has stopped. Its replicas stay assigned to its id, and its vote passes to another broker.
+    INVALID_REQUEST for a broker that runs, and for one with a partition's only in-sync replica.
     """
     broker = request.broker_id
-    refusal = yield from catch_up(services)
-    if refusal is None and services.settings.cluster is not None:
-        voters = [voter.id for voter in services.cluster.status.voters]
-        refusal = unregistering.refusal(services.cluster.state, voters, broker)
-    error = refusal or (yield from outcome_of(services, UnregisterBroker(broker)))
+    error = (yield from catch_up(services)) or _why_needed(services, broker)
+    error = error or (yield from outcome_of(services, UnregisterBroker(broker)))
     if error is not None:
         return UnregisterBrokerResponse(error_code=error.code, error_message=reason(error))
     return UnregisterBrokerResponse(error_message=None)
+
+
+def _why_needed(services: Services, broker: int) -> KafkaError | None:
+    state, is_automatic = services.cluster.state, services.settings.kbroker_cluster_voter_auto_enable
+    if services.seat is None or broker not in state.brokers:
+        return None
+    try:
+        unregistering.check_replicas(state, broker)
+        if broker not in state.unfenced:
+            voters = services.cluster.status.voter_ids
+            unregistering.check_removal(state, voters, [broker], is_automatic=is_automatic)
+    except KafkaError as error:
+        return error
+    return None

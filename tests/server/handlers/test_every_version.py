@@ -4,7 +4,7 @@ import pytest
 
 from kbroker.protocol.codec import decode, encode
 from kbroker.protocol.frames import decode_response, encode_response
-from kbroker.protocol.messages import REQUESTS, RESPONSES
+from kbroker.protocol.messages import REQUESTS, RESPONSES, voters
 from kbroker.protocol.messages import api_versions as av
 from kbroker.protocol.messages import cluster as cl
 from kbroker.protocol.messages import configs as cf
@@ -247,6 +247,14 @@ def unregister_broker(version):
     yield cl.UnregisterBrokerRequest(broker_id=99)
 
 
+def add_raft_voter(version):
+    yield voters.AddRaftVoterRequest(cluster_id=None, voter_id=99)
+
+
+def remove_raft_voter(version):
+    yield voters.RemoveRaftVoterRequest(cluster_id=None, voter_id=99)
+
+
 def alter_partition_reassignments(version):
     moves = [cl.ReassignablePartition(replicas=replicas) for replicas in (None, [], [1], [9], [1, 2])]
     yield cl.AlterPartitionReassignmentsRequest(
@@ -400,6 +408,8 @@ REQUESTS_OF = {
     57: update_features,
     60: describe_cluster,
     64: unregister_broker,
+    80: add_raft_voter,
+    81: remove_raft_voter,
     68: consumer_group_heartbeat,
     69: consumer_group_describe,
     74: list_config_resources,

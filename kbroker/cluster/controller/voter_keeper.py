@@ -1,0 +1,134 @@
+"""`VoterKeeper`: gives the policy for voters its facts, and makes its changes, during one term of the controller."""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import Any
+
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.cluster.controller.voter_policy import Member, Presence, Step, next_step
+from kbroker.cluster.moves.absences import AWAY_SECONDS, Absences
+from kbroker.cluster.peers import Peers
+from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.state import Change
+from kbroker.config import Settings
+from kbroker.config.cluster import COUNT
+from kbroker.errors import KafkaError
+from kbroker.observe import logs
+from kbroker.seams import Clock
+
+logger = logs.get_logger("cluster")
+
+VOTERS_DEFAULT = 3  # of a cluster that began with one voter
+# Time between two attempts to hand the lead over. Proposals wait during each.
+HAND_OVER_PAUSE_SECONDS = 5.0
+
+
+class VoterKeeper:
+    """Makes one change at a time. A successor goes on from whichever set it finds."""
+
+    def __init__(self, log: RaftLog, peers: Peers, *, settings: Settings, clock: Clock) -> None:
+        self._log = log
+        self._state = log.state
+        self._peers = peers
+        self._settings = settings
+        self._clock = clock
+        self._absences = Absences(log.state)
+        self._is_busy = False
+        self._is_stopped = False
+        self._hand_over_at = -inf  # no earlier
+        self._told: str | None = None  # the obstacle that a warning has named
+
+    def stop(self) -> None:
+        """Change nothing more."""
+        self._is_stopped = True
+
+    def state_changed(self, change: Change) -> None:
+        """End the absence of a broker that serves again."""
+        if change.brokers_changed:
+            self._absences.forget_returned()
+
+    def look(self) -> None:
+        """Begin the change that is due, unless one is under way."""
+        log, now = self._log, self._clock.monotonic()
+        self._absences.update(self._peers.voters, now)
+        if self._is_busy or self._is_stopped or log.changing_voters:
+            return
+        members = self._members(now)
+        count = self._count() if self._settings.kbroker_cluster_voter_auto_enable else None
+        step = next_step(members, self._peers.voters, leader=self._peers.node_id, count=count)
+        if step is None or self._is_too_old():
+            return
+        if not self._state.intents.voter_count:
+            self._is_busy = True
+            log.propose_as_leader(c.KeepVoters(self._founding_count()), self._ended)
+        elif step.broker == self._peers.node_id:
+            self._hand_over(members, now)
+        else:
+            self._is_busy = True
+            (log.promote if step.promote else log.demote)(step.broker, partial(self._changed, step))
+
+    def _count(self) -> int:
+        """Return the number of voters to keep. A broker's own options do not count: another controller's may differ."""
+        dynamic = int(self._settings.dynamic_default.get(COUNT) or 0)
+        return dynamic or self._state.intents.voter_count or self._founding_count()
+
+    def _founding_count(self) -> int:
+        """Return the number of founders. A single founder's own options may name the number that it grows to."""
+        counts = len(self._log.founders), int(self._settings.static.get(COUNT) or 0)
+        return next((count for count in counts if count > 1), VOTERS_DEFAULT)
+
+    def _members(self, now: float) -> dict[int, Member]:
+        state, ready = self._state, self._log.ready_brokers
+        intents, away = state.intents, self._absences.longer_than(self._away_seconds(), now)
+        members = {}
+        for id, broker in state.brokers.items():
+            if broker.fenced:
+                presence = Presence.AWAY if id in away else Presence.FENCED
+            else:
+                presence = Presence.READY if id in ready else Presence.BEHIND
+            members[id] = Member(presence, broker.rack, id in intents.leaving, intents.wish_for(id))
+        # A voter without a registration was unregistered, or is a founder that is about to register.
+        silent = self._absences.longer_than(self._settings.broker_session_timeout_ms / 1000, now)
+        for id in self._peers.voters.without(*state.brokers):
+            is_gone = id in silent and id not in self._peers.connected
+            members[id] = Member(Presence.FENCED, None, is_gone, intents.wish_for(id))
+        return members
+
+    def _away_seconds(self) -> float:
+        rebuild_ms = self._settings.kbroker_rebuild_after_ms
+        return AWAY_SECONDS if rebuild_ms < 0 else min(AWAY_SECONDS, rebuild_ms / 1000)
+
+    def _is_too_old(self) -> bool:
+        """Tell whether a broker knows no changes of voters, and warn of it once."""
+        try:
+            features.check_level(features.VOTER_CHANGES, self._state.brokers.values())
+        except KafkaError as error:
+            if error.message != self._told:
+                logger.warning("a change of voters waits", why=error.message)
+            self._told = error.message
+            return True
+        return False
+
+    def _hand_over(self, members: dict[int, Member], now: float) -> None:
+        """Let another voter lead, which then demotes this one."""
+        if now >= self._hand_over_at:
+            self._hand_over_at = now + HAND_OVER_PAUSE_SECONDS
+            ready = [id for id in self._peers.voters.without(self._peers.node_id) if members[id].is_ready]
+            staying = [id for id in ready if not members[id].is_unwanted]
+            logger.info("controller hands over before it gives up its vote")
+            self._log.hand_over(lambda: None, to=staying or ready)
+
+    def _changed(self, step: Step, result: Any, error: BaseException | None) -> None:
+        if error is None:
+            voters = ",".join(map(str, self._peers.voters))
+            event = "voter added" if step.promote else "voter removed"
+            logger.info(event, broker=step.broker, why=step.why, voters=voters)
+        self._ended(result, error)
+
+    def _ended(self, result: Any, error: BaseException | None) -> None:
+        self._is_busy = False
+        if error is None:  # else the next tick decides anew
+            self.look()

@@ -1,0 +1,171 @@
+"""The policy for voters: the next single change of the voter set. Pure, and without memory of earlier changes.
+
+A failure never lowers the number of voters. A vote moves only for a strict gain, so a set that has settled stays.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from enum import Enum
+from typing import NamedTuple
+
+
+class Presence(Enum):
+    """A broker's state, as the controller sees it."""
+
+    READY = "ready"  # it serves, and holds the committed log
+    BEHIND = "behind"
+    FENCED = "fenced"
+    AWAY = "away"  # fenced for longer than a restart takes
+
+
+class Member(NamedTuple):
+    """A broker that votes or could vote."""
+
+    presence: Presence = Presence.READY
+    rack: str | None = None  # brokers without one count as one rack
+    leaving: bool = False
+    wish: bool | None = None  # True after AddRaftVoter, False after RemoveRaftVoter
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the broker counts for a live majority."""
+        return self.presence is Presence.READY
+
+    @property
+    def is_unwanted(self) -> bool:
+        """Whether a user has asked that the broker does not vote."""
+        return self.leaving or self.wish is False
+
+    @property
+    def is_preferred(self) -> bool:
+        """Whether a user has asked that the broker votes."""
+        return bool(self.wish) and not self.leaving
+
+
+class Step(NamedTuple):
+    """One promotion or demotion."""
+
+    broker: int
+    promote: bool
+    why: str
+
+
+def next_step(
+    members: Mapping[int, Member], voters: Iterable[int], *, leader: int, count: int | None
+) -> Step | None:
+    """Return the change that is due. `members` includes all voters. With a `count` of None only wishes are obeyed.
+
+    The ready brokers are a majority of the set after each step.
+    """
+    choice = _Choice(members, frozenset(voters), leader)
+    return choice.wished() if count is None else choice.best(size_for(members, count))
+
+
+def size_for(members: Mapping[int, Member], count: int) -> int:
+    """Return `count`, or the highest odd number that too few brokers allow, and no less than users have named."""
+    staying = sum(not each.leaving for each in members.values())
+    size = count if staying >= count else max(staying - 1, 0) | 1
+    return max(size, sum(each.is_preferred for each in members.values()))
+
+
+class _Choice:
+    """The steps that one voter set allows."""
+
+    def __init__(self, members: Mapping[int, Member], voters: frozenset[int], leader: int) -> None:
+        self._members = members
+        self._voters = voters
+        self._leader = leader
+        self._candidates = [
+            id
+            for id, each in sorted(members.items())
+            if id not in voters and each.is_ready and not each.is_unwanted
+        ]
+        self._preferred = [id for id in self._candidates if members[id].is_preferred]
+        self._unwanted = [id for id in voters if members[id].is_unwanted]
+
+    def wished(self) -> Step | None:
+        barred = [id for id in self._voters if self._members[id].wish is False]
+        return self._promote(self._preferred, "AddRaftVoter named it") or self._demote(barred)
+
+    def best(self, size: int) -> Step | None:
+        missing, candidates = size - len(self._voters), self._candidates
+        if missing < 0:
+            return self._demote(self._voters)
+        too_few = f"the cluster keeps {size} voters"
+        if missing and len(self._voters) % 2 == 0 and candidates:
+            return self._promote(candidates, too_few)
+        # The demotion comes first: with a dead one among them, four voters would need all three others.
+        if step := self._demote(filter(self._is_lost, self._voters)):
+            return step
+        # An even number of voters survives no more losses than the odd one below it.
+        if missing and len(candidates) >= min(missing, 2):
+            return self._promote(candidates, too_few)
+        if self._unwanted:
+            return self._promote(candidates, "a voter gives up its vote") or self._demote(self._unwanted)
+        if self._preferred:
+            return self._promote(self._preferred, "AddRaftVoter named it")
+        return None if missing else self._spread()
+
+    def _is_lost(self, voter: int) -> bool:
+        member = self._members[voter]
+        if member.is_unwanted:
+            return member.presence in (Presence.FENCED, Presence.AWAY)
+        return member.presence is Presence.AWAY and bool(self._candidates)
+
+    def _spread(self) -> Step | None:
+        """Begin the exchange of a voter that spreads the voters best over the racks, if all voters are ready."""
+        voters, members = self._voters, self._members
+        if not all(members[id].is_ready for id in voters):
+            return None
+        best, newcomer = self._flaws(voters), None
+        first_of_rack = {members[id].rack: id for id in reversed(self._candidates)}
+        for candidate in sorted(first_of_rack.values()):
+            flaws = min(self._flaws(voters - {id} | {candidate}) for id in voters)
+            if flaws < best:
+                best, newcomer = flaws, candidate
+        return None if newcomer is None else Step(newcomer, True, "its rack has too few voters")
+
+    def _promote(self, among: Iterable[int], why: str) -> Step | None:
+        safe = [id for id in among if self._has_majority(self._voters | {id})]
+        if not safe:
+            return None
+        kept = self._voters.difference(self._unwanted)
+        return Step(min(safe, key=lambda id: self._flaws(kept | {id})), True, why)
+
+    def _demote(self, among: Iterable[int]) -> Step | None:
+        voters = self._voters
+        safe = [id for id in among if self._has_majority(voters - {id}) and self._may_go(id)]
+        if not safe:
+            return None
+        broker = min(safe, key=lambda id: (self._flaws(voters - {id}), id == self._leader, -id))
+        return Step(broker, False, self._why_demoted(self._members[broker]))
+
+    def _may_go(self, voter: int) -> bool:
+        """Tell whether the vote of an unwanted voter can still pass to a ready one afterwards."""
+        members = self._members
+        return (
+            members[voter].is_unwanted
+            or not members[voter].is_ready
+            or any(members[id].is_ready and not members[id].is_unwanted for id in self._voters - {voter})
+        )
+
+    def _why_demoted(self, member: Member) -> str:
+        if member.is_unwanted:
+            return "it is being removed" if member.leaving else "RemoveRaftVoter named it"
+        return "it stays away" if member.presence is Presence.AWAY else "the cluster has a voter too many"
+
+    def _has_majority(self, voters: frozenset[int]) -> bool:
+        return 2 * sum(self._members[id].is_ready for id in voters) > len(voters)
+
+    def _flaws(self, voters: frozenset[int]) -> tuple[int, int, int, int, list[int]]:
+        """Return a key by which the better of two sets of one size is the lower."""
+        members = [self._members[id] for id in voters]
+        return (
+            sum(each.is_unwanted for each in members),
+            sum(each.presence is Presence.AWAY for each in members),
+            -sum(each.is_preferred for each in members),
+            sum(each.presence is Presence.FENCED for each in members),
+            sorted(Counter(each.rack for each in members).values(), reverse=True),
+        )

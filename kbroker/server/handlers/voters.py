@@ -1,0 +1,132 @@
+"""AddRaftVoter, RemoveRaftVoter: a user's wish for one broker's vote, which the controller's policy obeys from then on.
+
+Any broker answers. The wish stays until the opposite request, or until the broker is unregistered.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from uuid import UUID
+
+from kbroker.cluster import unregistering
+from kbroker.cluster.commands import WishVote
+from kbroker.config.broker import VOTERS_MAX
+from kbroker.cooperative import Work
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.voters import (
+    AddRaftVoterRequest,
+    AddRaftVoterResponse,
+    RemoveRaftVoterRequest,
+    RemoveRaftVoterResponse,
+)
+from kbroker.server.call import Call
+from kbroker.server.handlers.proposals import catch_up, outcome_of
+from kbroker.server.handlers.shared import reason
+from kbroker.server.large_requests import Awaited
+from kbroker.server.services import Services
+
+WAIT_SECONDS_MAX = 25.0  # for the change. Kafka's admin client gives a request up after 30 s.
+POLL_SECONDS = 0.05
+
+
+def handle_add_raft_voter(
+    services: Services, call: Call, request: AddRaftVoterRequest
+) -> Work[AddRaftVoterResponse]:
+    """AddRaftVoter: v0-1.
+
+    Answers when the broker votes. Another voter then gives up its vote, unless the policy is off. The listeners are
+    ignored: the broker has registered its own. DUPLICATE_VOTER for a voter, REQUEST_TIMED_OUT for a broker that is down.
+    v1 ack_when_committed, which is taken as true
+    """
+    try:
+        yield from _catch_up(services, request.cluster_id)
+        _check_candidate(services, request.voter_id, UUID(bytes=request.voter_directory_id))
+        seconds = min(request.timeout_ms / 1000, WAIT_SECONDS_MAX)
+        yield from _carry_out(services, WishVote(request.voter_id, votes=True), seconds)
+    except KafkaError as error:
+        return AddRaftVoterResponse(error_code=error.code, error_message=reason(error))
+    return AddRaftVoterResponse(error_message=None)
+
+
+def handle_remove_raft_voter(
+    services: Services, call: Call, request: RemoveRaftVoterRequest
+) -> Work[RemoveRaftVoterResponse]:
+    """RemoveRaftVoter: v0.
+
+    Answers when the broker does not vote any more. Another broker takes its place, unless the policy is off.
+    VOTER_NOT_FOUND unless id and directory are those of a voter, INVALID_REQUEST if no live majority would be left.
+    """
+    try:
+        yield from _catch_up(services, request.cluster_id)
+        _check_voter(services, request.voter_id, UUID(bytes=request.voter_directory_id))
+        yield from _carry_out(services, WishVote(request.voter_id, votes=False), WAIT_SECONDS_MAX)
+    except KafkaError as error:
+        return RemoveRaftVoterResponse(error_code=error.code, error_message=reason(error))
+    return RemoveRaftVoterResponse(error_message=None)
+
+
+def _catch_up(services: Services, cluster_id: str | None) -> Work[None]:
+    own = services.cluster.state.cluster_id
+    if cluster_id not in (None, own):
+        raise KafkaError(ErrorCode.INCONSISTENT_CLUSTER_ID, f"The id of this cluster is {own}.")
+    if behind := (yield from catch_up(services)):
+        raise behind
+
+
+def _check_candidate(services: Services, id: int, directory: UUID) -> None:
+    state = services.cluster.state
+    broker = state.brokers.get(id)
+    if id in services.cluster.status.voter_ids:
+        raise KafkaError(ErrorCode.DUPLICATE_VOTER, f"Broker {id} is a voter already.")
+    if broker is None:
+        raise KafkaError(
+            ErrorCode.BROKER_ID_NOT_REGISTERED, f"There is no broker {id}: start it with --seed first."
+        )
+    if broker.directory != directory:
+        raise KafkaError(
+            ErrorCode.INVALID_VOTER_KEY, f"Broker {id} has another directory id: see its meta.properties."
+        )
+    if id in state.intents.leaving:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"Broker {id} is being removed: kbroker cluster remove --cancel {id} keeps it.",
+        )
+    if broker.fenced:
+        raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"Broker {id} is down: start it first.")
+    fixed = set(state.intents.preferred_voters)
+    if not services.settings.kbroker_cluster_voter_auto_enable:
+        fixed.update(services.cluster.status.voter_ids)
+    if len(fixed - {id}) >= VOTERS_MAX:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST, f"A cluster has at most {VOTERS_MAX} voters: remove one first."
+        )
+
+
+def _check_voter(services: Services, id: int, directory: UUID) -> None:
+    state, voters = services.cluster.state, services.cluster.status.voter_ids
+    broker = state.brokers.get(id)
+    if id not in voters or (broker is not None and broker.directory != directory):
+        raise KafkaError(
+            ErrorCode.VOTER_NOT_FOUND,
+            f"No voter has the id {id} and that directory id: see kafka-metadata-quorum.sh describe --status.",
+        )
+    is_automatic = services.settings.kbroker_cluster_voter_auto_enable
+    unregistering.check_majority(state, voters, [id], is_automatic=is_automatic)
+
+
+def _carry_out(services: Services, wish: WishVote, seconds: float) -> Work[None]:
+    """Store a wish, and wait until the committed voters agree with it."""
+    seat, clock = services.seat, services.clock
+    assert seat is not None  # a single broker has no candidate, and no voter to spare
+    until = clock.monotonic() + seconds
+    if error := (yield from outcome_of(services, wish)):
+        raise error
+    while (wish.broker in seat.committed_voters) != wish.votes:
+        if clock.monotonic() >= until:
+            raise KafkaError(
+                ErrorCode.REQUEST_TIMED_OUT,
+                "The voters have not changed yet, and the controller keeps trying.",
+            )
+        pause: Awaited[None] = Awaited()
+        clock.call_at(clock.monotonic() + POLL_SECONDS, partial(pause, None))
+        yield from pause

@@ -1,0 +1,236 @@
+"""The controller keeps the voters of simulated brokers: failures, racks, removals, options and Kafka's requests."""
+
+from contextlib import contextmanager
+from uuid import UUID
+
+import pytest
+
+from kbroker.cluster import features
+from kbroker.cluster.commands import AlterConfigs, ConfigChange, RegisterBroker
+from kbroker.config.alter import ConfigOp
+from kbroker.config.options import ResourceType
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.cluster import UnregisterBrokerRequest
+from kbroker.protocol.messages.own import AlterMovesRequest, DescribeMovesRequest
+from kbroker.protocol.messages.voters import AddRaftVoterRequest, RemoveRaftVoterRequest
+from tests.sim.cluster import SimCluster
+
+COUNT, AUTO = "kbroker.cluster.voter.count", "kbroker.cluster.voter.auto.enable"
+
+
+@contextmanager
+def started(racks, voters=3, options=None):
+    """Start a broker for each letter; `-` is one without a rack."""
+    with SimCluster(len(racks), voters=voters, options=options) as sim:
+        for broker, rack in zip(sim.brokers, racks, strict=True):
+            if rack != "-":
+                broker.options["broker.rack"] = rack
+        sim.start()
+        yield sim
+
+
+@pytest.fixture
+def four():
+    with started("----") as sim:
+        yield sim
+
+
+def voters(sim):
+    return list(sim.newest.node.cluster.committed_voters)
+
+
+def remove(sim, *brokers):
+    sim.wait(sim.client.ask_controller(AlterMovesRequest(remove=list(brokers))))
+
+
+def lose(sim, broker):
+    broker.kill()
+    sim.until(lambda: broker.id not in sim.newest.state.unfenced)
+
+
+def configure(sim, name, value):
+    op = ConfigOp(name, 1 if value is None else 0, value)
+    sim.propose(sim.controller(), AlterConfigs([ConfigChange(ResourceType.BROKER, "", [op])]))
+
+
+def ask(sim, kind, id, **fields):
+    """Send Kafka's request about a broker to one that is not the controller."""
+    known = sim.newest.state.brokers.get(id)
+    named = {
+        "cluster_id": None,
+        "voter_id": id,
+        "voter_directory_id": (known.directory if known else UUID(int=9)).bytes,
+    }
+    timeout = {"timeout_ms": 30_000} if kind is AddRaftVoterRequest else {}
+    at = next(each for each in sim.others(sim.controller()) if each.id in sim.newest.state.unfenced)
+    return sim.wait(sim.client.ask(at, kind(**named | timeout | fields)))
+
+
+def test_a_voter_that_stays_away_for_a_minute_is_replaced_and_the_next_loss_is_survived(four):
+    lose(four, four[0])
+
+    four.run(50)
+    assert [0, 1, 2] == voters(four)
+    four.until(lambda: [1, 2, 3] == voters(four))
+    lose(four, four[1])
+    four.wait(four.client.create_topic("t", 1, 1))
+    four.start()
+    four.run(5)
+    assert [1, 2, 3] == voters(four)
+
+
+def test_two_voters_of_one_rack_are_spread_and_the_loss_of_that_rack_is_survived():
+    with started("aabbc") as sim:
+        sim.until(lambda: 3 == len(voters(sim)) and [2, 4] == voters(sim)[1:])
+
+        sim.isolate(sim[0], sim[1])
+
+        sim.until(lambda: {2, 3, 4} == sim[3].state.unfenced.keys())
+
+
+def test_a_cluster_keeps_the_number_of_its_founders_and_stays_open_to_older_versions():
+    with started("------", voters=5) as sim:
+        sim.run(5)
+
+        assert [0, 1, 2, 3, 4] == voters(sim)
+        assert sim.newest.state.level_in_use < features.VOTER_CHANGES
+
+
+def test_the_number_of_voters_follows_its_option_and_returns_without_it():
+    with started("-----") as sim:
+        for value, count in ("5", 5), ("1", 1), (None, 3):
+            configure(sim, COUNT, value)
+            sim.until(lambda count=count: count == len(voters(sim)))
+            sim.run(2)
+            assert count == len(voters(sim))
+
+
+def test_the_controller_is_removed_and_unregistered_only_without_its_vote(four):
+    controller = four.controller()
+
+    remove(four, controller.id)
+
+    four.until(lambda: sorted({0, 1, 2, 3} - {controller.id}) == voters(four))
+    plan = four.wait(four.client.ask_controller(DescribeMovesRequest()))
+    assert voters(four) == [each.broker_id for each in plan.brokers if each.is_voter]
+    four.stop(controller)
+    four.until(lambda: controller.id not in four.newest.state.brokers, 5)
+
+
+def test_three_brokers_shrink_to_one():
+    with started("---") as sim:
+        last = sim.others(sim.controller())[0]
+        others = sim.others(last)
+
+        remove(sim, *(each.id for each in others))
+        sim.until(lambda: [last.id] == voters(sim))
+        sim.stop(*others)
+
+        sim.until(lambda: [last.id] == list(last.state.brokers))
+        sim.wait(sim.client.create_topic("t", 1, 1, at=last))
+
+
+def test_a_removal_that_leaves_no_live_majority_is_refused_and_its_fix_works():
+    with started("---") as sim:
+        lose(sim, sim[2])
+
+        with pytest.raises(KafkaError, match="start broker 2 first, or remove it too"):
+            remove(sim, 1)
+        with pytest.raises(KafkaError, match="No running broker would be left"):
+            remove(sim, 0, 1, 2)
+        assert () == sim.newest.state.intents.leaving
+
+        remove(sim, 1, 2)
+        sim.until(lambda: [0] == voters(sim))
+
+
+def test_a_dead_voter_with_an_only_replica_is_not_removed(four):
+    four.wait(four.client.create_topic("t", replicas=[[2]]))
+    lose(four, four[2])
+
+    with pytest.raises(KafkaError, match="t-0: there is no leader to copy from: start broker 2"):
+        remove(four, 2)
+
+
+@pytest.mark.parametrize("level", [features.MOVES - 1, features.VOTER_CHANGES - 1])
+def test_a_dead_voter_of_an_older_version_is_emptied_and_removed(four, level):
+    four.wait(four.client.create_topic("t", replicas=[[0, 1, 2]]))
+    lose(four, four[2])
+    directory = four.newest.state.brokers[2].directory
+    four.propose(four[0], RegisterBroker(2, directory, UUID(int=7), [], feature_level=level, fenced=True))
+
+    remove(four, 2)
+
+    four.until(lambda: 2 not in four.newest.state.brokers and [0, 1, 3] == voters(four))
+    assert (0, 1, 3) == four.newest.state.topics["t"].partitions[0].replicas
+
+
+def test_no_voter_is_removed_while_another_broker_has_an_older_version(four):
+    older = RegisterBroker(7, UUID(int=7), UUID(int=7), [], feature_level=features.MOVES, fenced=True)
+    four.propose(four[0], older)
+
+    with pytest.raises(KafkaError, match="upgrade or unregister broker 7"):
+        remove(four, 2)
+    remove(four, 2, 7)
+    four.until(lambda: [0, 1, 3] == voters(four))
+
+
+def test_an_unregistered_voter_loses_its_vote(four):
+    lose(four, four[2])
+
+    assert 0 == four.wait(four.client.ask(four[0], UnregisterBrokerRequest(broker_id=2))).error_code
+
+    four.until(lambda: [0, 1, 3] == voters(four), 20)
+
+
+def test_without_the_policy_only_kafkas_requests_change_the_voters():
+    with started("aaab", options={AUTO: "false"}) as sim:
+        sim.run(5)
+        with pytest.raises(KafkaError, match=f"{AUTO} is false"):
+            remove(sim, 1)
+        assert [0, 1, 2] == voters(sim)
+
+        assert 0 == ask(sim, AddRaftVoterRequest, 3).error_code
+        sim.run(5)
+        assert [0, 1, 2, 3] == voters(sim)
+        controller = sim.controller().id
+        assert 0 == ask(sim, RemoveRaftVoterRequest, controller).error_code
+        assert sorted({0, 1, 2, 3} - {controller}) == voters(sim)
+
+
+def test_the_policy_obeys_kafkas_requests_until_the_broker_is_unregistered():
+    with started("abca") as sim:
+        assert 0 == ask(sim, RemoveRaftVoterRequest, 2).error_code
+        sim.run(5)
+        assert [0, 1, 3] == voters(sim)
+
+        lose(sim, sim[2])
+        sim.wait(sim.client.ask(sim[0], UnregisterBrokerRequest(broker_id=2)))
+        sim.start()
+
+        sim.until(lambda: 3 == len(voters(sim)) and 2 in voters(sim))
+
+
+def test_kafkas_requests_are_refused_with_kafkas_codes(four):
+    other = UUID(int=1).bytes
+
+    assert [
+        ErrorCode.DUPLICATE_VOTER,
+        ErrorCode.BROKER_ID_NOT_REGISTERED,
+        ErrorCode.INVALID_VOTER_KEY,
+        ErrorCode.INCONSISTENT_CLUSTER_ID,
+        ErrorCode.VOTER_NOT_FOUND,
+        ErrorCode.VOTER_NOT_FOUND,
+    ] == [
+        ask(four, AddRaftVoterRequest, 1).error_code,
+        ask(four, AddRaftVoterRequest, 9).error_code,
+        ask(four, AddRaftVoterRequest, 3, voter_directory_id=other).error_code,
+        ask(four, AddRaftVoterRequest, 3, cluster_id="another").error_code,
+        ask(four, RemoveRaftVoterRequest, 3).error_code,
+        ask(four, RemoveRaftVoterRequest, 1, voter_directory_id=other).error_code,
+    ]
+    lose(four, four[3])
+    lose(four, four[2])
+    assert ErrorCode.REQUEST_TIMED_OUT == ask(four, AddRaftVoterRequest, 3).error_code
+    assert "start broker 2 first" in ask(four, RemoveRaftVoterRequest, 1).error_message
+    assert [0, 1, 2] == voters(four)
