@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from pathlib import Path
+from random import SystemRandom
 
 import click
 
@@ -42,16 +43,16 @@ TOPICS_LISTED_MAX = 20
 def recover(data_dir: Path, dry_run: bool, yes: bool) -> None:
     """Make a new cluster of one data directory when most voters' disks are gone.
 
-    Stop all brokers first. Of several directories take the one whose log ends in the highest term, and then at the
-    highest entry: --dry-run shows both. While a majority of the voters has its disks this is not needed: start the
-    others on empty directories.
+    Stop all brokers first. The directory of any broker will do, with or without a vote. Take the one whose log ends
+    in the highest term, and then at the highest entry: --dry-run shows both. While a majority of the voters has its
+    disks this is not needed: start the others on empty directories.
     """
     disk, path = RealDisk(), str(data_dir.absolute())
     try:
         if not disk.exists(f"{path}/{CLUSTER_FOLDER}/{RAFT_JOURNAL}"):
             raise StartError(
                 f"{path} has no {CLUSTER_FOLDER}/{RAFT_JOURNAL}: name the data directory of a broker of a cluster "
-                "(one that ran alone, or was recovered already, starts as it is)"
+                "(one that ran alone starts as it is)"
             )
         lock = disk.lock(f"{path}/{LOCK_FILE}")
         try:
@@ -76,11 +77,12 @@ def _recover(disk: Disk, path: str, *, dry_run: bool, yes: bool) -> None:
         if not sys.stdin.isatty():
             raise click.ClickException("nothing was changed: add --yes to recover")
         ask("Make a new cluster of this directory?")
-    recovery.carry_out(disk, folder, found)
+    recovery.carry_out(disk, folder, found, SystemRandom())
     click.echo(
         f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.\n"
-        f"Remove the folder `{CLUSTER_FOLDER}` from every other data directory that is left. Then start all voters,\n"
-        f"broker {node_id} among them, or start broker {node_id} alone."
+        f"Remove the folder `{CLUSTER_FOLDER}` from every other data directory that is left, and nothing else.\n"
+        f"Then start broker {node_id}, and after it all other brokers: those whose disks are gone on empty directories.\n"
+        "Each partition goes on from its longest log. Hold no unclean election."
     )
 
 
@@ -100,7 +102,10 @@ def _describe(found: recovery.Recovery, node_id: int) -> None:
         "- Changes after that entry: topics, configs, quotas, users and ACLs. Deleted ones come back."
     )
     _list("Partitions without a replica here, unless another disk has them", found.elsewhere)
-    _list("The latest records of partitions whose replica here was not in sync", found.behind)
+    _list(
+        "Unless another disk has them, the latest records where the replica here was not in sync",
+        found.behind,
+    )
 
 
 def _list(what: str, partitions: list[TopicPartition]) -> None:

@@ -43,12 +43,12 @@ if TYPE_CHECKING:
     "seeds",
     multiple=True,
     metavar="HOST:PORT",
-    help="Form or join a cluster with the brokers at this address. Needs --voters, and --set node.id=N. Repeatable.",
+    help="Join the cluster of the broker at this address. Needs an id of its own: --set node.id=N. Repeatable.",
 )
 @click.option(
     "--voters",
     metavar="N",
-    help="With --seed: the brokers with the ids 0 to N-1 vote. Without: ID@HOST:PORT,... of all voters.",
+    help="The founders of a new cluster. With --seed: the ids 0 to N-1. Without: ID@HOST:PORT,... of each.",
 )
 @click.option(
     "--insecure", is_flag=True, help="Listen beyond loopback even without TLS and client authentication."

@@ -396,7 +396,8 @@ class LocalLog:
         if journal.RAFT_JOURNAL in names:
             raise StartError(
                 f"{folder} belongs to a cluster of several brokers: start this broker with kbroker.cluster.voters or "
-                "--seed as before, or run `kbroker recover` if the other brokers' disks are gone for good"
+                "--seed or kbroker.cluster.open=true as before, or run `kbroker recover` if the other brokers' "
+                "disks are gone for good"
             )
         self._read_snapshot(names)
         firsts = sorted(

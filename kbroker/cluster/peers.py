@@ -18,6 +18,12 @@ from kbroker.net.connection import Connection
 PAYLOAD_BYTES_MAX = 16 << 20
 # Bytes that may wait to be sent to one peer. Beyond it the link is closed, and opened again.
 QUEUED_BYTES_MAX = 64 << 20
+# Longest pause between two calls of a broker that is missing: one that listens for longer hears of its cluster.
+CALL_SECONDS = 1.0
+# That pause for the founders while all are missing. Those that return empty wait only so long before they found.
+FOUNDER_CALL_SECONDS = 0.1
+# Longest time that a broker waits for the answers of others before it founds a cluster, or leads one alone.
+SEARCH_SECONDS_MAX = 10.0
 
 Receive = Callable[[BrokerId, bytes], None]
 PeerEvent = Callable[[BrokerId], None]
@@ -59,7 +65,7 @@ class Peers(Protocol):
 
     @property
     def voters(self) -> Voters:
-        """The latest voter set, which the cluster's log changes in place. A peer's may be older or newer."""
+        """The latest voter set, which the cluster's log changes in place. Without a log: the founders, if any."""
 
     @property
     def connected(self) -> Collection[BrokerId]:
@@ -92,7 +98,10 @@ class Peers(Protocol):
     def why_missing(self, peer: BrokerId) -> str:
         """Return why a peer is not connected, for a log line: "kafka-1:9093 refuses connections"."""
 
-    def set_cluster_id(self, cluster_id: str) -> None:
+    def has_searched(self, seconds: float) -> bool:
+        """Tell whether this broker has listened for so long, and has asked its seeds and the brokers that it knows."""
+
+    def set_cluster(self, cluster_id: str, founders: tuple[int, ...]) -> None:
         """Name the cluster that this broker has formed or joined. Peers of another cluster are refused from now on.
 
         A broker without a cluster id is accepted by all, and accepts all.

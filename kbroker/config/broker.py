@@ -87,13 +87,18 @@ class BrokerOptions:
     # Cluster
     kbroker_cluster_voters: tuple[str, ...] = option(
         "kbroker.cluster.voters", LIST, (),
-        doc="Brokers that vote, ID@HOST:PORT of each one's inter-broker listener; the same on all brokers. Without "
-        "this and kbroker.cluster.seed the broker runs alone.",
+        doc="Brokers that found a cluster and are its first voters, ID@HOST:PORT of each one's inter-broker listener. "
+        "Once the cluster exists, these addresses serve as seeds.",
     )  # fmt: skip
     kbroker_cluster_seed: tuple[str, ...] = option(
         "kbroker.cluster.seed", LIST, (),
-        doc="Addresses at which voters are found, HOST:PORT, in place of kbroker.cluster.voters. One name may stand "
-        "for several brokers.",
+        doc="Addresses of members of the cluster to join, HOST:PORT of their inter-broker listeners, in place of "
+        "kbroker.cluster.voters. One name may stand for several brokers.",
+    )  # fmt: skip
+    kbroker_cluster_open: bool = option(
+        "kbroker.cluster.open", BOOLEAN, False,
+        doc="Whether a single broker lets others join it. Without this, kbroker.cluster.voters and "
+        "kbroker.cluster.seed, a broker runs alone and admits no other.",
     )  # fmt: skip
     kbroker_cluster_voter_count: int | None = option(
         "kbroker.cluster.voter.count", INT, None, at_least=1, at_most=VOTERS_MAX, dynamic=CLUSTER_WIDE,

@@ -1,4 +1,4 @@
-"""`ClusterOptions`: the voters of a cluster and their addresses, from `kbroker.cluster.*`. Asks no name service."""
+"""`ClusterOptions`: the founders of a cluster and its seeds, from `kbroker.cluster.*`. Asks no name service."""
 
 from __future__ import annotations
 
@@ -13,18 +13,20 @@ from kbroker.model import BrokerId, host_port
 Address = tuple[str, int]
 
 VOTERS, SEED, COUNT = "kbroker.cluster.voters", "kbroker.cluster.seed", "kbroker.cluster.voter.count"
+OPEN = "kbroker.cluster.open"
 
 
 class ClusterOptions(NamedTuple):
-    """The brokers that vote, and how they are found."""
+    """The brokers that may found the cluster, and how its members are found. The log names the present voters."""
 
-    # by id, sorted: the address of the inter-broker listener, or None where the seeds lead to it
+    # The founders by id, sorted: the address of the inter-broker listener, or None where the seeds lead to it.
+    # Empty for a broker that only joins.
     voters: Mapping[int, Address | None]
     seeds: tuple[Address, ...]
 
 
 def cluster_options(options: BrokerOptions) -> ClusterOptions | None:
-    """Return the cluster that the options name; None if this broker is the only voter. StartError names the cure."""
+    """Return the cluster that the options name; None if this broker runs alone. StartError names the cure."""
     count = options.kbroker_cluster_voter_count
     voters: Mapping[int, Address | None]
     if options.kbroker_cluster_voters:
@@ -33,21 +35,23 @@ def cluster_options(options: BrokerOptions) -> ClusterOptions | None:
         voters = _voters(options.kbroker_cluster_voters)
         if count not in (None, len(voters)):
             raise StartError(f"{COUNT}={count} (--voters), but {VOTERS} names {len(voters)}: leave it out")
+    elif options.kbroker_cluster_open and not options.kbroker_cluster_seed:
+        voters = {options.node_id: None}
     elif count is None:
-        raise StartError(f"{SEED} (--seed) needs the number of voters: set {COUNT}=3 (--voters 3)")
+        voters = {}
     elif count > 1 and not options.kbroker_cluster_seed:
         raise StartError(
             f"{COUNT}={count} (--voters) needs the address of a voter: set {SEED} (--seed HOST:PORT)"
         )
     else:
         voters = {BrokerId(voter): None for voter in range(count)}
-    if len(voters) > 1:
+    if len(voters) != 1 or options.kbroker_cluster_open:
         _check_session(options)
         return ClusterOptions(voters, tuple(_address(SEED, text) for text in options.kbroker_cluster_seed))
     if options.node_id not in voters:
         raise StartError(
             f"node.id={options.node_id} cannot join broker {min(voters)}, which runs alone as the only voter: "
-            "give all brokers three voters"
+            f"start that one with {OPEN}=true, and this one with --seed HOST:PORT and without --voters"
         )
     return None
 

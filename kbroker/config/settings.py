@@ -351,7 +351,8 @@ class Settings(BrokerOptions):
             )
 
     def _cluster(self) -> ClusterOptions | None:
-        if not (self.kbroker_cluster_voters or self.kbroker_cluster_seed or self.kbroker_cluster_voter_count):
+        named = self.kbroker_cluster_voters or self.kbroker_cluster_seed or self.kbroker_cluster_voter_count
+        if not (named or self.kbroker_cluster_open):
             return None
         from kbroker.config.cluster import cluster_options
 

@@ -89,7 +89,7 @@ class FeatureGate:
         """
         settings, state = self._settings, self._state
         wanted = internal_topics(settings)[name]
-        brokers = max(len(state.brokers), len(settings.cluster.voters) if settings.cluster else 1)
+        brokers = max(len(state.brokers), len(self._cluster.status.voters), 1)
         factor = min(wanted.replication_factor, replicas_max(state, brokers))
         start = self._random.randrange(0, brokers)
         replicas = place_in(

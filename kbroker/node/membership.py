@@ -19,6 +19,7 @@ from kbroker.cluster.heartbeats import Heartbeats
 from kbroker.cluster.isolation import Isolation
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.log import Done
+from kbroker.cluster.raft import recovery
 from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Broker, Change
@@ -53,6 +54,8 @@ LEAVE_SECONDS = 3.0
 COMMIT_SECONDS = 2.0
 # Longest time that the first readiness waits for other brokers to connect. Caches of DNS keep an old address for 30 s.
 REACHED_SECONDS = 40.0
+# An empty file beside the journal: the directory of a member came without a log, and has not been judged yet.
+LOG_REMOVED_FILE = "log.removed"
 
 
 class Membership:
@@ -90,6 +93,7 @@ class Membership:
         self._random = random
         self._on_expelled = on_expelled
         self._incarnation = UUID(int=random.getrandbits(128))
+        self._log_removed_path = f"{settings.log_dir}/{startup.CLUSTER_FOLDER}/{LOG_REMOVED_FILE}"
         self._registered = False
         self._replicator: Replicator | None = None
         self._isolation: Isolation | None = None
@@ -108,6 +112,7 @@ class Membership:
             cluster_id=None,  # the log names it
             endpoints=self._endpoints,
             registered=self._endpoints_of,
+            members=lambda: self.log.state.brokers.keys(),
             net=net,
             turn=turn,
             clock=clock,
@@ -164,8 +169,9 @@ class Membership:
     def open_log(self, folder: str, opened: Opened) -> RaftLog:
         """Open the Raft log, which forms or joins the cluster once the links run."""
         has_log = any(name == RAFT_JOURNAL or is_local_file(name) for name in self._disk.list(folder))
-        if opened.identity.cluster_id and not has_log:  # restored as the manual says: it may lack records
-            self._directory.renew_id()
+        if opened.identity.cluster_id and not has_log:  # restored or recovered as the manual says
+            self._disk.open(self._log_removed_path, create=True).close()
+            self._disk.sync_dir(folder)
         self.log = RaftLog(
             folder,
             peers=self.links,
@@ -190,6 +196,8 @@ class Membership:
             writable=self._is_writable,
             unreached=lambda: [] if self._replicator is None else self._replicator.unreached(),
         )
+        self.log.on_leader(lambda: self.links.set_leader(self.log.leader))
+        self.log.on_voters(self.links.voters_changed)
         self.log.on_change(self._changed)
         return self.log
 
@@ -207,26 +215,27 @@ class Membership:
             clock=self._clock,
             leased=self.leased,
         )
-        await self._join(opened)
+        crashed = await self._join(opened)
         # Rule 10: earlier changes are history. An old deletion would take the folders of a newer topic of its name.
         changes.hold()
         changes.follow()
         changes.load_configs()
-        await self._report_logs(services, opened)
+        await self._report_logs(services, opened, crashed=crashed)
         # Only now may a stop count as clean: the cluster has heard of the crash.
         self._directory.registered(self._epoch())
         await startup.open_partitions(services, opened.partitions)
         changes.release()
 
-    async def _join(self, opened: Opened) -> None:
-        """Catch up with the cluster's log and register, fenced. Waits for a majority for as long as it takes."""
+    async def _join(self, opened: Opened) -> bool:
+        """Catch up with the cluster's log and register, fenced. Waits for a majority for as long as it takes.
+
+        Return whether this broker's logs must be compared with the others': after a crash, and after a recovery.
+        """
         await self._insist(self.log.barrier)
         startup.check_level(self.log.state)
-        if self._is_restored(opened):
-            logger.warning(
-                "log directory is an older copy: it counts as a new one", directory=self._settings.log_dir
-            )
-            self._directory.renew_id()
+        await self._wait_for_recovered_broker()
+        before = self.log.state.brokers.get(self._settings.node_id)
+        self._judge_directory(opened, before)
         self._directory.begin_writing()
         # An only replica goes on behind its lost offsets. All others begin empty, and so does a later topic of the name.
         lost = sorted(tp for tp in opened.lost if self._replicas_of(tp) != (self._settings.node_id,))
@@ -237,13 +246,51 @@ class Membership:
         )
         self._directory.folders.forget_lost(lost, opened.missing)
         self._directory.folders.clear_nameless()
+        return opened.clean_epoch == UNKNOWN_EPOCH or recovery.is_awaited(before)
 
-    async def _report_logs(self, services: Services, opened: Opened) -> None:
+    async def _wait_for_recovered_broker(self) -> None:
+        """Let the broker that was recovered report its logs first: older copies must not be compared without it."""
+        state, own = self.log.state, self._settings.node_id
+
+        def may_register() -> bool:
+            has_returned = own in state.brokers and not recovery.is_awaited(state.brokers[own])
+            awaits = any(map(recovery.is_awaited, state.brokers.values()))
+            return has_returned or not awaits or bool(state.unfenced) or self.log.leader == own
+
+        while not await self._until(lambda: may_register() or bool(self._refusal), LINE_SECONDS):
+            logger.warning(
+                "waiting for the cluster", why="the recovered broker has not opened its partitions"
+            )
+
+    def _judge_directory(self, opened: Opened, before: Broker | None) -> None:
+        """Give the directory a new id if it may lack records that the cluster has seen in it."""
+        log_removed = self._disk.exists(self._log_removed_path)
+        if before is None and opened.clean_epoch != UNKNOWN_EPOCH and self.log.state.brokers:
+            logger.warning(
+                "broker was removed from the cluster, and joins it again without its replicas",
+                cure=f"to keep it out, stop it and run `kbroker cluster remove {self._settings.node_id}`",
+            )
+        elif before is not None and before.directory == self._directory.identity.directory_id:
+            if recovery.is_awaited(before):  # its last registration may have been among the lost entries
+                is_copy = UNKNOWN_EPOCH < opened.clean_epoch < before.epoch
+            else:
+                ran_on = opened.clean_epoch not in (UNKNOWN_EPOCH, before.epoch)
+                is_copy = ran_on or log_removed or self.log.restored
+            if is_copy:
+                logger.warning(
+                    "log directory is an older copy: it counts as a new one", directory=self._settings.log_dir
+                )
+                self._directory.renew_id()
+        if log_removed:
+            self._disk.remove(self._log_removed_path)
+            self._disk.sync_dir(self._log_removed_path.rpartition("/")[0])
+
+    async def _report_logs(self, services: Services, opened: Opened, *, crashed: bool) -> None:
         """Recover the replicated logs, and report those that may lack records."""
         damaged = await inspection.damaged_replicas(services, opened.partitions)
         if self.log.state.feature_level < features.REPAIR:
             return await self._give_up(damaged) if damaged else None
-        reports = inspection.reports(services, damaged, crashed=opened.clean_epoch == UNKNOWN_EPOCH)
+        reports = inspection.reports(services, damaged, crashed=crashed)
         for at in range(0, len(reports), c.REPORTS_MAX):
             await self._propose(
                 c.ReportReplicas(services.node_id, self._epoch(), reports[at : at + c.REPORTS_MAX])
@@ -312,13 +359,6 @@ class Membership:
             has_ended=self.links.refuses,
             on_change=on_change,
         )
-
-    def _is_restored(self, opened: Opened) -> bool:
-        """Tell whether the broker has run on since the directory was in this state."""
-        before = self.log.state.brokers.get(self._settings.node_id)
-        if before is None or before.directory != self._directory.identity.directory_id:
-            return False
-        return opened.clean_epoch not in (UNKNOWN_EPOCH, before.epoch) or self.log.restored
 
     def _replicas_of(self, tp: TopicPartition) -> tuple[int, ...]:
         """Return a partition's replicas; none if it does not exist."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.cluster.local import LocalLog
 from kbroker.config import Settings
 from kbroker.node import startup, waiting
@@ -43,6 +44,10 @@ class Standalone:
                 "controller.quorum.voters has no effect: this broker runs alone",
                 cure="for a cluster set kbroker.cluster.voters=ID@HOST:PORT,... with each broker's inter-broker listener",
             )
+        if directory.disk.exists(f"{folder}/{RAFT_JOURNAL}"):
+            from kbroker.cluster.raft.recovery import go_on_alone
+
+            go_on_alone(directory.disk, folder, settings.node_id)
         return LocalLog(
             folder,
             node_id=settings.node_id,

@@ -32,12 +32,14 @@ class Accepted:
         self._by_address: dict[str, dict[Handshake, Step | None]] = {}
         self._timer: Timer | None = None  # None: no step waits, and the last pause is over
 
+    def __len__(self) -> int:
+        return sum(map(len, self._by_address.values()))
+
     def add(self, ip: str, handshake: Handshake) -> None:
         """Count a handshake, and close another one if a limit is passed."""
         self._by_address.setdefault(ip, {})[handshake] = None
-        groups = self._by_address.values()
-        largest = max(groups, key=len)
-        if len(largest) > ACCEPTED_PER_ADDRESS_MAX or sum(map(len, groups)) > ACCEPTED_MAX:
+        largest = max(self._by_address.values(), key=len)
+        if len(largest) > ACCEPTED_PER_ADDRESS_MAX or len(self) > ACCEPTED_MAX:
             next(iter(largest)).close()
 
     def remove(self, ip: str, handshake: Handshake) -> None:

@@ -56,13 +56,15 @@ class AddressBook:
         """Return whether kbroker.cluster.voters has the broker's address."""
         return self._configured.get(broker) is not None
 
+    def configured(self) -> dict[int, Address]:
+        """Return the addresses in kbroker.cluster.voters."""
+        return {broker: address for broker, address in self._configured.items() if address is not None}
+
     def of(self, broker: BrokerId) -> list[Address]:
         """Return the addresses at which a broker may be, the likeliest first."""
-        if (configured := self._configured.get(broker)) is not None:
-            return [configured]
         known = (*self._told.get(broker, ()), *self._registered(broker))
         found = ((at.host, at.port) for at in known if at.listener == self._listener and 0 < at.port < 65536)
-        return list(dict.fromkeys(found))
+        return list(dict.fromkeys(filter(None, (self._configured.get(broker), *found))))
 
 
 def _is_ip(host: str) -> bool:

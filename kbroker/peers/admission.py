@@ -47,7 +47,9 @@ def check_hello(own: Hello, other: Hello, linked: UUID | None) -> Refusal | None
         )
     if refusal := check_cluster(own, peer, other.cluster_id):
         return refusal
-    if other.voters != own.voters:
+    # Founders must agree on who founds. A broker that joins, and every member, learns the voters from the log.
+    founding = own.voters and other.voters and own.cluster_id is None and other.cluster_id is None
+    if founding and other.voters != own.voters:
         return Refusal(
             Kind.VOTERS,
             f"broker {peer} has the voters {_listed(other.voters)}, and broker {me} has {_listed(own.voters)}",
@@ -76,7 +78,8 @@ def check_cluster(own: Hello, peer: int, cluster_id: str | None) -> Refusal | No
     return Refusal(
         Kind.CLUSTER,
         f"broker {peer} belongs to cluster {cluster_id}, and broker {own.node_id} to cluster {own.cluster_id}",
-        "correct the addresses of the voters, or start the broker that is to join on an empty log.dirs",
+        "correct --seed or the addresses of the voters; only a broker with an empty log.dirs joins another cluster. "
+        "If the voters have lost their disks, delete nothing: run `kbroker recover` on a directory that is left",
     )
 
 

@@ -1,12 +1,13 @@
-"""`Dialer`: connects to the voters that have no link, again and again, and resolves their names anew each time."""
+"""`Dialer`: connects to the wanted brokers that have no link, again and again, and resolves their names anew each time."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 
 from msgspec.structs import replace
 
+from kbroker.cluster.peers import CALL_SECONDS, FOUNDER_CALL_SECONDS
 from kbroker.cluster.voters import Voters
 from kbroker.model import BrokerId, host_port
 from kbroker.peers.addresses import Address, AddressBook
@@ -17,8 +18,8 @@ from kbroker.seams import Clock, Net, Threads, Timer
 
 # The pause after a failed attempt doubles between these. A broker that starts connects to all voters by itself.
 PAUSE_SECONDS_MIN = 0.05
-PAUSE_SECONDS_MAX = 1.0
-# A broker without a vote comes back by itself. It is called this often, only to learn whether its process has ended.
+PAUSE_SECONDS_MAX = CALL_SECONDS
+# A broker that is not wanted is called this often, only to learn whether its process has ended.
 MEMBER_ATTEMPTS = 4
 # Threads that resolve names: a name server that is slow for one name must not hold up the others.
 RESOLVERS_MAX = 4
@@ -42,6 +43,7 @@ class Dialer:
         book: AddressBook,
         handshakes: Handshakes,
         on_failure: OnFailure,
+        could_found: Callable[[int], bool],  # whether a peer could form a new cluster if it came back empty
         net: Net,
         clock: Clock,
         threads: Threads,
@@ -53,22 +55,41 @@ class Dialer:
         self._book = book
         self._handshakes = handshakes
         self._on_failure = on_failure
+        self._could_found = could_found
         self._net = net
         self._clock = clock
         self._resolvers = threads.pool("names", RESOLVERS_MAX)
         self._timers: dict[BrokerId | Address, Timer] = {}  # by the wanted broker, or by seed
         self._under_way: set[BrokerId | Address] = set()  # wanted brokers, and addresses of seeds
         self._met: dict[Address, int] = {}  # the broker that an address of a seed has led to
+        self._wanted: set[int] = set()
+        self._searching = False
+        self._unasked: set[BrokerId | Address] = set()  # the first attempts that have not ended
         self._closed = False
 
-    def start(self) -> None:
-        """Begin to connect."""
-        for voter in self._voters.without(self._node_id):
-            self.look_for(voter)
+    @property
+    def has_asked_all(self) -> bool:
+        """Whether each seed, and each broker that `start` was given, has answered or failed once."""
+        return not self._unasked
+
+    def start(self, known: Iterable[int]) -> None:
+        """Begin to ask the seeds. `known`: the wanted brokers that count for `has_asked_all`."""
+        self._unasked.update(self._seeds, (BrokerId(each) for each in known if each != self._node_id))
         for seed in self._seeds:
             self._ask_seed(seed, 0)
         if self._book.is_configured(self._node_id):
             self.reach(self._node_id, self._checked_own_address)
+
+    def want(self, brokers: Iterable[int], *, searching: bool) -> None:
+        """Keep links to these brokers. While `searching`, also link to whoever answers at a configured address."""
+        before, self._wanted = self._wanted, set(brokers) - {self._node_id}
+        for peer in sorted(self._wanted - before):
+            self.look_for(BrokerId(peer))
+        begins, self._searching = searching and not self._searching, searching
+        if begins:
+            for founder, address in self._book.configured().items():
+                if founder != self._node_id:
+                    self._ask_seed(address, 0)
 
     def close(self) -> None:
         """Make no further attempt."""
@@ -90,8 +111,13 @@ class Dialer:
 
         self._clock.call_at(self._clock.monotonic() + HEAD_START_SECONDS, try_it)
 
-    def reach(self, peer: BrokerId, done: Done, further: Further | None = None) -> None:
-        """Try each address of a broker once, until one leads to it. `done` is called once, `further.take` maybe twice."""
+    def reach(
+        self, peer: BrokerId, done: Done, further: Further | None = None, *, thorough: bool = True
+    ) -> None:
+        """Try each address of a broker once, until one leads to it. `done` is called once, `further.take` maybe twice.
+
+        Unless `thorough`, a configured address stands for the advertised ones.
+        """
         tried: set[Address] = set()
         race = _Race(done)
 
@@ -116,12 +142,19 @@ class Dialer:
             race.end(refusal, by, explains=True)
 
         timer = self._clock.call_at(self._clock.monotonic() + HEAD_START_SECONDS, try_seen)
-        self._reach_by_name(peer, named_ended, further, tried)
+        addresses = self._book.of(peer)
+        if not thorough and self._book.is_configured(peer):
+            del addresses[1:]
+        self._reach_by_name(peer, addresses, named_ended, further, tried)
 
     def _reach_by_name(
-        self, peer: BrokerId, done: Done, further: Further | None, opened: set[Address]
+        self,
+        peer: BrokerId,
+        addresses: list[Address],
+        done: Done,
+        further: Further | None,
+        opened: set[Address],
     ) -> None:
-        addresses = self._book.of(peer)
         failures: list[tuple[Refusal, int | None]] = []
 
         def try_next(name: Address | None, ips: list[str]) -> None:
@@ -145,14 +178,21 @@ class Dialer:
     def _attempt(self, peer: BrokerId, failures: int) -> None:
         if peer not in self._connected and peer not in self._under_way:
             self._under_way.add(peer)
-            self.reach(peer, partial(self._attempted, peer, failures))
+            # An advertised address that a firewall blocks must not delay the news that a process has ended.
+            self.reach(peer, partial(self._attempted, peer, failures), thorough=failures > 0)
+        elif peer in self._connected:
+            self._unasked.discard(peer)
 
     def _attempted(self, peer: BrokerId, failures: int, refusal: Refusal | None, by: int | None) -> None:
         self._under_way.discard(peer)
+        self._unasked.discard(peer)
         if peer in self._connected:
             return
-        if peer in self._voters or failures + 1 < MEMBER_ATTEMPTS:
-            self._later(peer, _pause(failures), partial(self._attempt, peer, failures + 1))
+        if peer in self._wanted or failures + 1 < MEMBER_ATTEMPTS:
+            pause = _pause(failures)
+            if refusal is not None and refusal.kind == Kind.CLOSED and self._could_found(peer):
+                pause = min(pause, FOUNDER_CALL_SECONDS)
+            self._later(peer, pause, partial(self._attempt, peer, failures + 1))
         if refusal is not None:
             self._on_failure(peer, refusal, by)
 
@@ -162,25 +202,35 @@ class Dialer:
             self._on_failure(self._node_id, refusal, by)
 
     def _ask_seed(self, seed: Address, rounds: int) -> None:
-        """Connect to every broker that a seed resolves to, while a voter is missing."""
+        """Connect to every broker that a seed resolves to, while a voter or the leader is missing."""
 
         def resolved(ips: list[str]) -> None:
             self._later(seed, _pause(rounds), partial(self._ask_seed, seed, rounds + 1))
+            is_first = not rounds and seed in self._unasked
+            if is_first:
+                self._unasked.remove(seed)
             for address in ((ip, seed[1]) for ip in ips):
                 if address not in self._under_way and address not in self._met:
                     self._under_way.add(address)
+                    if is_first:
+                        self._unasked.add(address)
                     self._handshakes.open(*address, None, partial(self._met_at_seed, address))
 
         def unresolved(refusal: Refusal | None, _: int | None) -> None:
             resolved([])
             self._met_at_seed(seed, refusal, None)
 
-        if all(voter in self._connected for voter in self._voters.without(self._node_id)):
+        if not self._searching and seed not in self._seeds:
+            return None
+        if not self._searching and all(
+            each in self._connected for each in self._wanted if each in self._voters
+        ):
             return resolved([])
         return self._resolve(seed[0], resolved, unresolved)
 
     def _met_at_seed(self, address: Address, refusal: Refusal | None, by: int | None) -> None:
         self._under_way.discard(address)
+        self._unasked.discard(address)
         if refusal is not None and refusal.kind not in (Kind.ITSELF, Kind.BUSY):
             self._on_failure(None, _at(address, refusal), by)
         # This broker's own address is not remembered: a load balancer leads to another broker each time.

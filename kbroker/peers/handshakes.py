@@ -80,6 +80,11 @@ class Handshakes:
         self._opened: dict[_Handshake, None] = {}
         self._accepted = Accepted(clock)
 
+    @property
+    def has_callers(self) -> bool:
+        """Whether a broker that has connected to this one is neither admitted nor refused yet."""
+        return len(self._accepted) > 0
+
     def open(self, ip: str, port: int, to: int | None, done: Done, further: Further | None = None) -> None:
         """Connect to a broker: for a link, or with `further` for a further connection."""
         handshake = _Handshake(
@@ -257,7 +262,8 @@ def _refusal_of(error: BaseException | None) -> Refusal:
         return Refusal(
             Kind.NETWORK,
             "closes the connection without an answer",
-            "the port must be that of the inter-broker listener of a broker of this cluster",
+            "the port must be that of the inter-broker listener of a broker of this cluster; "
+            "a single broker admits others only with kbroker.cluster.open=true",
         )
     if isinstance(error, ssl.SSLError):
         return _tls_refusal(error)

@@ -1,6 +1,6 @@
 """`Links`: one broker's links to the others. Implements `cluster.peers.Peers` and `PeerConnections`.
 
-Knows neither what the messages mean nor who leads. `handshakes` admits connections, and `dialer` opens them.
+Knows nothing of what the messages mean. `handshakes` admits connections, and `dialer` opens them.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from kbroker.cluster.peers import (
     PAYLOAD_BYTES_MAX,
+    SEARCH_SECONDS_MAX,
     Channel,
     OnClose,
     OnFrame,
@@ -25,7 +26,7 @@ from kbroker.cluster.peers import (
 from kbroker.cluster.voters import Voters
 from kbroker.config import Settings
 from kbroker.errors import ProtocolError
-from kbroker.model import BrokerId, Endpoint
+from kbroker.model import NO_BROKER, BrokerId, Endpoint
 from kbroker.net.connection import Connection
 from kbroker.observe import logs
 from kbroker.peers.addresses import Address, AddressBook
@@ -48,6 +49,8 @@ TICK_SECONDS = 1.0
 # not blame its peers.
 SILENT_TICKS_MAX = 6
 TICKS_PER_CONNECTION_CHECK = 15
+# Time without a leader after which all known brokers are asked for one. An election takes less, and opens no links.
+SEARCH_AFTER_SECONDS = 0.9
 
 _PING = frame_of(Ping())
 
@@ -80,12 +83,13 @@ class Links:
         self,
         settings: Settings,
         *,
-        voters: Mapping[int, Address | None],  # None: to be found through the seeds
+        voters: Mapping[int, Address | None],  # the founders. None: to be found through the seeds
         seeds: Sequence[Address] = (),
         incarnation: UUID,
         cluster_id: str | None,
         endpoints: Sequence[Endpoint],  # as advertised, with real ports
         registered: Callable[[BrokerId], Sequence[Endpoint]],
+        members: Callable[[], Collection[int]],  # the registered brokers
         net: Net,
         turn: Turn,
         clock: Clock,
@@ -100,6 +104,12 @@ class Links:
         self._hello = Hello(self.node_id, incarnation, cluster_id, self.voters.ids, own, listener_host=host)
         self._certificate_names = settings.kbroker_cluster_certificate_names
         self._clock = clock
+        self._founders = self.voters.ids
+        self._registered = registered
+        self._members = members
+        self._listening_since = self._leaderless_since = clock.monotonic()
+        self._leader = NO_BROKER
+        self._told_voters: set[int] = set()  # of peers, since this broker has had no leader
         self._links: dict[BrokerId, _Link] = {}
         self._lost: set[BrokerId] = set()  # disconnected, and not known to be gone
         self._receivers: dict[int, Receive] = {}
@@ -109,7 +119,7 @@ class Links:
         self._on_rejected: Callable[[str], None] | None = None
         self._served: dict[int, tuple[OnFrame, OnClose]] = {}  # by purpose
         self._timer: Timer | None = None
-        self._book = AddressBook(settings.inter_broker_listener, voters, registered)
+        self._book = AddressBook(settings.inter_broker_listener, voters, self._endpoints_of)
         self._refusals = Refusals(self.voters, clock)
         self._entrance = Entrance(net=net, clock=clock)
         self._handshakes = Handshakes(self, tls, net=net, turn=turn, clock=clock)
@@ -122,6 +132,7 @@ class Links:
             book=self._book,
             handshakes=self._handshakes,
             on_failure=self._not_reached,
+            could_found=self._could_found,
             net=net,
             clock=clock,
             threads=threads,
@@ -129,8 +140,18 @@ class Links:
 
     def start(self) -> None:
         """Connect to the voters, and stay connected."""
-        self._dialer.start()
         self._tick(0)
+        self._dialer.start(self._members() if self._is_on_its_own() else ())
+
+    def voters_changed(self) -> None:
+        """Connect to the new voters, and tell the peers."""
+        self._choose_peers()
+        self._send_news()
+
+    def set_leader(self, leader: BrokerId) -> None:
+        """Name the leader of the cluster's log, or NO_BROKER."""
+        self._leader, self._leaderless_since = leader, self._clock.monotonic()
+        self._told_voters.clear()
 
     def close(self) -> None:
         """Close all links and connections. `on_disconnected` is not called. Idempotent."""
@@ -206,8 +227,15 @@ class Links:
         """Return why a peer is not connected."""
         return "is connected" if peer in self._links else self._refusals.why_missing(peer)
 
-    def set_cluster_id(self, cluster_id: str) -> None:
+    def has_searched(self, seconds: float) -> bool:
+        """Tell whether this broker has listened for so long, and has asked its seeds and the brokers that it knows."""
+        listened = self._clock.monotonic() - self._listening_since
+        answered = self._dialer.has_asked_all and not self._handshakes.has_callers
+        return listened >= seconds and (answered or listened >= SEARCH_SECONDS_MAX)
+
+    def set_cluster(self, cluster_id: str, founders: tuple[int, ...]) -> None:
         """Name this broker's cluster. A connected peer of another cluster is not listened to any more."""
+        self._hello = replace(self._hello, voters=founders)  # versions before 0.7.0 admit no other list
         if cluster_id != self._hello.cluster_id:
             self._hello = replace(self._hello, cluster_id=cluster_id)
             self._send_news()
@@ -282,6 +310,8 @@ class Links:
         self._links[link.peer] = link
         self._lost.discard(link.peer)
         self._refusals.linked(link.peer)
+        if other.cluster_id is not None and not self._hello.voters:  # the leader may be of an older version
+            self._hello = replace(self._hello, voters=other.voters)
         self._book.learn(link.peer, other.endpoints)
         self._book.see(link.peer, link.seen_at)
         logger.info("broker connected", broker=link.peer, tls=wire.certificate() is not None)
@@ -292,6 +322,28 @@ class Links:
     def take_connection(self, wire: Wire, other: Hello, first: bytes) -> None:
         """Serve an admitted wire as a further connection."""
         self._further.add(wire, other.node_id, *self._served[other.purpose]).responses.put(first)
+
+    # -- the brokers to call
+
+    def _choose_peers(self) -> None:
+        """Call the voters. The leader calls all brokers, and so does a broker whose voters may be former ones."""
+        waited = self._clock.monotonic() - self._leaderless_since
+        searching = self._is_on_its_own() or (self._leader == NO_BROKER and waited >= SEARCH_AFTER_SECONDS)
+        members = self._members() if searching or self._leader == self.node_id else ()
+        self._dialer.want({*self.voters, *self._told_voters, *members}, searching=searching)
+
+    def _is_on_its_own(self) -> bool:
+        """Tell whether this broker knows no voter but itself. Its directory may be a copy from before the others came."""
+        return not self.voters.without(self.node_id)
+
+    def _could_found(self, peer: int) -> bool:
+        """Tell whether a peer is a founder, and no founder would hear of this broker's log."""
+        founders = self._founders or self._hello.voters
+        unheard = not any(each == self.node_id or each in self._links for each in founders)
+        return peer in founders and unheard and self._hello.cluster_id is not None
+
+    def _endpoints_of(self, broker: BrokerId) -> Sequence[Endpoint]:
+        return self._registered(broker) or self.voters.endpoints_of(broker)
 
     # -- open links
 
@@ -309,9 +361,11 @@ class Links:
             self._receivers[channel](link.peer, payload)
 
     def _send_news(self) -> None:
-        known = {voter: self._links[voter].hello.endpoints for voter in self.voters if voter in self._links}
+        known: dict[int, Sequence[Endpoint]] = {
+            voter: self._links[voter].hello.endpoints for voter in self.voters if voter in self._links
+        }
         seen: dict[int, Address] = {peer: link.seen_at for peer, link in self._links.items() if link.seen_at}
-        frame = frame_of(News(self._hello.cluster_id, dict(known.items()), seen))
+        frame = frame_of(News(self._hello.cluster_id, known, seen))
         for link in self._links.values():
             link.wire.send(frame)
 
@@ -319,17 +373,21 @@ class Links:
         for broker, address in news.seen_at.items():
             if broker != self.node_id and broker not in self._links and self._book.see(broker, address):
                 self._dialer.moved(BrokerId(broker), address)
-        for voter in self.voters:
+        if self._leader == NO_BROKER:
+            self._told_voters.update(news.voters)
+            self._choose_peers()
+        for voter, endpoints in news.voters.items():
             missing = voter != self.node_id and voter not in self._links
-            if missing and voter in news.voters:
-                self._book.learn(voter, news.voters[voter])
-                self._dialer.look_for(voter)
+            if missing and (voter in self.voters or voter in self._told_voters):
+                self._book.learn(voter, endpoints)
+                self._dialer.look_for(BrokerId(voter))
 
     def _tick(self, count: int) -> None:
         self._timer = self._clock.call_at(
             self._clock.monotonic() + TICK_SECONDS, partial(self._tick, count + 1)
         )
         self._tls.look()
+        self._choose_peers()
         for link in list(self._links.values()):
             link.ticks += 1
             link.silent_ticks = 0 if link.wire.was_heard() else link.silent_ticks + 1
@@ -371,7 +429,9 @@ class Links:
         gives_way = refusal.kind == Kind.ID_TAKEN and (
             wanted == self.node_id or not self._book.is_configured(self.node_id)
         )
-        if gives_way or (not self._links and self._refusals.is_rejected(refusal, by)):
+        # The address of a broker without a vote may be another cluster's by now.
+        counts = not self._links and (wanted is None or wanted in self.voters)
+        if gives_way or (counts and self._refusals.is_rejected(refusal, by)):
             rejected, self._on_rejected = self._on_rejected, None
             if rejected is not None:
                 rejected(sentence_of(refusal))

@@ -52,7 +52,7 @@ class Hello(msgspec.Struct, frozen=True, tag=1):
     node_id: _Id
     incarnation: UUID
     cluster_id: _ClusterId | None  # None: it has not formed or joined a cluster yet
-    voters: Annotated[tuple[_Id, ...], msgspec.Meta(max_length=64)]
+    voters: Annotated[tuple[_Id, ...], msgspec.Meta(max_length=64)]  # the founders; none: it only joins
     endpoints: tuple[Endpoint, ...]  # of the listeners on which it accepts brokers
     version_min: int = VERSION_MIN
     version_max: int = VERSION_MAX

@@ -62,7 +62,7 @@ class Refusals:
         return last is not None and last.kind == Kind.CLOSED
 
     def why_missing(self, peer: int) -> str:
-        """Return why the last attempt to reach a broker has failed."""
+        """Return why the last attempt to reach a broker has failed; with NO_BROKER, to reach any."""
         if peer not in self._last and None in self._last:
             return f"not found through the seed: {sentence_of(self._last[None])}"
         return sentence_of(self._last[peer]) if peer in self._last else "has not been seen yet"

@@ -6,6 +6,7 @@ from kbroker.config import Settings
 from kbroker.errors import StartError
 
 VOTERS, SEED, COUNT = "kbroker.cluster.voters", "kbroker.cluster.seed", "kbroker.cluster.voter.count"
+OPEN = "kbroker.cluster.open"
 
 
 @pytest.mark.parametrize("given", [{}, {VOTERS: ""}, {VOTERS: "0@a:1"}, {COUNT: "1", SEED: "a:1"}])
@@ -20,6 +21,16 @@ def test_voters_are_read_as_people_type_them(text):
     voters = Settings({VOTERS: text}).cluster.voters
 
     assert [(0, ("a", 1)), (1, ("b", 2)), (7, ("::1", 3))] == list(voters.items())
+
+
+@pytest.mark.parametrize("given", [{}, {OPEN: "true"}])
+def test_with_only_a_seed_a_broker_joins_and_never_founds(given):
+    assert ({}, (("a", 1),)) == Settings({SEED: "a:1"} | given).cluster
+
+
+@pytest.mark.parametrize("given", [{}, {COUNT: "5"}, {VOTERS: "7@a:1"}])
+def test_an_open_broker_is_the_only_founder(given):
+    assert [7] == list(Settings({OPEN: "true", "node.id": "7"} | given).cluster.voters)
 
 
 def test_with_a_seed_the_lowest_ids_vote():
@@ -41,7 +52,6 @@ def test_with_a_seed_the_lowest_ids_vote():
         ({VOTERS: "0@a:1,1@b:2", SEED: "a:1"}, "leave one out"),
         ({VOTERS: "0@a:1,1@b:2", COUNT: "3"}, "names 2"),
         ({VOTERS: "0@a:1,1@b:2", "broker.session.timeout.ms": "9"}, "too short"),
-        ({SEED: "a:1"}, "--voters 3"),
         ({COUNT: "3"}, "--seed HOST:PORT"),
     ],
 )

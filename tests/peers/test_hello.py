@@ -57,7 +57,7 @@ def test_both_ends_admit_each_other_exactly_when_all_fits(a, b):
     fits = (
         a.node_id != b.node_id
         and a.incarnation != b.incarnation
-        and a.voters == b.voters
+        and (a.voters == b.voters or a.cluster_id is not None or b.cluster_id is not None)
         and {a.cluster_id, b.cluster_id} != {"ours", "theirs"}
         and any(all(each.version_min <= n <= each.version_max for each in (a, b)) for n in range(4))
         and a.to in (None, b.node_id)

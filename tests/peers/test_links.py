@@ -7,6 +7,7 @@ import uuid
 import pytest
 
 from kbroker.cluster.peers import PAYLOAD_BYTES_MAX, Channel
+from kbroker.cluster.voters import VoterSet
 from kbroker.errors import ProtocolError
 from kbroker.model import Endpoint
 from kbroker.peers import entrance, links, refusals, wire
@@ -129,6 +130,32 @@ def test_voters_find_each_other_by_their_registrations_while_the_seed_is_down(st
     stage.linked(stage.start(1, **seeded), stage.start(2, **seeded))
 
 
+def test_a_broker_that_knows_no_voters_learns_them_from_any_member(stage):
+    voters = stage.linked(*(stage.start(n, cluster_id="ours") for n in range(3)))
+    stage.linked(*voters, stage.start(3, cluster_id="ours"))
+
+    joiner = stage.start(4, voters={}, seeds=[("127.0.0.1", stage.ports[3])])
+
+    stage.until(lambda: joiner.connected == {0, 1, 2, 3})
+    assert (0, 1, 2) == joiner.links.hello().voters  # which older versions ask for
+
+
+def test_a_new_voter_is_called_at_the_address_in_the_set(stage):
+    member, promoted = stage.start(3), stage.start(4)
+
+    member.links.voters.replace(VoterSet((0, 1, 4), {4: promoted.listeners.bound}))
+    member.links.voters_changed()
+
+    stage.linked(member, promoted)
+
+
+def test_a_configured_address_does_not_hide_the_registered_one(stage):
+    moved = stage.start(0, at=5, voters={})
+    stage.registered[0] = moved.listeners.bound
+
+    stage.linked(stage.start(3), moved)
+
+
 def test_a_further_connection_carries_kafka_frames_between_two_members(stage):
     a, b = stage.start(3), stage.start(4)
     stage.registered[4] = b.listeners.bound
@@ -160,7 +187,8 @@ def test_a_further_connection_carries_kafka_frames_between_two_members(stage):
     [("cluster", "belongs to cluster theirs"), ("voters", "the same kbroker.cluster.voters")],
 )
 def test_a_stranger_is_rejected_and_the_others_go_on(stage, mistake, sentence):
-    a, b = stage.linked(stage.start(0, cluster_id="ours"), stage.start(1, cluster_id="ours"))
+    ours = "ours" if mistake == "cluster" else None
+    a, b = stage.linked(stage.start(0, cluster_id=ours), stage.start(1, cluster_id=ours))
     wrong = {"cluster_id": "theirs"} if mistake == "cluster" else {"voters": stage.voters | {3: None}}
 
     stranger = stage.start(2, **wrong)
@@ -182,8 +210,8 @@ def test_one_stranger_does_not_reject_a_broker_that_waits_for_its_cluster(stage)
 def test_linked_brokers_that_join_different_clusters_hear_nothing_more_of_each_other(stage):
     a, b = stage.linked(stage.start(0), stage.start(1))
 
-    a.links.set_cluster_id("ours")
-    b.links.set_cluster_id("theirs")
+    a.links.set_cluster("ours", (0, 1, 2))
+    b.links.set_cluster("theirs", (0, 1, 2))
     b.links.send(0, Channel.RAFT, b"of theirs")
     stage.until(lambda: not a.connected and not b.connected)
 

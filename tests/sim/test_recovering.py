@@ -1,11 +1,19 @@
-"""Whole brokers after `kbroker recover`."""
+"""Whole brokers after the loss of most voters' disks, and after `kbroker recover`."""
 
 import pytest
 
 from kbroker.cluster.raft import recovery
+from kbroker.errors import StartError
 from tests.sim.broker import DATA_DIR
+from tests.sim.cluster import SimCluster
 
 FOLDER = f"{DATA_DIR}/cluster"
+# Replicas of the topic `t`: beside the lost brokers 1 and 2, on them and one survivor, and on survivors only.
+REPLICAS = [[0, 1, 2], [1, 2, 3], [1, 3, 4], [2, 4, 0], [3, 4, 0]]
+
+
+def recover(sim, id):
+    recovery.carry_out(sim[id].disk, FOLDER, recovery.plan(sim[id].disk, FOLDER, id), sim.random)
 
 
 @pytest.fixture
@@ -19,8 +27,34 @@ def recovered(sim):
         broker.kill()
     sim[0].wipe()
     sim[1].wipe()
-    recovery.carry_out(sim[2].disk, FOLDER, recovery.plan(sim[2].disk, FOLDER, 2))
+    recover(sim, 2)
     return sim
+
+
+@pytest.fixture
+def five():
+    """Five brokers, of which 0 to 2 vote. Each partition of `t` has one record."""
+    with SimCluster(5, voters=3, options={"unclean.leader.election.enable": "false"}) as sim:
+        sim.start()
+        sim.wait(sim.client.create_topic("t", replicas=REPLICAS))
+        for index in range(len(REPLICAS)):
+            sim.wait(sim.client.produce("t", index, b"a"))
+        yield sim
+        print(sim.log)
+
+
+def lose_disks(sim, *lost, end="kill"):
+    for id in lost:
+        sim[id].kill()
+        sim[id].wipe()
+    for broker in sim.brokers:
+        if broker.running:
+            getattr(broker, end)()
+    sim.until(lambda: not any(broker.running for broker in sim.brokers))
+
+
+def values(sim):
+    return [sim.wait(sim.client.values("t", index)) for index in range(len(REPLICAS))]
 
 
 def test_only_the_recovered_replica_leads(recovered):
@@ -33,8 +67,8 @@ def test_only_the_recovered_replica_leads(recovered):
     sim[0].observers.append(note_leader)
     sim.start(*sim.brokers[:3])
 
-    assert {-1, 2} == leaders
     assert [b"a"] == sim.wait(sim.client.values("t"))
+    assert {-1, 2} == leaders
 
 
 def test_a_broker_that_ran_on_during_the_recovery_ends_and_names_the_cure(recovered):
@@ -58,3 +92,110 @@ def test_a_recovered_broker_that_starts_alone_serves_its_replicas(recovered):
     assert 1 == sim.wait(sim.client.produce("t", 0, b"b"))
     sim.wait(sim.client.commit("g", "t", 0, 1))
     assert 1 == sim.wait(sim.client.committed("g", "t", 0))
+
+
+@pytest.mark.parametrize("chosen, end", [(0, "stop"), (3, "kill")], ids=["a voter's", "another broker's"])
+def test_survivors_keep_all_records_without_an_unclean_election(five, chosen, end):
+    sim = five
+    lose_disks(sim, 1, 2, end=end)
+    recover(sim, chosen)
+    for id in {0, 3, 4} - {chosen}:
+        sim[id].remove("cluster")
+
+    sim.start(sim[chosen], sim[1], sim[2])  # the empty ones come before the other survivors
+    sim.run(5)
+    sim.start()
+
+    assert [[b"a"]] * 5 == values(sim)
+    assert [] == [name for broker in sim.brokers for name in broker.files("*-stray/*")]
+
+
+def test_survivors_whose_old_log_was_left_end_and_lose_nothing(five):
+    sim = five
+    lose_disks(sim, 1, 2)
+    recover(sim, 0)
+
+    for broker in sim.brokers:
+        broker.start()
+    sim.until(lambda: all(each.serving or each.error for each in sim.brokers))
+
+    for id in 3, 4:
+        assert "remove that folder" in str(sim[id].error)
+        sim[id].remove("cluster")
+    sim.start()
+    assert [[b"a"]] * 5 == values(sim)
+
+
+def test_a_recovered_replica_that_was_behind_gives_way_to_a_longer_log(five):
+    sim = five
+    sim.stop(sim[3])
+    sim.wait(sim.client.produce("t", 4, b"b"))
+    lose_disks(sim, 1, 2, end="stop")
+    recover(sim, 3)  # not the most recent directory
+    sim[0].remove("cluster")
+    sim[4].remove("cluster")
+
+    sim.start()
+
+    assert [b"a", b"b"] == values(sim)[4]
+
+
+def test_older_copies_are_not_compared_without_the_recovered_directory(sim):
+    sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 2]]))
+    sim.wait(sim.client.produce("t", 0, b"a"))
+    copies = [broker.copy_disk() for broker in sim.brokers[:2]]
+    sim.wait(sim.client.produce("t", 0, b"b"))
+    lose_disks(sim)
+    for broker, copy in zip(sim.brokers, copies, strict=False):
+        broker.restore(copy)
+        broker.remove("cluster")
+    recover(sim, 2)
+    sim[2].disk_seconds = 0.3
+
+    sim.start()
+
+    assert [b"a", b"b"] == sim.wait(sim.client.values("t"))
+
+
+def test_of_two_recovered_directories_one_ends_before_it_leads(five):
+    sim = five
+    lose_disks(sim, 1, 2)
+    recover(sim, 0)
+    recover(sim, 3)
+
+    with pytest.raises(StartError, match="another log"):
+        sim.start(sim[0], sim[3])
+
+    assert not sim[0].lines("has a leader leader=0")[1:] + sim[3].lines("has a leader leader=3")
+
+
+def test_a_recovery_beside_a_cluster_that_has_a_controller_ends_only_that_broker(five):
+    sim = five
+    sim.stop(sim[4])
+    recover(sim, 4)
+
+    with pytest.raises(StartError, match="which can elect a controller: remove that folder"):
+        sim.start(sim[4])
+
+    assert [[b"a"]] * 5 == values(sim)
+    assert all(broker.serving for broker in sim.brokers[:4])
+
+
+@pytest.mark.parametrize("down_seconds", [3.0, 3.35, 3.7])
+def test_founders_that_return_empty_together_form_no_second_cluster(five, down_seconds):
+    sim = five
+    for broker in sim.brokers[:3]:
+        broker.kill()
+        broker.wipe()
+    sim.run(down_seconds)
+
+    for broker in sim.brokers[:3]:
+        broker.start()
+    sim.run(6)
+
+    for broker in sim.brokers[:3]:
+        assert not broker.files("cluster/raft.journal")
+        assert (
+            "run `kbroker recover` on the most recent data directory; the log is on brokers 3, 4"
+            in (broker.lines("waiting for the cluster")[-1])
+        )

@@ -15,6 +15,7 @@ from kbroker.cluster.local import LocalLog
 from kbroker.cluster.peers import PAYLOAD_BYTES_MAX, Channel
 from kbroker.cluster.raft import format
 from kbroker.cluster.raft import messages as m
+from kbroker.cluster.raft.enrollment import ALONE_LISTEN_SECONDS
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.voters import Voters
 from tests.support.memory_disk import Crashed, MemoryDisk
@@ -109,8 +110,11 @@ class Process:
     def on_disconnected(self, call):
         self.tell_disconnected = call
 
-    def set_cluster_id(self, cluster_id):
+    def set_cluster(self, cluster_id, founders):
         pass
+
+    def has_searched(self, seconds):
+        return seconds <= ALONE_LISTEN_SECONDS
 
     def why_missing(self, peer):
         return "it refuses connections"

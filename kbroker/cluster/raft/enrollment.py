@@ -1,6 +1,6 @@
 """`Enrollment`: tells peers this broker's standing, learns theirs, and gives the broker its first journal.
 
-It also finds out that a voter's disk went back in time. Each voter counts its starts on its disk, and the others keep
+It also finds out that a broker's disk went back in time. Each one counts its starts on its disk, and the others keep
 the latest on theirs. They also know which committed entries it had acknowledged.
 """
 
@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from kbroker.cluster.commands import FormCluster
 from kbroker.cluster.local import LocalLog
-from kbroker.cluster.peers import Peers
+from kbroker.cluster.peers import CALL_SECONDS, FOUNDER_CALL_SECONDS, SEARCH_SECONDS_MAX, Peers
 from kbroker.cluster.raft import forming
 from kbroker.cluster.raft.engine import Send
 from kbroker.cluster.raft.format import FIRST_TERM, Origin, Snapshot, Start
@@ -19,11 +21,16 @@ from kbroker.cluster.raft.machine import first_snapshot
 from kbroker.cluster.raft.messages import Hello, Standing
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import StartError
-from kbroker.model import new_uuid, uuid_text
+from kbroker.model import NO_BROKER, new_uuid, uuid_text
 from kbroker.observe import logs
 from kbroker.seams import Random
 
 logger = logs.get_logger("cluster")
+
+# Time that a broker listens for the members of an existing cluster: before it founds one with others, and before it
+# acts on its own word alone.
+FOUNDERS_LISTEN_SECONDS = FOUNDER_CALL_SECONDS * 1.5
+ALONE_LISTEN_SECONDS = CALL_SECONDS * 1.25
 
 
 class Enrollment:
@@ -55,40 +62,88 @@ class Enrollment:
         self._heard: dict[int, Hello] = {}  # the latest on each link
         self._told: dict[int, Standing] = {}
         self._hellos_sent = 0
+        self._leads = False
+        self._outdated_by: int | None = (
+            None  # the peer that has shown a lone voter's journal to be an old copy
+        )
         if journal.origin is not None:
             self._check(journal.origin)
             self._count_start()
 
     def _check(self, origin: Origin) -> None:
-        if origin.voters != self._peers.voters.ids:
-            raise StartError(
-                f"{self._folder} belongs to a cluster whose voters are {forming.brokers(origin.voters)}, not "
-                f"{forming.brokers(self._peers.voters)}: voters are fixed, so name those in kbroker.cluster.voters"
-            )
         if self._cluster_id not in (None, origin.cluster_id):
             raise StartError(
                 f"{self._folder} belongs to cluster {origin.cluster_id}, not {self._cluster_id}: "
                 "use another data directory (--data-dir)"
             )
 
+    @property
+    def is_listening(self) -> bool:
+        """Whether this broker must wait before it founds a cluster or leads one alone: members of one may still call."""
+        if self._journal.origin is not None and not self._is_lone_voter:
+            return False
+        with_others = len(self._peers.voters) > 1 and self._journal.origin is None
+        return not self._has_heard_all(FOUNDERS_LISTEN_SECONDS if with_others else ALONE_LISTEN_SECONDS)
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether this journal is a lone voter's old copy. The broker is refused, and must not talk to any member."""
+        return self._outdated_by is not None
+
+    @property
+    def _is_lone_voter(self) -> bool:
+        return self._peers.voters.ids == (self._peers.node_id,)
+
+    def _has_heard_all(self, seconds: float) -> bool:
+        silent = any(peer not in self._heard for peer in self._peers.connected)
+        return self._peers.has_searched(SEARCH_SECONDS_MAX if silent else seconds)
+
     def greet(self, *, leads: bool, acknowledged: Mapping[int, int]) -> None:
         """Send a Hello to each peer that does not know this broker's present standing."""
-        standing = self._standing(leads=leads)
+        self._leads, journal = leads, self._journal
+        standing = self._standing()
+        if standing.origin is None and any(hello.standing.origin for hello in self._heard.values()):
+            standing = replace(standing, may_form=False)  # the founder may have no link to that peer
         for peer in sorted(self._peers.connected):
             if self._told.get(peer) != standing:
                 self._told[peer] = standing
                 self._hellos_sent += 1
-                self._send(
-                    peer,
-                    Hello(
-                        self._hellos_sent, standing, self._journal.start_of(peer), acknowledged.get(peer, 0)
-                    ),
+                hello = Hello(
+                    self._hellos_sent,
+                    standing,
+                    journal.start_of(peer),
+                    acknowledged.get(peer, 0),
+                    journal.ballot.term,
+                    journal.commit_index,
+                    journal.term_at(journal.commit_index) or 0,
                 )
+                self._send(peer, hello)
 
     def hear(self, peer: int, hello: Hello) -> None:
         """Note a peer's standing."""
         if peer not in self._heard or self._heard[peer].number < hello.number:
             self._heard[peer] = hello
+            if self._outdates_lone_voter(hello):
+                self._outdated_by = peer
+
+    def _outdates_lone_voter(self, hello: Hello) -> bool:
+        """Tell whether a member has gone on without this journal, whose broker is a majority by itself.
+
+        A lone voter holds all committed entries, and no other broker leads in its term. A copy that has led meanwhile has
+        committed entries of its own, so it cannot catch up as a learner.
+        """
+        journal = self._journal
+        if not self._is_lone_voter or journal.origin is None or journal.ballot.learning:
+            return False
+        return hello.standing.origin == journal.origin and (
+            self._knew_later_state(hello)
+            or hello.commit_index > journal.last_index
+            or (
+                hello.commit_index > 0
+                and journal.term_at(hello.commit_index) not in (None, hello.commit_term)
+            )
+            or (hello.standing.leads and hello.term >= journal.ballot.term)
+        )
 
     def forget(self, peer: int) -> None:
         """Note that the link to a peer has ended."""
@@ -101,38 +156,56 @@ class Enrollment:
         return [peer for peer, hello in self._heard.items() if origin and hello.standing.origin == origin]
 
     def compare_starts(self) -> int | None:
-        """Remember the other voters' starts. Return a peer that knew this voter in a later state than its disk holds."""
-        journal, node_id, voters = self._journal, self._peers.node_id, self._peers.voters
+        """Remember the peers' starts. Return a peer that knew this broker in a later state than its disk holds.
+
+        This holds for brokers without a vote too: the lost state may have had their promotion.
+        """
         witness = None
         for peer in self.members():
-            hello, own = self._heard[peer], journal.start_of(node_id)
-            if peer in voters:
-                journal.note_start(peer, hello.standing.start)
-            if hello.your_start.number >= own.number and hello.your_start.id != own.id:
+            hello = self._heard[peer]
+            self._journal.note_start(peer, hello.standing.start)
+            if self._knew_later_state(hello):
+                witness = peer
+            if self._knew_later_start(hello):
                 self._count_start()
-                witness = peer
-            if hello.your_index > journal.last_index:
-                witness = peer
-        return witness if node_id in voters else None
+        return witness
+
+    def _knew_later_state(self, hello: Hello) -> bool:
+        return self._knew_later_start(hello) or hello.your_index > self._journal.last_index
+
+    def _knew_later_start(self, hello: Hello) -> bool:
+        own = self._journal.start_of(self._peers.node_id)
+        return hello.your_start.number >= own.number and hello.your_start.id != own.id
 
     def refusal(self) -> StartError | None:
         """Return why this broker cannot be part of the cluster."""
-        voters, standings = self._peers.voters, self._standings()
-        if self._damage is not None and forming.has_no_log(voters, standings):
-            return self._damage
-        why = forming.refusal(self._peers.node_id, voters, standings, self._folder)
+        node_id, voters, standings = self._peers.node_id, self._peers.voters, self._standings()
+        if self._outdated_by is not None:
+            return StartError(
+                f"{self._folder} is an old copy from when this broker was the only voter, and broker {self._outdated_by} "
+                "has a later log: remove that folder, and this broker joins the others; if they have no other voter, "
+                "also run `kbroker recover` on the most recent of their directories"
+            )
+        no_log = not self._may_form and forming.has_no_log(node_id, voters, standings)
+        if no_log and self._has_heard_all(ALONE_LISTEN_SECONDS):
+            return self._damage or StartError(
+                f"the data directory holds partitions, and neither {self._folder} nor another broker has a log that "
+                "knows their topics: put that folder back, or start this broker once alone so that it adopts them"
+            )
+        why = forming.refusal(node_id, voters, standings, self._folder)
         return None if why is None else StartError(why)
 
     def source(self) -> forming.Source | None:
         """Return where this broker gets its first journal, or None while it must wait."""
-        return forming.source(self._peers.node_id, self._peers.voters, self._standings())
+        source = forming.source(self._peers.node_id, self._peers.voters, self._standings())
+        return None if source and source.broker == self._peers.node_id and self.is_listening else source
 
     def found(self) -> None:
         """Begin the journal of a new cluster."""
         if self._alone is not None:
             state, index = self._alone.state, self._alone.status.index
         else:
-            named = (each.cluster_id for each in self._standings().values() if each.cluster_id)
+            named = filter(None, (self._standings()[founder].cluster_id for founder in self._peers.voters))
             state, index = ClusterState(), 1
             state.apply(FormCluster(next(named, None) or uuid_text(new_uuid(self._random))))
         origin = Origin(
@@ -154,21 +227,22 @@ class Enrollment:
         assert origin is not None
         self._journal.begin(origin, snapshot, learning=source.learning)
         self._count_start()
-        role = (
-            "learner" if source.learning else "voter" if self._peers.node_id in origin.voters else "observer"
-        )
+        role = "learner" if source.learning else "voter"
         logger.info("cluster joined", cluster=origin.cluster_id, through=sender, role=role)
         return True
 
     def waiting_for(self) -> str:
         """Return what the election of a leader waits for, and why each missing voter is missing."""
         peers, standings = self._peers, self._standings()
+        voters = forming.present_voters(peers.voters, peers.node_id, standings)
         missing = [
             f"broker {voter} is missing ({'it does not answer' if voter in peers.connected else peers.why_missing(voter)})"
-            for voter in peers.voters
+            for voter in voters
             if voter not in standings
         ]
-        return "; ".join([forming.obstacle(peers.voters, standings), *missing])
+        if not voters and not peers.connected:
+            missing.append(f"none has answered ({peers.why_missing(NO_BROKER)})")
+        return "; ".join([forming.obstacle(voters, standings), *missing])
 
     def _count_start(self) -> None:
         node_id = self._peers.node_id
@@ -176,10 +250,10 @@ class Enrollment:
         self._journal.note_start(node_id, Start(max(start.number for start in known) + 1, self.start_id))
 
     def _standings(self) -> dict[int, Standing]:
-        heard = {peer: hello.standing for peer, hello in self._heard.items() if peer in self._peers.voters}
-        return heard | {self._peers.node_id: self._standing(leads=False)}
+        heard = {peer: hello.standing for peer, hello in self._heard.items()}
+        return heard | {self._peers.node_id: self._standing()}
 
-    def _standing(self, *, leads: bool) -> Standing:
+    def _standing(self) -> Standing:
         origin, ballot = self._journal.origin, self._journal.ballot
         if origin is None:
             return Standing(self._cluster_id, ran_alone=self._alone is not None, may_form=self._may_form)
@@ -187,7 +261,8 @@ class Enrollment:
             origin.cluster_id,
             origin,
             elected=ballot.term > FIRST_TERM or ballot.learning,
-            leads=leads,
+            leads=self._leads,
             learning=ballot.learning,
             start=self._journal.start_of(self._peers.node_id),
+            voters=self._peers.voters.ids,
         )

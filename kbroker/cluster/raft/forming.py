@@ -1,8 +1,11 @@
-"""Decide whether a broker forms a cluster, joins one, waits or is refused. Pure: the voters' standings come in.
+"""Decide whether a broker founds a cluster, joins one, waits or is refused. Pure: the brokers' standings come in.
 
-A cluster is formed when all voters have answered and none has a Raft journal. Its founder writes the first snapshot,
-and the others copy it. The first election waits until all have it, so that a crash at any step leaves a state from
-which the same rules go on. After the first election, a broker without a journal can only join a leader.
+A cluster is founded when all founders have answered and no broker in reach has a Raft journal. One founder writes the
+first snapshot, and the others copy it. The first election waits until all have it, so that a crash at any step leaves a
+state from which the same rules go on. Every other broker without a journal can only join a leader.
+
+`standings` are those of the connected brokers that have answered, and of this broker. `voters` are the configured
+founders until this broker has a journal; it has none if it only joins.
 """
 
 from __future__ import annotations
@@ -13,101 +16,146 @@ from typing import NamedTuple
 from kbroker.cluster.raft.messages import Standing
 from kbroker.cluster.voters import Voters
 
+Standings = Mapping[int, Standing]
+
+_RECOVER = "stop all brokers and run `kbroker recover` on the most recent data directory"
+
 
 class Source(NamedTuple):
     """The broker whose snapshot begins this broker's journal; this broker itself if it is the founder."""
 
     broker: int
-    learning: bool  # this voter may have voted and acknowledged on a disk that is gone
+    learning: bool  # it may have been a voter, and have voted and acknowledged on a disk that is gone
 
 
-def source(node_id: int, voters: Voters, standings: Mapping[int, Standing]) -> Source | None:
-    """Return where a broker without a journal gets one, or None while it must wait.
-
-    `standings` are those of the voters that have answered, and of this broker.
-    """
-    if len({each.cluster_id for each in standings.values() if each.cluster_id}) > 1:
-        standings = {id: each for id, each in standings.items() if each.leads}
+def source(node_id: int, founders: Voters, standings: Standings) -> Source | None:
+    """Return where a broker without a journal gets one, or None while it must wait."""
     for id, each in standings.items():
         if each.leads and each.origin:
-            return Source(id, learning=node_id in voters)
-    if sorted(standings) != list(voters) or any(each.elected for each in standings.values()):
+            return Source(id, learning=True)
+    if not _all_answered(node_id, founders, standings) or any(each.elected for each in standings.values()):
         return None
-    holders = [id for id in voters if standings[id].origin]
-    alone = [id for id in voters if standings[id].ran_alone]
-    if holders:
-        return Source(holders[0], learning=False)
-    empty = not alone and all(each.may_form for each in standings.values())
-    if alone == [node_id] or (empty and node_id == min(voters)):
+    if len({standings[id].cluster_id for id in founders} - {None}) > 1:
+        return None
+    if any(each.origin for each in standings.values()):
+        holders = [id for id in founders if _voters_of(standings[id]).ids == founders.ids]
+        return Source(holders[0], learning=False) if holders else None
+    alone = [id for id in founders if standings[id].ran_alone]
+    empty = all(each.may_form and not each.ran_alone for each in standings.values())
+    if alone == [node_id] or (empty and node_id == min(founders)):
         return Source(node_id, learning=False)
     return None
 
 
-def refusal(node_id: int, voters: Voters, standings: Mapping[int, Standing], folder: str) -> str | None:
+def refusal(node_id: int, voters: Voters, standings: Standings, folder: str) -> str | None:
     """Return why this broker cannot be part of the cluster, with the cure; None if it can."""
     own = standings[node_id]
     others = {id: each for id, each in standings.items() if id != node_id}
-    if own.ran_alone and (why := _refusal_of_single(node_id, voters, others, folder)):
-        return why
-    foreign = [id for id, each in others.items() if own.origin and each.origin not in (None, own.origin)]
-    if voters.is_majority(foreign) or any(others[id].leads for id in foreign):
-        return (
-            f"{folder} holds another log than that of {brokers(foreign)}, as after `kbroker recover`: "
-            "remove that folder, and this broker joins them"
-        )
-    if not own.may_form and has_no_log(voters, standings):
-        return (
-            f"the data directory holds partitions, and neither {folder} nor another voter has a log that knows their "
-            "topics: put that folder back, or start this broker once alone so that it adopts them"
-        )
-    if own.cluster_id and not own.origin and not own.ran_alone:
-        for id, each in others.items():
-            if each.cluster_id not in (None, own.cluster_id):
-                return (
-                    f"this broker belongs to cluster {own.cluster_id}, broker {id} to cluster {each.cluster_id}: give "
-                    "all the same kbroker.cluster.id or none, and start the wrong one on an empty data directory"
-                )
+    if own.origin:
+        return _refusal_of_other_log(node_id, voters, standings, folder)
+    if own.ran_alone:
+        return _refusal_of_single(node_id, voters, others, folder)
+    for id, each in others.items():
+        if own.cluster_id and each.cluster_id not in (None, own.cluster_id) and (each.leads or id in voters):
+            return (
+                f"this broker belongs to cluster {own.cluster_id}, broker {id} to cluster {each.cluster_id}: correct "
+                "--seed, or give all the same kbroker.cluster.id or none and start the wrong one on an empty data directory"
+            )
     return None
 
 
-def has_no_log(voters: Voters, standings: Mapping[int, Standing]) -> bool:
-    """Tell whether all voters have answered, and none has a log."""
-    return sorted(standings) == list(voters) and not any(
+def has_no_log(node_id: int, founders: Voters, standings: Standings) -> bool:
+    """Tell whether this broker is a founder, all founders have answered, and no broker has a log."""
+    return _all_answered(node_id, founders, standings) and not any(
         each.origin or each.ran_alone for each in standings.values()
     )
 
 
-def _refusal_of_single(
-    node_id: int, voters: Voters, others: Mapping[int, Standing], folder: str
-) -> str | None:
-    holds = f"{folder} holds the data of a broker that ran alone or was recovered"
-    if node_id not in voters:
-        return f"{holds}, and broker {node_id} is no voter: let it vote in a new cluster, or use an empty data directory"
-    if alone := [id for id, each in others.items() if each.ran_alone]:
+def _all_answered(node_id: int, founders: Voters, standings: Standings) -> bool:
+    return node_id in founders and all(id in standings for id in founders)
+
+
+def _refusal_of_single(node_id: int, founders: Voters, others: Standings, folder: str) -> str | None:
+    holds = f"{folder} holds the data of a broker that ran alone"
+    if node_id not in founders:
+        return (
+            f"{holds}, and broker {node_id} is no voter: use an empty data directory to join a cluster, "
+            "or start it with kbroker.cluster.open=true and without --seed, so that others can join it"
+        )
+    if alone := [id for id, each in others.items() if each.ran_alone and id in founders]:
         return (
             f"{holds}, and so does the directory of {brokers(alone)}; they cannot be merged: "
             "keep one, and start the other voters on empty data directories"
         )
     if holders := [id for id, each in others.items() if each.origin]:
         return (
-            f"{holds}, and a cluster exists on {brokers(holders)}: after `kbroker recover`, remove the folder "
-            "`cluster` on the other brokers; otherwise use an empty data directory to join them"
+            f"{holds}, and a cluster exists on {brokers(holders)}: use an empty data directory to join it, or remove "
+            "that folder from a restored copy; after `kbroker recover`, remove the folder `cluster` on the other brokers"
         )
     return None
 
 
-def obstacle(voters: Voters, standings: Mapping[int, Standing]) -> str:
-    """Return what a cluster without a leader waits for."""
+def _refusal_of_other_log(node_id: int, voters: Voters, standings: Standings, folder: str) -> str | None:
+    """Choose which of two logs of one cluster gives way. A lone voter never ends a cluster that can elect a leader."""
+    own = standings[node_id]
+    same = {id: each for id, each in standings.items() if each.origin == own.origin}
+    foreign = {id: each for id, each in standings.items() if each.origin not in (None, own.origin)}
+    if not foreign:
+        return None
+    other_log = f"{folder} holds another log than that of {brokers(foreign)}"
+    if voters.ids == (node_id,):
+        can_lead = (
+            (each.elected or not own.elected) and _voters_of(each).is_majority(foreign)
+            for each in foreign.values()
+        )
+        if any(each.leads for each in foreign.values()) or (not own.leads and any(can_lead)):
+            return (
+                f"{other_log}, which can elect a controller: remove that folder, and this broker joins them; "
+                "to go on from this directory after `kbroker recover`, remove the folder `cluster` on those instead"
+            )
+        return None
+    can_elect = voters.is_majority(same) or any(each.leads for each in same.values())
+    if voters.is_majority(foreign) or any(
+        each.leads and (not can_elect or (id in voters and len(_voters_of(each)) > 1))
+        for id, each in foreign.items()
+    ):
+        return (
+            f"{other_log}, as after `kbroker recover`: remove that folder, and this broker joins them; "
+            "if they run on restored copies by mistake, stop them instead"
+        )
+    return None
+
+
+def present_voters(voters: Voters, node_id: int, standings: Standings) -> Voters:
+    """Return the voters of this broker's journal, else those of a peer's, else the founders."""
+    holders = (each for each in (standings[node_id], *standings.values()) if each.origin)
+    return next(map(_voters_of, holders), voters)
+
+
+def _voters_of(standing: Standing) -> Voters:
+    return Voters(standing.voters or (standing.origin.voters if standing.origin else ()))
+
+
+def obstacle(voters: Voters, standings: Standings) -> str:
+    """Return what a cluster without a leader waits for. `voters` are the `present_voters`."""
     answered = {id: standings[id] for id in voters if id in standings}
-    if len({each.origin for each in answered.values() if each.origin}) > 1:
-        return "the voters hold different logs, as after `kbroker recover`: remove the folder `cluster` of the older"
+    holders = [id for id, each in standings.items() if each.origin]
+    if len({standings[id].origin for id in holders}) > 1:
+        return "the brokers hold different logs, as after `kbroker recover`: remove the folder `cluster` of the older"
+    if not voters:
+        return "joining a cluster needs one of its members; a new cluster needs --voters or kbroker.cluster.open=true"
+    if not holders and (kept := [id for id, each in standings.items() if not each.may_form]):
+        return (
+            f"no new cluster is formed while {brokers(kept)} can reach or hold data of an earlier one: "
+            f"start a broker that has its log, or {_RECOVER}"
+        )
     if not any(each.elected for each in standings.values()):
         return f"a new cluster needs all {len(voters)} voters, and joining a cluster needs its leader"
     lost = [id for id, each in answered.items() if each.learning or not each.origin]
     if not voters.is_majority(voters.without(*lost)):
         return (
             f"{brokers(lost)} lost the cluster's log, and the others are no majority: bring the disks back, "
-            "or stop all brokers and run `kbroker recover` on the most recent data directory"
+            f"or {_RECOVER}; the log is on {brokers(holders)}"
         )
     abstaining = f", not counting {brokers(lost)} with a new or restored disk" if lost else ""
     return f"an election needs {voters.majority} of {len(voters)} voters{abstaining}"

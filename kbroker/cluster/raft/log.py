@@ -45,6 +45,8 @@ HAND_OVER_SECONDS = 1.0
 SLICE_SECONDS = 0.01
 # Added to each timer, so that rounding never lets it fire before what it waits for.
 LATE_SECONDS = 0.001
+# Time between two steps of a starting broker that listens for members before it founds a cluster or leads it alone.
+LISTEN_POLL_SECONDS = 0.02
 
 
 class RaftLog:
@@ -331,7 +333,7 @@ class RaftLog:
 
     def _start_core(self) -> None:
         assert self._journal.origin is not None
-        self._peers.set_cluster_id(self._journal.origin.cluster_id)
+        self._peers.set_cluster(self._journal.origin.cluster_id, self._journal.origin.voters)
         self._core = Core(
             self._peers.node_id,
             self._peers.voters,
@@ -352,7 +354,7 @@ class RaftLog:
     def _meet_members(self) -> None:
         """Let Raft talk to the peers that have the same log, once each side knows what the other remembers of it."""
         core = self._core
-        if core is None:
+        if core is None or self._enrollment.is_outdated:
             return
         witness = self._enrollment.compare_starts()
         if witness is not None and not self._journal.ballot.learning:
@@ -390,6 +392,8 @@ class RaftLog:
             self._outbox.release()
             self._refuse(error)
             return
+        if self._enrollment.is_listening:
+            self._wake(LISTEN_POLL_SECONDS)
         if self._core is None:
             self._form_or_join()
         self._outbox.release()
@@ -418,6 +422,7 @@ class RaftLog:
         if self._refusal is not None:
             return
         core.set_successors(self._successors if self._handing_over else None)
+        core.set_held_back(self._enrollment.is_listening)
         self._submit(core)
         core.tick()
         self._announce_voters()

@@ -30,7 +30,8 @@ class Standing(msgspec.Struct, frozen=True, array_like=True):
     leads: bool = False
     learning: bool = False
     start: Start = Start()
-    may_form: bool = True  # False: it has partitions, and no log that knows their topics
+    may_form: bool = True  # False: it has partitions and no log that knows their topics, or a peer with a log
+    voters: tuple[int, ...] = ()  # of its journal. Versions before 0.7.0 name none: those of `origin` vote
 
 
 class Hello(_Message, frozen=True, tag=1):
@@ -40,6 +41,9 @@ class Hello(_Message, frozen=True, tag=1):
     standing: Standing
     your_start: Start  # the receiver's latest start that the sender knows
     your_index: Count  # a committed entry that the receiver has acknowledged
+    term: Count = 0
+    commit_index: Count = 0  # the sender's last committed entry
+    commit_term: Count = 0
 
 
 class FetchSnapshot(_Message, frozen=True, tag=2):

@@ -1,31 +1,45 @@
-"""Turn one broker's Raft journal into the log of a single broker, when a majority of the disks is gone for good.
+"""Begin a new log from one broker's Raft journal, when a majority of the voters' disks is gone for good.
 
-The directory then starts alone, or as the founder of a new cluster. The caller holds the directory's lock.
+That broker is the new log's only voter, and the others join it. It can also start alone, which turns the journal into
+the log of a single broker. The caller holds the directory's lock.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from uuid import UUID
 
-from kbroker.cluster import commands, journal, local
+from msgspec.structs import replace
+
+from kbroker.cluster import commands, features, journal, local
+from kbroker.cluster.condition import SOUND, Condition, Stage
 from kbroker.cluster.raft import format
-from kbroker.cluster.raft.machine import StateMachine
+from kbroker.cluster.raft.format import FIRST_TERM, Ballot, Head, Origin, Write
+from kbroker.cluster.raft.machine import StateMachine, first_snapshot
+from kbroker.cluster.raft.mark import SyncMark
 from kbroker.cluster.raft.store import remove_local_log, write_whole
-from kbroker.cluster.state import ClusterState
+from kbroker.cluster.state import Broker, ClusterState, PartitionState
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
+from kbroker.cluster.voters import VoterSet
+from kbroker.errors import StartError
 from kbroker.model import NO_BROKER, TopicPartition
-from kbroker.seams import Disk
+from kbroker.seams import Disk, Random
 
 KEPT_JOURNAL = f"{journal.RAFT_JOURNAL}.before-recovery"
-# The lost entries may have given out producer ids, which running clients still hold.
+# The lost entries may have given out producer ids and broker epochs, which clients and directories still hold.
 PRODUCER_IDS_SKIPPED = 1_000_000
+BROKER_EPOCHS_SKIPPED = 1_000
+# The incarnation in the registration of each broker that has not started since a recovery.
+NO_PROCESS = UUID(int=0)
 
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
     """The state that a directory can be recovered to, and what it lacks."""
 
+    node_id: int
     state: ClusterState
+    origin: Origin
     voters: tuple[int, ...]
     index: int  # of the last entry
     term: int
@@ -33,38 +47,97 @@ class Recovery:
     behind: list[TopicPartition]  # partitions whose replica on this broker was not in sync
 
 
+def is_awaited(broker: Broker | None) -> bool:
+    """Tell whether a broker was registered before a recovery, and has not started since."""
+    return broker is not None and broker.incarnation == NO_PROCESS
+
+
 def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
     """Read the journal, and change no file. All its entries count: any of them may have been acknowledged."""
-    path = f"{folder}/{journal.RAFT_JOURNAL}"
-    stored = format.read(disk.read(path), path)
-    machine = StateMachine()
-    machine.load(stored.snapshot, stored.entries, path)
+    stored, machine = _load(disk, folder)
     state = machine.state
+    if _is_just_recovered(stored, state, node_id):
+        raise StartError(f"{folder} was recovered already: start this broker")
     elsewhere, behind, floors = [], [], []
     for topic, index, partition in state.partitions():
         floors.append(commands.EpochFloor(topic.id, index, partition.leader_epoch + LEADER_EPOCHS_SKIPPED))
         if node_id not in partition.replicas:
             elsewhere.append(TopicPartition(topic.name, index))
-            continue
-        if node_id not in partition.isr:
+        elif node_id not in partition.isr:
             behind.append(TopicPartition(topic.name, index))
-        # The other replicas come back as new directories, which cannot be elected. No other broker has this state yet.
-        partition.leader, partition.isr, partition.condition = NO_BROKER, (node_id,), None
-    for broker in list(state.unfenced.values()):
-        if broker.id != node_id:
-            state.apply(commands.FenceBroker(broker.id, broker.epoch))
+        _await_logs(partition, node_id)
+    # Not by FenceBroker, which would take survivors out of their sets. No other broker has this state yet.
+    state.brokers = {
+        id: replace(each, fenced=True, incarnation=NO_PROCESS) for id, each in state.brokers.items()
+    }
+    state.unfenced = {}
+    state.next_broker_epoch += BROKER_EPOCHS_SKIPPED
     state.apply(commands.RaiseEpochs(floors))
     state.apply(commands.AllocateProducerIds(node_id, PRODUCER_IDS_SKIPPED))
-    return Recovery(state, stored.origin.voters, machine.index, machine.term, elsewhere, behind)
+    voters = format.voter_set_of(stored).ids
+    return Recovery(node_id, state, stored.origin, voters, machine.index, machine.term, elsewhere, behind)
 
 
-def carry_out(disk: Disk, folder: str, recovery: Recovery) -> None:
-    """Write the single broker's log. Until the Raft journal is renamed, a crash leaves the broker in its cluster."""
-    index = recovery.index
-    snapshot = journal.snapshot_file(index, local.TERM, recovery.state.snapshot())
+def _await_logs(partition: PartitionState, node_id: int) -> None:
+    """Leave a partition to the comparison of its members' logs (rule 25).
+
+    If this broker's replica is no member, all replicas take part, so that the best is left if the members' disks are
+    gone. That needs so few outsiders that each comparison has a member.
+    """
+    condition = partition.condition or SOUND
+    members = {*partition.isr, *condition.unproven}
+    outsiders = set(partition.replicas) - members
+    if node_id in outsiders and len(outsiders) < max(2, partition.majority) and not partition.adding:
+        members |= outsiders
+    partition.leader = NO_BROKER
+    partition.isr = tuple(each for each in partition.replicas if each in members)
+    damaged = [each for each, stage in condition.repairs.items() if stage == Stage.DAMAGED]
+    partition.condition = Condition(repairs=dict.fromkeys(damaged, Stage.DAMAGED)) if damaged else None
+
+
+def carry_out(disk: Disk, folder: str, recovery: Recovery, random: Random) -> None:
+    """Replace the journal. Until its rename, a crash leaves the broker in its old cluster."""
+    path, index = f"{folder}/{journal.RAFT_JOURNAL}", recovery.index
+    origin = replace(recovery.origin, log_id=random.getrandbits(62), founder=recovery.node_id)
+    recovery.state.apply(commands.UseLevel(features.VOTER_CHANGES))
+    snapshot = first_snapshot(recovery.state, index, FIRST_TERM, VoterSet((recovery.node_id,)))
+    head = Head(origin, snapshot, Write(Ballot(), index, index + 1, []))
+    write_whole(disk, f"{folder}/{KEPT_JOURNAL}", disk.read(path))
+    SyncMark(disk, folder).remove()
+    disk.sync_dir(folder)
+    write_whole(disk, path, format.HEADER + format.frame(head))
+    disk.sync_dir(folder)
+
+
+def go_on_alone(disk: Disk, folder: str, node_id: int) -> None:
+    """Turn the journal into the log of a single broker, if it was just recovered or its cluster has no other broker."""
+    stored, machine = _load(disk, folder)
+    state, index = machine.state, machine.index
+    if format.voter_set_of(stored).ids != (node_id,) or stored.ballot.learning:
+        return
+    if not (_is_just_recovered(stored, state, node_id) or state.brokers.keys() <= {node_id}):
+        return
+    for _, _, partition in state.partitions():
+        if node_id in partition.replicas:  # the others miss all that is written from now on
+            partition.isr, partition.condition = (node_id,), None
     remove_local_log(disk, folder)
+    snapshot = journal.snapshot_file(index, local.TERM, state.snapshot())
     write_whole(disk, f"{folder}/{journal.snapshot_name(index)}", snapshot)
     write_whole(disk, f"{folder}/{journal.journal_name(index + 1)}", journal.JOURNAL_HEADER)
     disk.sync_dir(folder)
-    disk.rename(f"{folder}/{journal.RAFT_JOURNAL}", f"{folder}/{KEPT_JOURNAL}")
+    disk.remove(f"{folder}/{journal.RAFT_JOURNAL}")
     disk.sync_dir(folder)
+
+
+def _load(disk: Disk, folder: str) -> tuple[format.Stored, StateMachine]:
+    path = f"{folder}/{journal.RAFT_JOURNAL}"
+    stored = format.read(disk.read(path), path)
+    machine = StateMachine()
+    machine.load(stored.snapshot, stored.entries, path)
+    return stored, machine
+
+
+def _is_just_recovered(stored: format.Stored, state: ClusterState, node_id: int) -> bool:
+    """Tell whether a journal is that of `carry_out`, and no broker has registered in it."""
+    awaited = bool(state.brokers) and all(map(is_awaited, state.brokers.values()))
+    return awaited and stored.origin.founder == node_id

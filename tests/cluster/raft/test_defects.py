@@ -13,7 +13,7 @@ import pytest
 from kbroker.cluster import commands as c
 from kbroker.cluster.raft import followers, library, machine
 from kbroker.cluster.raft import messages as m
-from kbroker.errors import ErrorCode, ProtocolError, StartError
+from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.model import NO_BROKER
 from tests.support.raft import Answer, Group, create
 
@@ -139,12 +139,13 @@ def test_pysyncobjs_own_commands_cannot_enter_the_log(group, kind):
         group.inject(1, 0, m.Forward(group[0].status.term, kind + pickle.dumps(["add", 3])))
 
 
-def test_a_restart_with_other_voters_is_refused(group):
+def test_a_restart_with_other_founders_keeps_the_voters_of_the_journal(group):
     group.crash(0)
     group.voters = (0,)
 
-    with pytest.raises(StartError, match="voters are brokers 0, 1, 2, not broker 0: voters are fixed"):
-        group.start(0)
+    group.start(0)
+
+    assert (0, 1, 2) == group.processes[0].voters.ids
 
 
 def test_an_acknowledgement_of_an_earlier_term_commits_nothing(group):

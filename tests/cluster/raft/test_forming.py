@@ -11,11 +11,11 @@ from kbroker.cluster.raft import recovery
 from kbroker.errors import StartError
 from tests.support.long import long_except
 from tests.support.memory_disk import Crashed
-from tests.support.raft import FOLDER, PATH, Group, create
+from tests.support.raft import FOLDER, Group, create
 
 
 def recover(group, id):
-    recovery.carry_out(group.disks[id], FOLDER, recovery.plan(group.disks[id], FOLDER, id))
+    recovery.carry_out(group.disks[id], FOLDER, recovery.plan(group.disks[id], FOLDER, id), group.rng)
     group.leaders.clear()
     group.states.clear()
 
@@ -276,6 +276,44 @@ def test_a_disk_from_before_a_recovery_is_refused(group):
     assert (2, 2) == (group.leader, group[2].status.term)
 
 
+def test_a_broker_without_a_vote_is_recovered_and_the_founders_join_it(group):
+    group.start(3).commit(3, create("t"))
+    group.wipe(0, 1, 2)
+    group.start(0, 1, 2).run(5)
+    assert (None, []) == (group.leader, group.disks[0].list(FOLDER))
+
+    group.crash(3)
+    recover(group, 3)
+
+    assert (["t"], 3) == (group.start(3).converge(), group.leader)
+
+
+def test_a_founder_without_a_link_to_the_last_log_hears_of_it_from_another(group):
+    group.start(3).converge()
+    group.wipe(0, 1, 2)
+
+    group.start(1, 2).run(1)
+    group.start(0).cut(0, 3)
+    group.run(5)
+
+    assert [] == group.disks[0].list(FOLDER)
+    assert "while brokers 1, 2 can reach or hold data of an earlier one" in group[0].waiting_for()
+
+
+def test_a_broker_without_a_vote_is_a_learner_on_a_new_or_restored_disk(group):
+    """It may have forgotten its promotion, and the votes that it gave afterwards."""
+    group.start(3).until(lambda: group.processes[3].joined)
+    assert group[3].status.learning
+    group.converge()
+    group.crash(3)
+    copy = group.copy_of(3)
+    group.start(3).converge()
+    group.crash(3)
+    group.disks[3] = copy
+
+    group.start(3).until(lambda: group[3].status.learning)
+
+
 def test_a_recovery_that_is_cut_off_at_any_step_is_done_or_can_be_repeated():
     for step in itertools.count(1):
         group = Group(seed=step).formed()
@@ -288,8 +326,9 @@ def test_a_recovery_that_is_cut_off_at_any_step_is_done_or_can_be_repeated():
             break
         except Crashed:
             disk.crash("torn")
-        if disk.exists(PATH):
+        if group.stored(1).origin == group.stored(0).origin:
             recover(group, 1)
+        recovery.go_on_alone(disk, FOLDER, 1)
 
         assert ["t"] == list(group.run_alone(1).state.topics)
     assert step > 8
