@@ -1,11 +1,14 @@
-"""Unclean elections wait for records, and replicas put aside what the elected leader lacks."""
+"""Unclean elections wait for records. After one, or after a recovery, replicas put aside what their leader lacks."""
 
 import pytest
 
+from kbroker.cluster.commands import ElectLeaders
+from kbroker.cluster.raft import recovery
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER
 from kbroker.protocol.messages.cluster import ElectLeadersRequest
 from kbroker.protocol.messages.own import DescribeRefusalsRequest
+from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 from tests.sim.damaged import stored, until_whole, view
 
@@ -91,3 +94,31 @@ def test_a_replica_that_was_moved_after_an_unclean_election_is_put_aside_and_not
 
     assert records == stored(sim[3], "t-0.*-stray") != b""
     assert sim[3].lines("folder put aside")
+
+
+def test_after_a_recovery_a_killed_replica_puts_aside_what_is_above_its_saved_watermark():
+    with SimCluster(5, voters=3) as sim:
+        sim.start()
+        sim.wait(sim.client.create_topic("t", replicas=[[3, 1, 2]]))
+        for value in VALUES:
+            sim.wait(sim.client.produce("t", 0, value))
+        for broker in sim.brokers:
+            broker.kill()
+        records, folder = stored(sim[3]), f"{DATA_DIR}/cluster"
+        recovery.carry_out(sim[0].disk, folder, recovery.plan(sim[0].disk, folder, 0), sim.random)
+        for id in (1, 2):
+            sim[id].wipe()
+        for id in (3, 4):
+            sim[id].remove("cluster")
+        sim.start(*sim.others(sim[3]))
+        sim.wait(sim.client.set_config("t", "unclean.leader.election.enable", "true"))
+        sim.run(10)
+        assert NO_BROKER == view(sim).leader
+        # as in a cluster below feature level 11, so that the only gap in the epochs is the recovery's
+        sim.propose(sim[0], ElectLeaders([(sim[0].state.topics["t"].id, 0)], unclean=True))
+
+        until_whole(sim)
+
+        assert records == stored(sim[3], "t-0.*-stray") != b""
+        assert "high_watermark=0" in sim[3].lines("log truncated")[0]
+        assert "offsets=0-2" in sim[3].lines("committed records put aside")[0]
