@@ -62,6 +62,20 @@ def test_a_single_broker_becomes_one_of_three_with_its_data(new_cluster):
     assert [b"alone", b"together"] == values(cluster, "old")
 
 
+def test_an_open_broker_grows_to_three_voters_by_seeds_and_is_then_not_needed(new_cluster):
+    cluster = new_cluster(1, kbroker_cluster_voters=None, per_broker={0: {"kbroker.cluster.open": True}})
+    cluster.start().create_topic("t")
+    send(cluster, "t", b"alone")
+
+    for seed in 0, 1:
+        cluster.add_broker({"kbroker.cluster.seed": cluster[seed].bootstrap_servers})
+
+    eventually(lambda: all(quorum(each) == ([0, 1, 2], []) for each in cluster.brokers), "all three vote")
+    assert [b"alone"] == values(cluster, "t")
+    cluster.kill(0)
+    cluster.create_topic("afterwards", replication_factor=2)
+
+
 def test_a_voter_is_replaced_on_an_empty_disk_and_counts_for_the_majority(cluster):
     cluster.create_topic("before")
     replaced, other = {0, 1, 2} - {cluster.controller()}

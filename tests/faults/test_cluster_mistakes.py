@@ -3,7 +3,7 @@
 import pytest
 
 from kbroker.testing import StartError
-from tests.faults.clusters import contents, eventually, metadata, send, values
+from tests.faults.clusters import contents, eventually, metadata, quorum, send, values
 from tests.support.broker_certificates import BrokerCertificates
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
@@ -85,17 +85,15 @@ def test_a_voter_of_another_cluster_ends(cluster, new_cluster):
     assert_goes_on(cluster)
 
 
-def test_a_broker_with_other_voters_ends_and_comes_back_with_the_right_ones(cluster):
+def test_a_member_with_another_list_of_voters_goes_by_the_log(cluster):
     cluster.create_topic("t", 3)
     send(cluster, "t", b"v", range(3))
     cluster.stop(2)
     cluster[2].config["kbroker.cluster.voters"] = voters_of(cluster) + ",3@127.0.0.1:{port:unused}"
 
-    assert "voters" in refusal_of(cluster, 2)
-    assert_goes_on(cluster)
-
-    cluster[2].config.clear()
     cluster.start(2)
+
+    assert [0, 1, 2] == quorum(cluster[2])[0]
     assert [b"v"] * 3 == values(cluster, "t")
 
 

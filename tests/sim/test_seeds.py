@@ -2,6 +2,7 @@
 
 import pytest
 
+from kbroker.cluster import commands as c
 from kbroker.errors import StartError
 from tests.sim.broker import PORT
 from tests.sim.cluster import SimCluster
@@ -18,8 +19,30 @@ def join(sim, through):
     return broker
 
 
+def voters(broker):
+    return broker.node.cluster.committed_voters
+
+
 def write(sim, value):
     sim.wait(sim.client.produce("t", 0, value))
+
+
+def remove(sim, broker):
+    """Take a broker out of the cluster for good, and wait until another votes in its place."""
+    sim.stop(broker)
+    sim.until(lambda: broker.id not in sim.newest.state.unfenced)
+    sim.propose(sim.newest, c.UnregisterBroker(broker.id))
+    sim.until(lambda: broker.id not in voters(sim.newest) and len(voters(sim.newest)) == 3, 200)
+
+
+def leaders_among(brokers):
+    """Return a set that collects the ids of those brokers that are the controller at any time from now on."""
+    found = set()
+    for broker in brokers:
+        broker.observers.append(
+            lambda each: each.opened and each.node.cluster.leader == each.id and found.add(each.id)
+        )
+    return found
 
 
 @pytest.fixture
@@ -37,6 +60,11 @@ def open_up(sim):
     sim.stop(sim[0])
     sim[0].options |= OPEN
     sim.start()
+
+
+def grow(sim):
+    join(sim, join(sim, sim[0]))
+    sim.until(lambda: all(voters(each) == (0, 1, 2) for each in sim.brokers))
 
 
 def test_a_broker_joins_through_a_member_without_a_vote(sim):
@@ -72,6 +100,19 @@ def test_a_single_broker_that_is_not_open_admits_nobody(single, options):
     assert "kbroker.cluster.open=true" in sim[1].lines("waiting for the cluster")[0]
 
 
+def test_an_open_broker_grows_to_three_voters_without_a_restart(single):
+    sim = single
+    open_up(sim)
+    process = sim[0].process
+
+    grow(sim)
+    write(sim, b"together")
+
+    assert (process, [b"alone", b"together"]) == (sim[0].process, sim.wait(sim.client.values("t")))
+    sim[0].kill()
+    sim.until(lambda: 0 not in sim[1].state.unfenced)
+
+
 def test_an_open_broker_runs_alone_again_unless_another_has_joined(single):
     sim = single
     open_up(sim)
@@ -88,6 +129,90 @@ def test_an_open_broker_runs_alone_again_unless_another_has_joined(single):
     del sim[0].options["kbroker.cluster.open"]
     with pytest.raises(StartError, match=r"kbroker\.cluster\.open=true as before"):
         sim.start(sim[0])
+
+
+@pytest.mark.parametrize("copied", ["before it was open", "while it ran", "after a stop"])
+def test_a_copy_from_the_time_alone_never_leads_while_a_member_is_reachable(single, copied):
+    sim, copies = single, {}
+    copies["before it was open"] = sim[0].copy_disk()
+    open_up(sim)
+    sim.stop(sim[0])
+    copies["after a stop"] = sim[0].copy_disk()
+    sim.start()
+    copies["while it ran"] = sim[0].copy_disk()
+    grow(sim)
+    for broker in sim.brokers:  # the members forget what broker 0 has acknowledged
+        broker.kill()
+    sim.start(sim[1], sim[2])
+    sim.run(3)
+    sim[0].restore(copies[copied])
+    leaders = leaders_among([sim[0]])
+
+    with pytest.raises(StartError, match="remove that folder"):
+        sim.start(sim[0])
+
+    assert (set(), True, True) == (leaders, sim[1].serving, sim[2].serving)
+    sim[0].remove("cluster")
+    sim.start()
+    assert [b"alone"] == sim.wait(sim.client.values("t"))
+
+
+@pytest.mark.parametrize("was_open", [False, True])
+def test_a_copy_that_has_led_out_of_reach_ends_when_it_meets_a_member(single, was_open):
+    sim = single
+    copy = sim[0].copy_disk()
+    open_up(sim)
+    copy = sim[0].copy_disk() if was_open else copy
+    grow(sim)
+    sim[0].kill()
+    sim.until(lambda: 0 not in sim[1].state.unfenced)
+    sim[1].pause()
+    sim[2].pause()
+    sim[0].restore(copy)
+    sim.start(sim[0])
+
+    sim[1].resume()
+    sim[2].resume()
+    sim.until(lambda: not sim[0].running)
+
+    assert "remove that folder" in str(sim[0].error)
+    sim.wait(sim.client.create_topic("afterwards", replicas=[[1, 2]]))
+
+
+def test_an_open_broker_that_returns_empty_joins_its_cluster(single):
+    sim = single
+    open_up(sim)
+    grow(sim)
+    sim[0].kill()
+    sim[0].wipe()
+    sim.run(3)
+
+    sim.start()
+
+    assert ["t"] == list(sim[0].state.topics)
+
+
+def test_a_broker_that_knows_only_former_voters_finds_the_cluster(sim):
+    sleeper = join(sim, sim[0])
+    sim.stop(sleeper)
+    for founder in sim.brokers[:3]:
+        join(sim, founder)
+        remove(sim, founder)
+
+    sim.start(sleeper)
+
+    assert (4, 5, 6) == voters(sleeper)
+
+
+def test_a_removed_founder_that_returns_with_its_directory_has_no_vote_and_says_so(sim):
+    join(sim, sim[0])
+    remove(sim, sim[0])
+    leaders = leaders_among([sim[0]])
+
+    sim.start(sim[0])
+
+    assert (set(), (1, 2, 3)) == (leaders, voters(sim[0]))
+    assert "kbroker cluster remove 0" in sim[0].lines("broker was removed from the cluster")[0]
 
 
 def test_a_seed_of_another_cluster_takes_no_member_and_names_the_fix(single):
