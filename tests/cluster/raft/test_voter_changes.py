@@ -296,6 +296,41 @@ def test_a_former_voter_that_never_heard_of_its_demotion_deposes_nobody():
     assert (0, term) == (group.leader, group[3].status.term)
 
 
+# Rule 7: every broker may have forgotten a promotion.
+
+
+@pytest.mark.parametrize("loss", ["wiped", "restored"])
+def test_a_broker_that_has_lost_its_promotion_with_its_disk_elects_nobody_who_lacks_a_commit(four, loss):
+    copy = four.copy_of(3)
+    four.crash(3)
+    four.start(3).converge()
+    four.settle(four.promote(3))
+    four.settle(four.demote(1))
+    four.keep_apart([0, 3])
+    four.commit(0, create("acknowledged"))
+
+    four.wipe(3)
+    if loss == "restored":
+        four.disks[3] = copy
+    four.drop = lambda sender, to, message: isinstance(message, m.Append)
+    four.start(3).until(lambda: four[3].applied_index, seconds=1)
+    four.crash(0)
+    four.heal()
+    four.run(5)
+
+    assert (None, (0, 1, 2)) == (four.leader, four.voters_of(3))
+    assert ["acknowledged"] == four.start(0).converge()
+
+
+def test_a_learner_is_not_promoted(four):
+    four.wipe(3)
+    four.drop = lambda sender, to, message: isinstance(message, m.Forward)
+    four.start(3).run(1)
+
+    assert four[0].applied_index == four[3].applied_index
+    assert "Broker 3 has not caught up" in four.promote(3).error.message
+
+
 # Refusals, and older versions.
 
 
