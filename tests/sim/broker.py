@@ -84,6 +84,13 @@ class SimBroker:
         return self.running and self.node._opened is not None
 
     @property
+    def voters(self) -> tuple[int, ...]:
+        """The latest voters that the latest process knew."""
+        if not hasattr(self.node, "membership"):
+            return ()
+        return self.node.membership.links.voters.ids if hasattr(self.node.membership, "links") else (self.id,)
+
+    @property
     def paused(self) -> bool:
         return self.running and self.process.paused
 

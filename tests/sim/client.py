@@ -209,10 +209,12 @@ class SimClient:
         request = topics.DeleteTopicsRequest(topic_names=[name], timeout_ms=self._timeout_ms)
         await self.call(request, lambda response: response.responses[0], at)
 
-    async def set_config(self, topic: str, name: str, value: str, *, at: At = None) -> None:
+    async def set_config(
+        self, topic: str, name: str, value: str, *, kind: int = ResourceType.TOPIC, at: At = None
+    ) -> None:
         change = configs.IncrementalAlterableConfig(name=name, config_operation=0, value=value)
         resource = configs.IncrementalAlterConfigsResource(
-            resource_type=ResourceType.TOPIC, resource_name=topic, configs=[change]
+            resource_type=kind, resource_name=topic, configs=[change]
         )
         request = configs.IncrementalAlterConfigsRequest(resources=[resource])
         await self.call(request, lambda response: response.responses[0], at)

@@ -30,8 +30,8 @@ OPTIONS = {
 class SimCluster:
     """Brokers 0 to `size` - 1, none of them started. Use it in a `with` block, which prints the log on a failure.
 
-    The first `voters` brokers vote (default: all); with 0 each runs alone. Time passes only in `run`, `until`, `wait`,
-    `start`, `stop`, `controller` and `propose`. With `named`, voters and advertised listeners are DNS names.
+    The first `voters` brokers found the cluster (default: all); with 0 each runs alone. Time passes only in `run`,
+    `until`, `wait`, `start`, `stop`, `controller` and `propose`. With `named`, founders and listeners have DNS names.
     """
 
     def __init__(
@@ -151,10 +151,11 @@ class SimCluster:
         return self.controller_now()
 
     def controller_now(self) -> SimBroker | None:
-        voters = [each for each in self.brokers[: self.voters] if each.serving and not each.paused]
-        leaders = [each.node.cluster.leader for each in voters]
-        for broker, leader in zip(voters, leaders, strict=True):
-            if leader == broker.id and leaders.count(leader) > self.voters // 2:
+        leaders = {
+            each.id: each.node.cluster.leader for each in self.brokers if each.serving and not each.paused
+        }
+        for broker in (self.brokers[id] for id, leader in leaders.items() if leader == id):
+            if 2 * sum(leaders.get(voter) == broker.id for voter in broker.voters) > len(broker.voters):
                 return broker
         return None
 

@@ -56,7 +56,7 @@ def test_faults_are_chosen_by_kind_and_by_group():
 
 def test_a_seed_gives_the_same_traffic_in_another_process_with_other_hashes():
     other = subprocess.run(
-        [sys.executable, "-m", "tests.sim", "--seed", "1"],
+        [sys.executable, "-m", "tests.sim", "--seed", "7"],
         cwd=Path(__file__).parents[2],
         env=os.environ | {"PYTHONHASHSEED": "12345"},
         capture_output=True,
@@ -65,8 +65,8 @@ def test_a_seed_gives_the_same_traffic_in_another_process_with_other_hashes():
         check=False,
     )
 
-    assert run_seed(2).digest not in other.stdout
-    assert run_seed(1).digest in other.stdout, other.stderr
+    assert run_seed(11).digest not in other.stdout
+    assert run_seed(7).digest in other.stdout, other.stderr
 
 
 def test_runs_fail_if_one_kind_of_fault_never_took_effect(capsys):

@@ -138,7 +138,8 @@ def test_changes_of_voters_lose_no_command_and_survive_any_single_loss(first):
     counts = sum((run(seed) for seed in range(first, first + 3)), Counter())
 
     assert {"promoted", "demoted"} <= counts.keys()
-    assert counts.keys() & set(FAULTS) and counts.keys() & set(LOSSES)
+    assert counts.keys() & set(FAULTS)
+    assert counts.keys() & set(LOSSES)
 
 
 if __name__ == "__main__":

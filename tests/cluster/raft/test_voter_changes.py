@@ -322,13 +322,18 @@ def test_a_broker_that_has_lost_its_promotion_with_its_disk_elects_nobody_who_la
     assert ["acknowledged"] == four.start(0).converge()
 
 
-def test_a_learner_is_not_promoted(four):
+def test_a_wiped_broker_that_nobody_remembers_is_not_promoted_and_gives_no_vote_until_it_has_caught_up(four):
     four.wipe(3)
+    four.crash(0, 1, 2)
+    four.start(0, 1, 2).converge()
     four.drop = lambda sender, to, message: isinstance(message, m.Forward)
     four.start(3).run(1)
 
     assert four[0].applied_index == four[3].applied_index
     assert "Broker 3 has not caught up" in four.promote(3).error.message
+    four.inject(1, 3, m.RequestVote(99, 98, 1000))
+    four.run(0.01)
+    assert (3, 1, m.Vote(99)) not in four.sent
 
 
 # Refusals, and older versions.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from unittest.mock import patch
@@ -21,13 +21,17 @@ JOURNAL_PATH = f"{JOURNAL_FOLDER}/{JOURNAL}"
 
 
 class StateCheck:
-    """Equal states at an equal index, one Raft leader per term, one leader per leader epoch, no epoch that goes back."""
+    """Equal states and voters at an equal index, one leader per term and per leader epoch, no epoch that goes back."""
 
     def __init__(self, sim: SimCluster) -> None:
         self.index = 0  # the highest that any broker has applied
         self.state = ClusterState()  # at that index
         self.controllers: dict[int, int] = {}  # by term
-        self._snapshots: dict[int, bytes] = {}
+        self.voters: tuple[int, ...] = ()  # at that index
+        self.ever_voters: set[int] = set()
+        self.on_changing_voters: Callable[[SimBroker], None] = lambda leader: None  # has appended a set
+        self._changing: set[SimBroker] = set()
+        self._snapshots: dict[int, tuple[bytes, tuple[int, ...]]] = {}
         self._leaders: dict[tuple[UUID, int, int], int] = {}
         self._epochs: dict[tuple[UUID, int], int] = {}
         self._seen: dict[SimBroker, object] = {}
@@ -38,6 +42,11 @@ class StateCheck:
         if not broker.opened:
             return
         log = broker.node.cluster
+        if log.leader != broker.id or not log.changing_voters:
+            self._changing.discard(broker)
+        elif broker not in self._changing:
+            self._changing.add(broker)
+            self.on_changing_voters(broker)
         index = log._machine.index  # `status` costs too much for every event
         if self._seen.get(broker) == (log, index, log.leader) or not index:
             return
@@ -46,13 +55,15 @@ class StateCheck:
             term = log._leader_term
             first = self.controllers.setdefault(term, broker.id)
             require(first == broker.id, f"two controllers: {first} and {broker.id} lead term {term}")
-        snapshot = log.state.snapshot()
+        snapshot, voters = log.state.snapshot(), log.committed_voters
         require(
-            self._snapshots.setdefault(index, snapshot) == snapshot,
+            self._snapshots.setdefault(index, (snapshot, voters)) == (snapshot, voters),
             f"states differ: {broker} at index {index}",
         )
         if index > self.index:
             self.index, self.state = index, ClusterState.restore(snapshot)
+            self.voters = voters
+            self.ever_voters.update(voters)
             self._check_leaders()
 
     def _check_leaders(self) -> None:

@@ -185,7 +185,8 @@ def _is_covered(strike: Strike, name: str, damage: Damage) -> bool:
     if name.endswith((".deleted", ".damaged")) or re.search(r"-(stray|delete|damaged)/", name):
         return False  # never read again
     if name == JOURNAL_PATH:
-        return damage in (flip_bit, remove) or _other_voters_are_current(strike)
+        is_noticed = damage in (flip_bit, remove) or _other_voters_are_current(strike)
+        return is_noticed and strike.stage.repairs.has_three_voters()
     if kind_of(name) == FLUSH_JOURNAL:
         views = [view for _, _, view in strike.stage.states.state.partitions() if len(view.replicas) > 1]
         return all(tuple(view.isr) != (strike.victim.id,) for view in views)
@@ -198,7 +199,7 @@ def _is_covered(strike: Strike, name: str, damage: Damage) -> bool:
 def _other_voters_are_current(strike: Strike) -> bool:
     """Tell whether they run, have a controller, and hold all entries and the last term of the victim."""
     sim, victim = strike.sim, strike.victim
-    others = [each for each in sim.brokers[: sim.voters] if each is not victim]
+    others = [sim[id] for id in strike.stage.states.voters if id != victim.id]
     if victim.damaged or sim.controller_now() is None or synced_journal(victim) is None:
         return False
     if any(each in strike.stage.struck or not each.serving for each in others):

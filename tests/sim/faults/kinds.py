@@ -6,7 +6,7 @@ import errno
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 
-from tests.sim.faults import damage, disks, losses, network, processes, sequences
+from tests.sim.faults import damage, disks, losses, network, processes, sequences, voters
 from tests.sim.faults.strike import Strike
 
 GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
@@ -47,6 +47,13 @@ GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
         "restored copy of a stopped broker": partial(losses.restore, copied_after_stop=True),
         "restored copy of a running broker": partial(losses.restore, copied_after_stop=False),
     },
+    "voters": {
+        "new broker with a seed": voters.new_broker,
+        "voter that stays away": voters.stay_away,
+        "removed broker": voters.remove,
+        "added voter": voters.prefer,
+        "other number of voters": voters.change_count,
+    },
     "damage": {
         "flipped bit": partial(damage.damage_file, damage=damage.flip_bit),
         "zeroed block": partial(damage.damage_file, damage=damage.zero_block),
@@ -63,6 +70,8 @@ STAYING = {
     **dict.fromkeys(("refused connections", "slow connections", "new address"), 2),
     "one-way connections": 4,
 }
+# The kinds that are also aimed at the moment between the append of a change of voters and its commit.
+AIMED = ("kill", "power cut", "pause", "one-way partition", "two-way partition", "wiped disk")
 ALL = tuple(KINDS)
 
 

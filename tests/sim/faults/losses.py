@@ -12,14 +12,14 @@ from tests.sim.world.disk import SimDisk
 
 
 async def wipe(strike: Strike) -> bool:
-    return await _lose(strike, strike.victim.wipe)
+    return await lose(strike, strike.victim.wipe)
 
 
 async def lose_folder(strike: Strike) -> bool:
     victim = strike.victim
     names = [each.name for each in strike.stage.replicas.histories.values() if each.end]
     there = [name for name in names if victim.disk.exists(f"{DATA_DIR}/{name}")]
-    return bool(there) and await _lose(strike, partial(victim.remove, strike.random.choice(there)))
+    return bool(there) and await lose(strike, partial(victim.remove, strike.random.choice(there)))
 
 
 async def restore(strike: Strike, *, copied_after_stop: bool) -> bool:
@@ -33,26 +33,27 @@ async def restore(strike: Strike, *, copied_after_stop: bool) -> bool:
         victim.start()
     await strike.until(lambda: victim.serving, 3.0)
     await strike.pause()
-    return victim.serving and await _lose(strike, partial(_restore, strike, backup))
+    return victim.serving and await lose(strike, partial(_restore, strike, backup))
 
 
 def _restore(strike: Strike, backup: SimDisk) -> None:
     """Restore a copy without its Raft journal, as the manual says, unless the cluster must notice it by itself.
 
-    It must if the copy is of a stopped broker, and each voter remembers a later start of that broker.
+    It must if the copy is of a stopped broker, and each present or former voter remembers a later start of that broker.
     """
-    victim, voters = strike.victim, strike.sim.brokers[: strike.sim.voters]
+    victim, voters = strike.victim, [strike.sim[id] for id in strike.stage.states.ever_voters]
     remembered = {synced_journal(each).ballot.starts.get(victim.id) for each in voters}
     victim.restore(backup)
     if len(remembered) > 1 or not backup.exists(f"{DATA_DIR}/.kafka_cleanshutdown"):
         victim.remove(JOURNAL_FOLDER)
 
 
-async def _lose(strike: Strike, lose: Callable[[], None]) -> bool:
+async def lose(strike: Strike, take: Callable[[], None]) -> bool:
+    """Take a disk or a part of it, unless another loss is not made up for yet."""
     repairs, victim = strike.stage.repairs, strike.victim
-    if repairs.unfinished():
+    if repairs.unfinished() or not repairs.has_three_voters():
         return False
     victim.kill()
     repairs.note_loss(victim)
-    lose()
+    take()
     return await strike.start_later()

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
-from tests.sim.broker import DISK_SECONDS
-from tests.sim.faults.kinds import KINDS, STAYING
+from tests.sim.broker import DISK_SECONDS, SimBroker
+from tests.sim.faults.kinds import AIMED, GROUPS, KINDS, STAYING
 from tests.sim.faults.strike import Strike
 from tests.sim.runs.liveness import Liveness
 from tests.sim.runs.stage import Stage
 from tests.sim.world.scheduler import require
+
+CHANGING_SHARE = 0.5  # of the runs, so many change their voters all the time, beside the other faults
+AIMED_SHARE = 0.4  # of the changes of voters, so many meet a further fault
 
 
 async def overlapping_faults(stage: Stage, kinds: Sequence[str], seconds: float) -> None:
@@ -19,6 +22,17 @@ async def overlapping_faults(stage: Stage, kinds: Sequence[str], seconds: float)
     weights = [random.choice((0.1, 1, 3)) for _ in kinds]
     pause_max, end = random.choice((1.0, 2.0, 4.0)), sim.now + seconds
     faults = []
+    aimed = [kind for kind in AIMED if kind in kinds]
+
+    def aim(leader: SimBroker) -> None:
+        if aimed and sim.now < end and random.random() < AIMED_SHARE:
+            faults.append(stage.spawn(_strike_change(stage, random.choice(aimed), leader)))
+
+    stage.states.on_changing_voters = aim
+    if (
+        changing := [kind for kind in kinds if kind in GROUPS["voters"]]
+    ) and random.random() < CHANGING_SHARE:
+        faults.append(stage.spawn(_one_after_another(stage, changing, end)))
     while sim.now < end:
         await _stir(stage)
         faults.append(stage.spawn(_strike(stage, *random.choices(kinds, weights))))
@@ -35,6 +49,19 @@ async def staying_fault(stage: Stage, kinds: Sequence[str]) -> None:
     await _stir(stage)
     if await _strike(stage, kind, liveness.check):
         stage.counts[f"staying {kind}"] += 1
+
+
+async def _one_after_another(stage: Stage, kinds: Sequence[str], end: float) -> None:
+    while stage.sim.now < end:
+        await _strike(stage, stage.sim.random.choice(kinds))
+        await asyncio.sleep(0.1)
+
+
+async def _strike_change(stage: Stage, kind: str, leader: SimBroker) -> None:
+    await asyncio.sleep(stage.sim.random.uniform(0, stage.sim.network.latency[1] + DISK_SECONDS))
+    is_under_way = leader.opened and leader.node.cluster.changing_voters
+    if await _strike(stage, kind) and is_under_way:
+        stage.counts["faults during a change of voters"] += 1
 
 
 async def _stir(stage: Stage) -> None:

@@ -48,6 +48,17 @@ class Repairs:
     def may_damage(self, broker: SimBroker) -> bool:
         return self.unfinished() in ([], [broker])
 
+    def has_three_voters(self) -> bool:
+        """Tell whether no broker counts by a set of one or two, which the loss of one journal stops for good."""
+        return all(len(each.voters) not in (1, 2) for each in self._sim.brokers)
+
+    @contextmanager
+    def reserved_for(self, broker: SimBroker) -> Iterator[None]:
+        """Let no other broker lose anything."""
+        self._unfinished = [broker]
+        with self.postponed(broker):
+            yield
+
     def expects_exit(self, broker: SimBroker) -> bool:
         """Tell whether a broker has damage that may end it."""
         return broker in self.unfinished() and bool(broker.damaged)

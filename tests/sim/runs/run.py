@@ -6,20 +6,24 @@ import asyncio
 import traceback
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import product
 from random import Random
 from unittest.mock import patch
 
+from kbroker.cluster.controller import voter_keeper
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.raft import log as raft_log
 from kbroker.cluster.state import Topic
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.own import AlterMovesRequest
 from kbroker.share import state_shard
 from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL, STAYING
 from tests.sim.faults.schedule import overlapping_faults, staying_fault
+from tests.sim.faults.voters import give_only_a_seed
 from tests.sim.runs import consumers, sharers
 from tests.sim.runs.admin import Balances, Moves, Quotas, Topics
 from tests.sim.runs.groups import Commits, Member
@@ -34,8 +38,8 @@ FAULT_SECONDS = 12.0
 # Of the runs with three brokers, so many spend the first half of that time on one fault that stays.
 STAYING_SHARE = 0.35
 HEAL_SECONDS_MAX = 90.0
-# Brokers, and how many of them vote.
-SHAPES = [(3, 3), (3, 3), (3, 3), (3, 3), (4, 3), (5, 3), (5, 5)]
+# Brokers, and how many of them found the cluster.
+SHAPES = [(3, 3), (3, 3), (3, 3), (3, 3), (4, 3), (4, 3), (5, 3), (5, 5)]
 # Sessions end, and checkpoints, compaction, scrubbing and deletion happen, within a run.
 OPTIONS = {
     "broker.session.timeout.ms": "2000",
@@ -71,6 +75,8 @@ TOPICS = {
 # Things that are counted by the beginning of their log lines.
 LOGGED = {
     "snapshots installed": "snapshot of the cluster log received",
+    "voters promoted": "voter added",
+    "voters demoted": "voter removed",
     "brokers fenced": "broker fenced",
     "diverged logs truncated": "log truncated",
     "slow followers taken out": "slow follower",
@@ -106,6 +112,7 @@ WORK = [
     "reassignments",
     "preferred leaders elected",
     "controllers replaced",
+    "faults during a change of voters",
     *LOGGED,
 ]
 
@@ -141,7 +148,11 @@ def run_seed(
         checking_raft_messages(sim),
         patch.object(raft_log, "JOURNAL_BYTES_MAX", random.choice((0, 0, 4096))),
         patch.object(state_shard, "PRUNE_RECORDS", 10),
+        patch.object(voter_keeper, "AWAY_SECONDS", random.choice((0.5, 2))),
     ):
+        for broker in sim.brokers[voters:]:
+            if random.random() < 0.7:
+                give_only_a_seed(broker, sim[random.randrange(broker.id)])
         sim.network.latency = (0.0001, random.choice((0.0005, 0.002, 0.02)))
         sim.network.window_bytes = random.choice((300, 1 << 20, 1 << 20))
         stage = Stage(sim)
@@ -260,6 +271,9 @@ async def _until_settled(stage: Stage) -> None:
             damaged = {broker: broker.damaged for broker in stage.repairs.unfinished()}
             raise Violation(f"no progress: the cluster does not settle; not repaired: {damaged}")
         await stage.repairs.add_missing_replicas()
+        if leaving := stage.states.state.intents.leaving:  # the operator's own cancellation met a fault
+            with suppress(KafkaError):
+                await stage.sim.client.ask_controller(AlterMovesRequest(remove=list(leaving), cancel=True))
         await asyncio.sleep(0.1)
 
 
@@ -273,6 +287,7 @@ def _is_settled(stage: Stage) -> bool:
             not is_complete(broker)
             or broker.id not in state.unfenced
             or broker.node.cluster.status.index < stage.states.index
+            or broker.voters != stage.states.voters
         ):
             return False
     for topic, index, view in state.partitions():
@@ -283,7 +298,8 @@ def _is_settled(stage: Stage) -> bool:
             replica = stage.sim[id].node.partitions.if_open(topic.name, index)
             if replica is None or not history.end == replica.high_watermark == replica.log.end:
                 return False
-    return not (stage.repairs.unfinished() or state.intents.balancing)
+    has_work = stage.repairs.unfinished() or state.intents.balancing or state.intents.leaving
+    return not has_work and len(stage.states.voters) >= 3
 
 
 def _described(stage: Stage) -> list[str]:
