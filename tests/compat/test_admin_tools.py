@@ -17,6 +17,7 @@ from kbroker.protocol.messages.groups import (
     SyncGroupRequest,
     SyncGroupRequestAssignment,
 )
+from kbroker.testing import Cluster
 from tests.compat import registry
 from tests.compat.driver import Client, Record
 from tests.compat.scenario import eventually
@@ -375,6 +376,34 @@ def test_the_metadata_quorum(run: Run, nodes: dict[str, str]) -> None:
     assert (told["LeaderId"], "0", "Leader") == (leader[0], leader[3], leader[-1])
     assert ["Follower"] * (len(nodes) - 1) == [other[-1] for other in others]
     assert int(told["HighWatermark"]) <= int(leader[2])
+
+
+def test_a_vote_is_given_and_taken_by_the_quorum_tool(
+    running: _Running, peer_kind: str, tmp_path: Path
+) -> None:
+    if peer_kind == "kafka":
+        pytest.skip("Kafka's brokers cannot vote")
+    with Cluster(4) as cluster:
+
+        def tool(*args: str) -> str:
+            done = running.get()(QUORUM, "--bootstrap-server", cluster.bootstrap_servers, *args)
+            assert 0 == done.code, done.out + done.err
+            return done.out
+
+        def voters() -> dict[int, str]:
+            listed = re.findall(r"^CurrentVoters: +(.*)$", tool("describe", "--status"), re.M)[0]
+            return {each["id"]: each["directoryId"] for each in json.loads(listed)}
+
+        config = tmp_path / "voter.properties"
+        config.write_text(
+            f"node.id=3\nlog.dirs={cluster[3].data_dir}\nprocess.roles=broker,controller\n"
+            "controller.listener.names=CONTROLLER\nlisteners=CONTROLLER://localhost:9093\n"
+        )
+
+        assert "Added controller 3" in tool("--command-config", str(config), "add-controller")
+        eventually(lambda: (3 in (found := voters()), len(found)), (True, 3))
+        tool("remove-controller", "--controller-id", "3", "--controller-directory-id", voters()[3])
+        eventually(lambda: sorted(voters()), [0, 1, 2])
 
 
 def test_the_cluster_and_its_endpoints(run: Run, nodes: dict[str, str]) -> None:

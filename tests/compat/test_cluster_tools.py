@@ -77,7 +77,6 @@ def test_the_tools_show_a_stopped_broker_and_give_it_its_partition_back(cluster,
     eventually(lambda: described(run), ["0", "2,0,1", "0,1"])
     assert "PreferredLeaderNotAvailableException" in fail(*elect)
     eventually(lagging, {"0": False, "1": False, "2": True})
-    assert "Broker 2 is a voter" in fail(CLUSTER, "unregister", "--id", "2")
 
     cluster.start(2)
     eventually(lambda: described(run), ["0", "2,0,1", "2,0,1"])

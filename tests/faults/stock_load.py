@@ -48,6 +48,10 @@ class StockLoad:
         self.wait_for_writes()
         self.wait_for_reads()
 
+    def use(self, servers: str) -> None:
+        """Bootstrap the checks and later clients at these brokers."""
+        self._options["bootstrap.servers"] = servers
+
     def _start(self, role: str) -> None:
         command = [
             sys.executable,
