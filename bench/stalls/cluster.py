@@ -20,7 +20,7 @@ from bench.stalls.stage import (
 from bench.turns import Probe
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import cluster as messages
-from kbroker.protocol.messages import own, topics
+from kbroker.protocol.messages import own, topics, voters
 
 NAME = "replicated"
 # A busy machine must not fence a broker. One that is killed is noticed by its closed connections.
@@ -93,6 +93,16 @@ def _play(stage: Stage, cluster: Cluster) -> None:
         "an unknown one",
         messages.UnregisterBrokerRequest(broker_id=9),
         expected=[ErrorCode.BROKER_ID_NOT_REGISTERED],
+    )
+    measure(
+        "an unknown one",
+        voters.AddRaftVoterRequest(cluster_id=None, voter_id=9),
+        expected=[ErrorCode.BROKER_ID_NOT_REGISTERED],
+    )
+    measure(
+        "an unknown one",
+        voters.RemoveRaftVoterRequest(cluster_id=None, voter_id=9),
+        expected=[ErrorCode.VOTER_NOT_FOUND],
     )
     moved = [
         messages.ReassignablePartition(partition_index=each, replicas=[leader, follower]) for each in indexes

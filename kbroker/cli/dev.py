@@ -137,16 +137,25 @@ def _options_of(assignments: Sequence[str]) -> dict[str, str]:
 
 
 def _check_voters(data_dir: Path, brokers: int) -> None:
-    """Refuse a number of brokers that would change the voters of the cluster in `data_dir`."""
+    """Refuse a number of brokers that means other voters than the cluster in `data_dir` has, or no majority of them."""
     from kbroker.cluster.journal import RAFT_JOURNAL
     from kbroker.cluster.raft import format
+    from kbroker.cluster.voters import Voters
 
     for path in data_dir.glob(f"broker-*/cluster/{RAFT_JOURNAL}"):
         with suppress(OSError, StartError):  # the broker reports these, with their cure
-            voters = len(format.read(path.read_bytes(), str(path)).origin.voters)
+            stored = format.read(path.read_bytes(), str(path))
+            voters = len(stored.origin.voters)
             if voters != voter_count(brokers):
                 raise click.ClickException(
                     f"{data_dir} holds a cluster of {voters} voters: use --brokers {voters}, or another --data-dir"
+                )
+            present = Voters(format.voter_set_of(stored).ids)
+            # The journal of a further broker may be that of an earlier run.
+            if path.parent.parent.name == "broker-0" and not present.is_majority(range(brokers)):
+                raise click.ClickException(
+                    f"the voters in {data_dir} are the brokers {', '.join(map(str, present))}: use --brokers "
+                    f"{max(present) + 1}, or another --data-dir"
                 )
 
 

@@ -128,7 +128,7 @@ class Cluster(Contents):
             broker.send(signal.SIGCONT)
 
     def add_broker(self, config: Mapping[str, Any] | None = None) -> int:
-        """Start a further broker, without a vote, and return its id."""
+        """Start a further broker, and return its id."""
         broker = ClusterBroker(len(self.brokers), _named(config or {}))
         self.brokers.append(broker)
         self.start(broker.id)

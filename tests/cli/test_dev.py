@@ -12,22 +12,27 @@ from click.testing import CliRunner
 from kbroker.cli.dev import dev
 from kbroker.cli.dev_services import offer
 from kbroker.cluster.raft import format
+from kbroker.cluster.raft.machine import first_snapshot
+from kbroker.cluster.state import ClusterState
+from kbroker.cluster.voters import VoterSet
 from tests.cli.conftest import LIMIT_S
 from tests.support.console import Visitor
 
 
-@pytest.mark.parametrize("brokers", ["1", "5"])
-def test_a_kept_cluster_keeps_its_number_of_voters(tmp_path, brokers):
+@pytest.mark.parametrize(
+    "brokers, voters, needed", [("1", None, 3), ("5", None, 3), ("3", VoterSet((0, 3)), 4)]
+)
+def test_a_kept_cluster_keeps_its_voters(tmp_path, brokers, voters, needed):
     folder = tmp_path / "broker-0" / "cluster"
     folder.mkdir(parents=True)
     origin, write = format.Origin("id", 1, (0, 1, 2), 0), format.Write(format.Ballot(), 1, 2, [])
-    head = format.Head(origin, format.Snapshot(1, 1, b""), write)
+    head = format.Head(origin, first_snapshot(ClusterState(), 1, 1, voters), write)
     (folder / "raft.journal").write_bytes(format.HEADER + format.frame(head))
 
     result = CliRunner().invoke(dev, ["--brokers", brokers, "--port", "0", "--data-dir", str(tmp_path)])
 
     assert 1 == result.exit_code
-    assert "use --brokers 3, or another --data-dir" in result.output
+    assert f"use --brokers {needed}, or another --data-dir" in result.output
 
 
 def line_with(process, words):

@@ -36,7 +36,7 @@ STRANGER = transaction_requests.Producer(NAME, 1 << 40, 0)
 USUAL = {
     **dict.fromkeys((0, 1, 2, 3, 21, 23, 61, 75), TOPIC),
     **dict.fromkeys((10, 12, 13, 14, 15), GROUP),
-    **dict.fromkeys((29, 35, 46, 48, 55, 57, 64, 74), CLUSTER),
+    **dict.fromkeys((29, 35, 46, 48, 55, 57, 64, 74, 80, 81), CLUSTER),
     **{key: {} for key in (18, 60)},
 }
 CONFIGS = [

@@ -107,8 +107,8 @@ UNSUPPORTED_VERSION = 35
 ILLEGAL_SASL_STATE = 34
 SECURITY_DISABLED = 54
 REFUSED = {
-    **dict.fromkeys((64, 80), ErrorCode.BROKER_ID_NOT_REGISTERED),
-    81: ErrorCode.VOTER_NOT_FOUND,
+    64: ErrorCode.BROKER_ID_NOT_REGISTERED,
+    **dict.fromkeys((80, 81), ErrorCode.INCONSISTENT_CLUSTER_ID),
     **dict.fromkeys((17, 36), ILLEGAL_SASL_STATE),  # the listener has no SASL
     **dict.fromkeys((29, 30, 31), SECURITY_DISABLED),  # no authorizer is configured
     69: ErrorCode.GROUP_ID_NOT_FOUND,  # no member has joined
@@ -269,8 +269,8 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
     ),
     60: lambda version, at: DescribeClusterRequest(),
     64: lambda version, at: UnregisterBrokerRequest(broker_id=99),
-    80: lambda version, at: AddRaftVoterRequest(cluster_id=None, voter_id=99),
-    81: lambda version, at: RemoveRaftVoterRequest(cluster_id=None, voter_id=99),
+    80: lambda version, at: AddRaftVoterRequest(cluster_id="another", voter_id=99),
+    81: lambda version, at: RemoveRaftVoterRequest(cluster_id="another", voter_id=99),
     68: lambda version, at: ConsumerGroupHeartbeatRequest(
         group_id=at.name,
         member_id="member",

@@ -18,7 +18,8 @@ MECHANISM = "SCRAM-SHA-512"
 USERS_FILE = "users.txt"
 CERTS = "certs"
 DEFAULT_FOLDER = "kafka"
-# Brokers with lower ids vote. More voters make every change of metadata slower, and few need to survive three losses.
+# Brokers with lower ids found the cluster.
+# More voters make every change of metadata slower, and few need to survive three losses.
 VOTERS_MAX = 5
 
 _ESCAPED = re.compile(r"[^ -~]|\\")
