@@ -22,13 +22,16 @@ class Absences:
         self._state = state
         self._since: dict[int, float] = {}
         self._serving_since: dict[int, float] = {}
+        self._absent_and_empty: set[int] = set()
 
     def __bool__(self) -> bool:
         return bool(self._since)
 
     def update(self, holders: Iterable[int], now: float) -> None:
         """Follow the state. `holders`: all brokers that have replicas."""
+        holders = set(holders)
         absent = {*holders, *self._state.brokers} - self._state.unfenced.keys()
+        self._absent_and_empty = absent - holders
         self._since = {id: self._since.get(id, now) for id in absent}
         self._serving_since = {id: self._serving_since.get(id, now) for id in self._state.unfenced}
 
@@ -47,7 +50,11 @@ class Absences:
 
     @property
     def are_too_many(self) -> bool:
-        """Whether half of the brokers that are to stay are absent. That is an outage: copies would only add load."""
+        """Whether half of the brokers that are to stay are absent. That is an outage: copies would only add load.
+
+        Absent brokers without replicas do not count, or losses that were mended long ago would add up to an outage.
+        """
         state = self._state
-        staying = state.brokers.keys() - set(state.intents.leaving)
+        ignored = (self._absent_and_empty - state.unfenced.keys()).union(state.intents.leaving)
+        staying = state.brokers.keys() - ignored
         return 2 * len(staying - state.unfenced.keys()) >= len(staying)

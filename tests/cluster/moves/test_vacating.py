@@ -240,11 +240,19 @@ def test_an_option_ends_rebuilds():
 
 def test_nothing_is_rebuilt_while_half_of_the_brokers_are_down():
     stage = leaving(racks=[None] * 6)
+    stage.create("u", [(0, 4, 5)])
     stage.fence(3, 4, 5)
 
     assert not after(stage, REBUILD_SECONDS)
 
-    assert ["the replicas of broker 3 are not rebuilt while half of the brokers are down"] == stage.warnings
+    assert "the replicas of broker 3 are not rebuilt while half of the brokers are down" in stage.warnings
+
+
+def test_brokers_that_are_down_without_replicas_do_not_hold_up_a_rebuild():
+    stage = leaving(racks=[None] * 6)
+    stage.fence(3, 4, 5)
+
+    assert after(stage, REBUILD_SECONDS)
 
 
 def test_moves_without_a_leader_do_not_hold_up_a_rebuild():
