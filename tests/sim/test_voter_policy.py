@@ -12,7 +12,9 @@ from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.cluster import UnregisterBrokerRequest
 from kbroker.protocol.messages.own import AlterMovesRequest, DescribeMovesRequest
+from kbroker.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 from kbroker.protocol.messages.voters import AddRaftVoterRequest, RemoveRaftVoterRequest
+from tests.sim.broker import PORT
 from tests.sim.cluster import SimCluster
 
 COUNT, AUTO = "kbroker.cluster.voter.count", "kbroker.cluster.voter.auto.enable"
@@ -115,6 +117,37 @@ def test_the_controller_is_removed_and_unregistered_only_without_its_vote(four):
     assert voters(four) == [each.broker_id for each in plan.brokers if each.is_voter]
     four.stop(controller)
     four.until(lambda: controller.id not in four.newest.state.brokers, 5)
+
+
+def test_a_number_of_voters_in_a_brokers_own_options_changes_no_running_cluster_and_says_so(four):
+    four.stop(*four.brokers)
+    for broker in four.brokers:
+        broker.options |= {
+            "kbroker.cluster.voters": "",
+            "kbroker.cluster.seed": f"{four[0].ip}:{PORT}",
+            COUNT: "4",
+        }
+    four.start()
+    four.run(2)
+
+    assert [0, 1, 2] == voters(four)
+    assert four.controller().lines("counts only for founding")
+
+
+def test_no_administrative_request_fails_while_the_controller_gives_up_its_vote(four):
+    controller, codes = four.controller(), []
+
+    async def create_topics(at):
+        while controller.id in voters(four):
+            topic = CreatableTopic(name=f"t-{at.id}-{len(codes)}", num_partitions=1, replication_factor=1)
+            answer = await four.client.ask(at, CreateTopicsRequest(topics=[topic], timeout_ms=30_000))
+            codes.append(answer.topics[0].error_code)
+
+    remove(four, controller.id)
+    for asking in [four.spawn(create_topics(each)) for each in four.brokers]:
+        four.wait(asking)
+
+    assert {0} == set(codes)
 
 
 def test_three_brokers_shrink_to_one():

@@ -52,6 +52,7 @@ class ActiveController:
         """Begin all else: this broker has recovered its logs, and has the dynamic configs."""
         self._is_started = True
         self.mover.start()
+        self._voters.start()
 
     def stop(self) -> None:
         """Decide no more."""

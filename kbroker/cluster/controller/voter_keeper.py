@@ -41,6 +41,16 @@ class VoterKeeper:
         self._hand_over_at = -inf  # no earlier
         self._told: str | None = None  # the obstacle that a warning has named
 
+    def start(self) -> None:
+        """Warn of a number of voters in this broker's own options that has no effect."""
+        static, kept = int(self._settings.static.get(COUNT) or 0), self._count()
+        if static > 1 and static != kept and COUNT not in self._settings.dynamic_default:
+            logger.warning(
+                f"{COUNT} of this broker counts only for founding",
+                voters=kept,
+                cure=f'kbroker config set broker "" {COUNT}={static}',
+            )
+
     def stop(self) -> None:
         """Change nothing more."""
         self._is_stopped = True
