@@ -20,8 +20,8 @@ PAYLOAD_BYTES_MAX = 16 << 20
 QUEUED_BYTES_MAX = 64 << 20
 # Longest pause between two calls of a broker that is missing: one that listens for longer hears of its cluster.
 CALL_SECONDS = 1.0
-# That pause for the founders while all are missing. Those that return empty wait only so long before they found.
-FOUNDER_CALL_SECONDS = 0.1
+# That pause for the first founder while all founders are missing. If they return empty, it listens hardly longer.
+FOUNDER_CALL_SECONDS = 0.05
 # Longest time that a broker waits for the answers of others before it founds a cluster, or leads one alone.
 SEARCH_SECONDS_MAX = 10.0
 

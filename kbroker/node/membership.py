@@ -113,6 +113,7 @@ class Membership:
             endpoints=self._endpoints,
             registered=self._endpoints_of,
             members=lambda: self.log.state.brokers.keys(),
+            listening_since=listeners.bound_at,
             net=net,
             turn=turn,
             clock=clock,

@@ -90,6 +90,7 @@ class Links:
         endpoints: Sequence[Endpoint],  # as advertised, with real ports
         registered: Callable[[BrokerId], Sequence[Endpoint]],
         members: Callable[[], Collection[int]],  # the registered brokers
+        listening_since: float,  # calls of other brokers have been queued from this monotonic time on
         net: Net,
         turn: Turn,
         clock: Clock,
@@ -107,7 +108,8 @@ class Links:
         self._founders = self.voters.ids
         self._registered = registered
         self._members = members
-        self._listening_since = self._leaderless_since = clock.monotonic()
+        self._listening_since = listening_since
+        self._leaderless_since = clock.monotonic()
         self._leader = NO_BROKER
         self._told_voters: set[int] = set()  # of peers, since this broker has had no leader
         self._links: dict[BrokerId, _Link] = {}
@@ -337,10 +339,10 @@ class Links:
         return not self.voters.without(self.node_id)
 
     def _could_found(self, peer: int) -> bool:
-        """Tell whether a peer is a founder, and no founder would hear of this broker's log."""
+        """Tell whether a peer is the founder of an empty cluster, and no founder would hear of this broker's log."""
         founders = self._founders or self._hello.voters
         unheard = not any(each == self.node_id or each in self._links for each in founders)
-        return peer in founders and unheard and self._hello.cluster_id is not None
+        return peer in founders[:1] and unheard and self._hello.cluster_id is not None
 
     def _endpoints_of(self, broker: BrokerId) -> Sequence[Endpoint]:
         return self._registered(broker) or self.voters.endpoints_of(broker)

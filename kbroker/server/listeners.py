@@ -35,6 +35,7 @@ class Listeners:
 
     def __init__(self, settings: Settings, *, net: Net, clock: Clock) -> None:
         self.bound: tuple[Endpoint, ...] = ()  # with real ports; known after `bind`, and kept
+        self.bound_at = 0.0  # the monotonic time of `bind`
         self._settings = settings
         self._net = net
         self._clock = clock
@@ -68,7 +69,7 @@ class Listeners:
         except BaseException:
             self.close()
             raise
-        self.bound = tuple(bound)
+        self.bound, self.bound_at = tuple(bound), self._clock.monotonic()
 
     def serve(self, connections: Connections, dispatcher: FrameHandler) -> None:
         """Accept clients."""

@@ -60,6 +60,7 @@ class Member:
             incarnation=uuid.uuid4(),
             endpoints=settings.listeners,
             registered=lambda broker: stage.registered.get(broker, ()),
+            listening_since=stage.clock.monotonic(),
             members=stage.registered.keys,
             net=stage.net,
             turn=stage.turn,

@@ -46,7 +46,7 @@ SLICE_SECONDS = 0.01
 # Added to each timer, so that rounding never lets it fire before what it waits for.
 LATE_SECONDS = 0.001
 # Time between two steps of a starting broker that listens for members before it founds a cluster or leads it alone.
-LISTEN_POLL_SECONDS = 0.02
+LISTEN_POLL_SECONDS = 0.01
 
 
 class RaftLog:
