@@ -67,7 +67,7 @@ def test_a_release_of_the_first_chart_stays_one_broker_and_grows_to_three_with_i
     release.kbroker("produce", "greetings", stdin="again\n", pod=PODS[1])
     assert "again\n" == release.kbroker(*group, pod=PODS[2])
     assert "hello\nagain\n" == release.kbroker("consume", "greetings", "--stop-at-end", pod=PODS[2])
-    with pytest.raises(CommandFailed, match="their number cannot change"):
+    with pytest.raises(CommandFailed, match="the chart cannot change that"):
         release.upgrade(ONE)
     with pytest.raises(CommandFailed, match="changes in three upgrades"):
         release.upgrade("listeners.interbroker.protocol=PLAINTEXT")
