@@ -12,6 +12,8 @@ from kbroker.cooperative import run_now
 from kbroker.protocol.messages.metadata import MetadataResponsePartition
 from kbroker.racks import Copies, Risk, rack_risks
 
+NO_MAJORITY_CURE = "start the missing voters; if their disks are lost, see kbroker recover --help"
+
 
 class Condition(StrEnum):
     """The service that a partition gives."""
@@ -84,9 +86,10 @@ class Health:
     def verdict(self) -> str:
         """The reason why the cluster is not `ok`."""
         refusing = [each.name for each in self.partitions if each.refuses]
-        if refusing:
-            return f"reads or writes are refused by {some(refusing)}"
-        return "there is no controller: start the missing voters"
+        reasons = [f"reads or writes are refused by {some(refusing)}"] if refusing else []
+        if not self._survey.quorum.has_majority:
+            reasons.append(f"there is no controller: {NO_MAJORITY_CURE}")
+        return "; ".join(reasons)
 
     @property
     def unhealthy(self) -> list[PartitionHealth]:
@@ -103,7 +106,12 @@ class Health:
 
     @cached_property
     def rack_risks(self) -> list[Risk] | None:
-        """The reasons why the cluster would not survive the loss of a rack; None with fewer than two racks."""
+        """The reasons why the cluster would not survive the loss of a rack; None with fewer than two racks.
+
+        Also None without a controller: the cluster does not serve as it is.
+        """
+        if not self._survey.quorum.has_majority:
+            return None
         members = self._survey.members
         work = rack_risks(
             {id: each.rack for id, each in members.items()},

@@ -498,6 +498,9 @@ def test_the_survivor_of_a_lost_majority_has_no_controller(cli, monkeypatch):
         while "controller" not in (found := checks(cli("doctor", "-b", survivor, code=1))):
             assert time.monotonic() < deadline, found
             time.sleep(0.1)
+        assert (
+            "no controller: start the missing voters" in cli("cluster", "status", "-b", survivor, code=1).err
+        )
         cluster.kill(0)
 
     status, detail, cure = found["controller"]

@@ -19,7 +19,7 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.consumer import Chunk, Consumer
 from kbroker.client.errors import ClientError, LoginRefused, code_of, error_of
-from kbroker.client.health import Health
+from kbroker.client.health import NO_MAJORITY_CURE, Health
 from kbroker.client.settings import ClientSettings
 from kbroker.client.survey import Survey, survey
 from kbroker.errors import ErrorCode, KafkaError
@@ -194,8 +194,7 @@ def _check_metadata(cluster: Cluster, found: Survey) -> list[Finding]:
         detail = (
             "there is none: the broker reaches no majority of the voters, and its metadata may be outdated"
         )
-        cure = "start the missing voters; if their disks are lost, see kbroker recover --help"
-        return [*findings, failed("controller", detail, cure)]
+        return [*findings, failed("controller", detail, NO_MAJORITY_CURE)]
     if cluster.controller_id not in cluster.brokers:
         findings.append(
             failed("controller", "there is none", "see the brokers' logs: they cannot agree on one")

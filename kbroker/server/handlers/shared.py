@@ -117,6 +117,6 @@ _WORDS = {
     ErrorCode.NO_REASSIGNMENT_IN_PROGRESS: "The partition is not being reassigned.",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "There is no such topic or partition.",
     ErrorCode.UNKNOWN_TOPIC_ID: "There is no topic of this id.",
-    ErrorCode.NOT_CONTROLLER: "The broker that orders changes to the cluster is not known at the moment.",
+    ErrorCode.NOT_CONTROLLER: "No controller is known. If that lasts, start the missing voters.",
     ErrorCode.REQUEST_TIMED_OUT: "The change was not decided in time; it may still happen.",
 }
