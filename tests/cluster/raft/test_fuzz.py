@@ -13,7 +13,8 @@ from kbroker.cluster import journal
 from kbroker.cluster.raft import format, machine
 from kbroker.cluster.raft import messages as m
 from kbroker.errors import ProtocolError, StartError
-from tests.support.raft import PATH, Group, create
+from tests.support.changing_voters import ChangingGroup
+from tests.support.raft import PATH, create
 
 ODD_BYTES = (
     b"\xdd\xff\xff\xff\xff",
@@ -36,7 +37,8 @@ def mutated(data, rng):
 
 def fuzz(count, seed=0):
     """Return how often each reader took and refused its input. Any error but the reader's own is raised."""
-    group = Group().formed()
+    group = ChangingGroup(4)
+    group.settle(group.promote(3))
     group.commit(1, create("t", 3, {"retention.ms": "1"}))
     group[0].hand_over(lambda: None)
     group.converge()
