@@ -108,6 +108,7 @@ def test_survivors_keep_all_records_without_an_unclean_election(five, chosen, en
 
     assert [[b"a"]] * 5 == values(sim)
     assert [] == [name for broker in sim.brokers for name in broker.files("*-stray/*")]
+    sim.until(lambda: len(sim.newest.node.cluster.committed_voters) == 3)
 
 
 def test_survivors_whose_old_log_was_left_end_and_lose_nothing(five):
