@@ -82,7 +82,8 @@ def _recover(disk: Disk, path: str, *, dry_run: bool, yes: bool) -> None:
         f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.\n"
         f"Remove the folder `{CLUSTER_FOLDER}` from every other data directory that is left, and nothing else.\n"
         f"Then start broker {node_id}, and after it all other brokers: those whose disks are gone on empty directories.\n"
-        "Each partition goes on from its longest log. Hold no unclean election."
+        "Each partition goes on from its longest log. Hold no unclean election.\n"
+        f"With kbroker.cluster.voter.auto.enable=false, broker {node_id} stays the only voter until you add others."
     )
 
 

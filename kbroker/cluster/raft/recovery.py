@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from kbroker.cluster import commands, features, journal, local
 from kbroker.cluster.condition import SOUND, Condition, Stage
 from kbroker.cluster.raft import format
-from kbroker.cluster.raft.format import FIRST_TERM, Ballot, Head, Origin, Write
+from kbroker.cluster.raft.format import Ballot, Head, Origin, Write
 from kbroker.cluster.raft.machine import StateMachine, first_snapshot
 from kbroker.cluster.raft.mark import SyncMark
 from kbroker.cluster.raft.store import remove_local_log, write_whole
@@ -29,6 +29,8 @@ KEPT_JOURNAL = f"{journal.RAFT_JOURNAL}.before-recovery"
 # The lost entries may have given out producer ids and broker epochs, which clients and directories still hold.
 PRODUCER_IDS_SKIPPED = 1_000_000
 BROKER_EPOCHS_SKIPPED = 1_000
+# A later recovery chooses by the term, and must not prefer a directory from before this one.
+TERMS_SKIPPED = 1_000
 # The incarnation in the registration of each broker that has not started since a recovery.
 NO_PROCESS = UUID(int=0)
 
@@ -81,14 +83,13 @@ def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
 def _await_logs(partition: PartitionState, node_id: int) -> None:
     """Leave a partition to the comparison of its members' logs (rule 25).
 
-    If this broker's replica is no member, all replicas take part, so that the best is left if the members' disks are
-    gone. That needs so few outsiders that each comparison has a member.
+    This broker's replica takes part if it is the only one outside the set: each comparison then has a member, and
+    nothing better is left if the members' disks are gone.
     """
     condition = partition.condition or SOUND
     members = {*partition.isr, *condition.unproven}
-    outsiders = set(partition.replicas) - members
-    if node_id in outsiders and len(outsiders) < max(2, partition.majority) and not partition.adding:
-        members |= outsiders
+    if set(partition.replicas) - members == {node_id} and not partition.adding:
+        members.add(node_id)
     partition.leader = NO_BROKER
     partition.isr = tuple(each for each in partition.replicas if each in members)
     damaged = [each for each, stage in condition.repairs.items() if stage == Stage.DAMAGED]
@@ -100,8 +101,9 @@ def carry_out(disk: Disk, folder: str, recovery: Recovery, random: Random) -> No
     path, index = f"{folder}/{journal.RAFT_JOURNAL}", recovery.index
     origin = replace(recovery.origin, log_id=random.getrandbits(62), founder=recovery.node_id)
     recovery.state.apply(commands.UseLevel(features.VOTER_CHANGES))
-    snapshot = first_snapshot(recovery.state, index, FIRST_TERM, VoterSet((recovery.node_id,)))
-    head = Head(origin, snapshot, Write(Ballot(), index, index + 1, []))
+    term = recovery.term + TERMS_SKIPPED
+    snapshot = first_snapshot(recovery.state, index, term, VoterSet((recovery.node_id,)))
+    head = Head(origin, snapshot, Write(Ballot(term), index, index + 1, []))
     write_whole(disk, f"{folder}/{KEPT_JOURNAL}", disk.read(path))
     SyncMark(disk, folder).remove()
     disk.sync_dir(folder)

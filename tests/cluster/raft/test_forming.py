@@ -259,7 +259,7 @@ def test_a_journal_beside_empty_disks_waits_until_it_is_recovered(group):
 
 
 def test_a_disk_from_before_a_recovery_is_refused(group):
-    for _ in range(3):  # its term is higher than the new cluster's
+    for _ in range(3):
         group.crash(leader := group.leader)
         group.start(leader).converge()
     old = group.copy_of(0)
@@ -267,13 +267,14 @@ def test_a_disk_from_before_a_recovery_is_refused(group):
     group.crash(2)
     recover(group, 2)
     group.start().commit(2, create("new"))
+    term = group[2].status.term
     group.crash(0)
     group.disks[0] = old
 
     group.start(0).run(5)
 
     assert "remove that folder, and this broker joins them" in group.processes[0].refused
-    assert (2, 2) == (group.leader, group[2].status.term)
+    assert (2, term) == (group.leader, group[2].status.term)
 
 
 def test_a_broker_without_a_vote_is_recovered_and_the_founders_join_it(group):
@@ -312,6 +313,21 @@ def test_a_broker_without_a_vote_is_a_learner_on_a_new_or_restored_disk(group):
     group.disks[3] = copy
 
     group.start(3).until(lambda: group[3].status.learning)
+
+
+def test_a_directory_from_before_a_recovery_shows_a_lower_term_than_any_later_one(group):
+    group.start(3).converge()
+    group.crash(3)
+    for _ in range(3):
+        group.crash(leader := group.leader)
+        group.start(leader).converge()
+    group.crash(0, 1, 2)
+    recover(group, 3)
+
+    group.start(3).commit(3, create("new"))
+
+    before, after = (recovery.plan(group.disks[id], FOLDER, id).term for id in (0, 3))
+    assert before < after
 
 
 def test_a_recovery_that_is_cut_off_at_any_step_is_done_or_can_be_repeated():
