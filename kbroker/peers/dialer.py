@@ -190,7 +190,11 @@ class Dialer:
             return
         if peer in self._wanted or failures + 1 < MEMBER_ATTEMPTS:
             pause = _pause(failures)
-            if refusal is not None and refusal.kind == Kind.CLOSED and self._could_found(peer):
+            if (
+                refusal is not None
+                and refusal.kind in (Kind.CLOSED, Kind.NETWORK)
+                and self._could_found(peer)
+            ):
                 pause = min(pause, FOUNDER_CALL_SECONDS)
             self._later(peer, pause, partial(self._attempt, peer, failures + 1))
         if refusal is not None:
