@@ -62,7 +62,10 @@ class WeakTopics:
             if names:
                 self._to_tell[weakness] = []
                 event, cure = weakness.value
-                facts: dict[str, object] = {"topics": some(names), "cure": cure.format(factor=min(voters, 3))}
+                cure = cure.format(factor=2 if voters == 2 else 3)
+                if voters == 1:
+                    cure = f"add brokers until there are three, then: {cure}"
+                facts: dict[str, object] = {"topics": some(names), "cure": cure}
                 return Decision(None, event, facts, warning=True)
         return None
 

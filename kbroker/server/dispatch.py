@@ -277,6 +277,11 @@ class Dispatcher:
             # KIP-511: never close here; the v0 layout with our range tells the client how to ask again
             response = unsupported_version(advertised(self._apis))
             return connection.responses.put(encode_response(response, 0, correlation_id))
+        if client_id == "kbroker-peer" and key not in NAMES:  # the preamble of `peers.messages`
+            raise ProtocolError(
+                "another broker wants to join: a single broker admits others only with kbroker.cluster.open=true, "
+                "and a cluster only on its inter-broker listener"
+            )
         name = NAMES[key][1] if key in NAMES else f"api key {key}"
         api = self._apis.get(key)
         have = f"versions {api.served[0]}-{api.served[1]}" if api else "not served"

@@ -82,7 +82,7 @@ def test_a_broker_with_only_a_seed_founds_nothing_and_says_what_it_lacks():
         sim.run(6)
 
         [line] = sim[1].lines("waiting for the cluster")
-        assert "a new cluster needs --voters or kbroker.cluster.open=true" in line
+        assert "check that --seed names" in line
         assert f"{sim[0].ip}:{PORT}" in line
 
 
@@ -98,6 +98,7 @@ def test_a_single_broker_that_is_not_open_admits_nobody(single, options):
 
     assert ([0], False) == (list(sim[0].state.brokers), sim[1].serving)
     assert "kbroker.cluster.open=true" in sim[1].lines("waiting for the cluster")[0]
+    assert sim[0].lines("admits others only with kbroker.cluster.open=true")
 
 
 def test_an_open_broker_grows_to_three_voters_without_a_restart(single):

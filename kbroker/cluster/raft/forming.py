@@ -143,7 +143,7 @@ def obstacle(voters: Voters, standings: Standings) -> str:
     if len({standings[id].origin for id in holders}) > 1:
         return "the brokers hold different logs, as after `kbroker recover`: remove the folder `cluster` of the older"
     if not voters:
-        return "joining a cluster needs one of its members; a new cluster needs --voters or kbroker.cluster.open=true"
+        return "joining needs a member: check that --seed names the inter-broker listener of one that runs"
     if not holders and (kept := [id for id, each in standings.items() if not each.may_form]):
         return (
             f"no new cluster is formed while {brokers(kept)} can reach or hold data of an earlier one: "
