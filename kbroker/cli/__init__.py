@@ -77,7 +77,7 @@ VERBS = {
     "recover": Verb(
         "kbroker.cli.recover",
         "recover",
-        "Make a new cluster of one data directory when most voters' disks are gone.",
+        "Let a cluster go on from one data directory when most voters' disks are gone.",
     ),
     "dump-log": Verb("kbroker.cli.dump_log", "dump_log", "Show what is in a segment file."),
 }

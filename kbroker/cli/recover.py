@@ -1,4 +1,4 @@
-"""`kbroker recover`: make a new cluster of what one data directory holds, after saying what may be lost."""
+"""`kbroker recover`: let a cluster go on from what one data directory holds, after saying what may be lost."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ TOPICS_LISTED_MAX = 20
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def recover(data_dir: Path, dry_run: bool, yes: bool) -> None:
-    """Make a new cluster of one data directory when most voters' disks are gone.
+    """Let a cluster go on from one data directory when most voters' disks are gone.
 
     Stop all brokers first. The directory of any broker will do, with or without a vote. Take the one whose log ends
     in the highest term, and then at the highest entry: --dry-run shows both. While a majority of the voters has its
@@ -76,13 +76,13 @@ def _recover(disk: Disk, path: str, *, dry_run: bool, yes: bool) -> None:
     if not yes:
         if not sys.stdin.isatty():
             raise click.ClickException("nothing was changed: add --yes to recover")
-        ask("Make a new cluster of this directory?")
+        ask("Let the cluster go on from this directory?")
     recovery.carry_out(disk, folder, found, SystemRandom())
     click.echo(
         f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.\n"
         f"Remove the folder `{CLUSTER_FOLDER}` from every other data directory that is left, and nothing else.\n"
         f"Then start broker {node_id}, and after it all other brokers: those whose disks are gone on empty directories.\n"
-        "Each partition goes on from its longest log. Hold no unclean election.\n"
+        "Each partition goes on from its latest log. Hold no unclean election.\n"
         f"With kbroker.cluster.voter.auto.enable=false, broker {node_id} stays the only voter until you add others."
     )
 

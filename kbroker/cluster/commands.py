@@ -361,6 +361,8 @@ class Finding(IntEnum):
     WHOLE = 5  # all of the log was read without damage
     READY = 6  # for its repair
     EMPTIED = 7  # the damaged files are put aside
+    # As RECOVERED, after `kbroker recover`, whose log no older version reads. The report's epoch is the log's last.
+    SURVIVED = 8
 
 
 class ReplicaReport(NamedTuple):

@@ -26,6 +26,8 @@ class Condition(msgspec.Struct, array_like=True):
     offered: dict[int, int] = {}  # log ends of the other replicas, while the partition has no leader
     repairs: dict[int, Stage] = {}
     source: int = NO_BROKER  # the leader that has read its whole log, and found no damage
+    # The last leader epochs of unproven logs after `kbroker recover`, while the partition has no leader.
+    last_epochs: dict[int, int] = {}
 
     @property
     def damaged(self) -> list[int]:
@@ -54,6 +56,10 @@ class Condition(msgspec.Struct, array_like=True):
         """
         compared = len(self.unproven) >= max(2, majority)
         if whole := self.whole(self.unproven):
+            # A recovery may have lost the election that deposed a member, whose uncommitted end can be the longest.
+            if all(each in self.last_epochs for each in whole):
+                latest = max(self.last_epochs[each] for each in whole)
+                whole = tuple(each for each in whole if self.last_epochs[each] == latest)
             ends = {each: self.unproven[each] for each in whole}
             return _longest(ends) if compared or not self.whole(isr) else ()
         if isr or not self.unproven:
@@ -82,6 +88,7 @@ class Condition(msgspec.Struct, array_like=True):
         """Forget a replica whose files are gone."""
         self.unproven.pop(replica, None)
         self.offered.pop(replica, None)
+        self.last_epochs.pop(replica, None)
         self.repairs.pop(replica, None)
 
     def prune(self, isr: Sequence[int], replicas: Sequence[int]) -> None:
@@ -92,6 +99,7 @@ class Condition(msgspec.Struct, array_like=True):
             self.repairs.pop(member, None)
         for member in isr:
             self.unproven.pop(member, None)
+            self.last_epochs.pop(member, None)
         if not self.damaged or self.is_damaged(self.source):
             self.source = NO_BROKER
 

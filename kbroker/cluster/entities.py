@@ -29,9 +29,8 @@ class Intents(msgspec.Struct, frozen=True, array_like=True):
     ] = ()  # registered brokers that are emptied, and unregistered once they have stopped
     balances_begun: int = 0
     balances_ended: int = 0
-    voter_count: int = (
-        0  # kept unless `kbroker.cluster.voter.count` is set for all brokers; 0: no change so far
-    )
+    # Kept unless `kbroker.cluster.voter.count` is set for all brokers. 0: no change so far.
+    voter_count: int = 0
     preferred_voters: tuple[int, ...] = ()  # by AddRaftVoter
     never_voters: tuple[int, ...] = ()  # by RemoveRaftVoter
 

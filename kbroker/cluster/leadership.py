@@ -132,9 +132,11 @@ class Leadership:
         condition = partition.condition = partition.condition or Condition()
         if report.finding in (c.Finding.DAMAGED, c.Finding.INCOMPLETE) and not condition.is_damaged(broker):
             condition.repairs[broker] = Stage.DAMAGED
-        if report.finding in (c.Finding.RECOVERED, c.Finding.INCOMPLETE):
+        if report.finding in (c.Finding.RECOVERED, c.Finding.INCOMPLETE, c.Finding.SURVIVED):
             if registered.fenced and (broker in partition.isr or broker in condition.unproven):  # rule 25a
                 condition.unproven[broker] = report.end
+                if report.finding == c.Finding.SURVIVED:
+                    condition.last_epochs[broker] = report.leader_epoch
                 self._shrink(partition, (broker,), floor=0)
                 self._forget_positions(partition)
         elif report.leader_epoch == partition.leader_epoch:
@@ -346,6 +348,7 @@ class Leadership:
         able = self._state.electable(partition) or (NO_BROKER,)
         if condition is not None and NO_BROKER not in able:
             condition.offered.clear()
+            condition.last_epochs.clear()
         if condition == SOUND:
             partition.condition = None
         if partition.leader in able:

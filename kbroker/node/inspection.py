@@ -43,7 +43,9 @@ async def damaged_replicas(
     return damaged
 
 
-def reports(services: Services, damaged: dict[TopicPartition, UUID], *, crashed: bool) -> list[ReplicaReport]:
+def reports(
+    services: Services, damaged: dict[TopicPartition, UUID], *, crashed: bool, after_recovery: bool
+) -> list[ReplicaReport]:
     """Return the reports of the damaged logs, and after a crash those of all members' logs (rule 25a)."""
     found = []
     for topic, index, view in services.cluster.state.partitions() if crashed or damaged else ():
@@ -54,7 +56,11 @@ def reports(services: Services, damaged: dict[TopicPartition, UUID], *, crashed:
             end = end if log is not None and log.size else 0
             found.append(ReplicaReport(topic.id, index, Finding.INCOMPLETE, view.leader_epoch, end))
         elif crashed and len(view.replicas) > 1 and _is_counted_on(view, services.node_id):
-            found.append(ReplicaReport(topic.id, index, Finding.RECOVERED, view.leader_epoch, end))
+            last_epoch = log.epochs.last if log is not None and end else -1
+            if after_recovery and (last_epoch >= 0 or not end):
+                found.append(ReplicaReport(topic.id, index, Finding.SURVIVED, last_epoch, end))
+            else:
+                found.append(ReplicaReport(topic.id, index, Finding.RECOVERED, view.leader_epoch, end))
     return found
 
 

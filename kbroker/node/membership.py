@@ -216,12 +216,12 @@ class Membership:
             clock=self._clock,
             leased=self.leased,
         )
-        crashed = await self._join(opened)
+        after_recovery = await self._join(opened)
         # Rule 10: earlier changes are history. An old deletion would take the folders of a newer topic of its name.
         changes.hold()
         changes.follow()
         changes.load_configs()
-        await self._report_logs(services, opened, crashed=crashed)
+        await self._report_logs(services, opened, after_recovery=after_recovery)
         # Only now may a stop count as clean: the cluster has heard of the crash.
         self._directory.registered(self._epoch())
         await startup.open_partitions(services, opened.partitions)
@@ -230,7 +230,7 @@ class Membership:
     async def _join(self, opened: Opened) -> bool:
         """Catch up with the cluster's log and register, fenced. Waits for a majority for as long as it takes.
 
-        Return whether this broker's logs must be compared with the others': after a crash, and after a recovery.
+        Return whether this is the broker's first registration after `kbroker recover`.
         """
         await self._insist(self.log.barrier)
         startup.check_level(self.log.state)
@@ -247,7 +247,7 @@ class Membership:
         )
         self._directory.folders.forget_lost(lost, opened.missing)
         self._directory.folders.clear_nameless()
-        return opened.clean_epoch == UNKNOWN_EPOCH or recovery.is_awaited(before)
+        return recovery.is_awaited(before)
 
     async def _wait_for_recovered_broker(self) -> None:
         """Let the broker that was recovered report its logs first: older copies must not be compared without it."""
@@ -286,12 +286,13 @@ class Membership:
             self._disk.remove(self._log_removed_path)
             self._disk.sync_dir(self._log_removed_path.rpartition("/")[0])
 
-    async def _report_logs(self, services: Services, opened: Opened, *, crashed: bool) -> None:
+    async def _report_logs(self, services: Services, opened: Opened, *, after_recovery: bool) -> None:
         """Recover the replicated logs, and report those that may lack records."""
         damaged = await inspection.damaged_replicas(services, opened.partitions)
         if self.log.state.feature_level < features.REPAIR:
             return await self._give_up(damaged) if damaged else None
-        reports = inspection.reports(services, damaged, crashed=crashed)
+        crashed = after_recovery or opened.clean_epoch == UNKNOWN_EPOCH
+        reports = inspection.reports(services, damaged, crashed=crashed, after_recovery=after_recovery)
         for at in range(0, len(reports), c.REPORTS_MAX):
             await self._propose(
                 c.ReportReplicas(services.node_id, self._epoch(), reports[at : at + c.REPORTS_MAX])

@@ -141,6 +141,25 @@ def test_a_recovered_replica_that_was_behind_gives_way_to_a_longer_log(five):
     assert [b"a", b"b"] == values(sim)[4]
 
 
+def test_a_deposed_leaders_longer_log_gives_way_to_committed_records(five):
+    sim = five
+    sim.isolate(sim[3])
+    for value in b"x", b"y", b"z":
+        sim.wait(sim.client.produce("t", 4, value, acks=1, at=sim[3]))
+    sim[3].kill()
+    sim.until(lambda: 3 not in sim.newest.state.unfenced)
+    sim.heal()
+    sim.wait(sim.client.produce("t", 4, b"b"))
+    lose_disks(sim, 0, 2)
+    recover(sim, 3)  # it does not know that it was deposed
+    sim[1].remove("cluster")
+    sim[4].remove("cluster")
+
+    sim.start()
+
+    assert [b"a", b"b"] == sim.wait(sim.client.values("t", 4))
+
+
 def test_older_copies_are_not_compared_without_the_recovered_directory(sim):
     sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 2]]))
     sim.wait(sim.client.produce("t", 0, b"a"))
@@ -182,13 +201,19 @@ def test_a_recovery_beside_a_cluster_that_has_a_controller_ends_only_that_broker
     assert all(broker.serving for broker in sim.brokers[:4])
 
 
-@pytest.mark.parametrize("down_seconds", [3.0, 3.35, 3.7])
-def test_founders_that_return_empty_together_form_no_second_cluster(five, down_seconds):
+@pytest.mark.parametrize(
+    "silent, down_seconds",
+    [(False, 3.0), (False, 3.35), (True, 10.7), (True, 12.3), (True, 13.1), (True, 13.8)],
+)
+def test_founders_that_return_empty_together_form_no_second_cluster(five, silent, down_seconds):
     sim = five
+    if silent:
+        sim.isolate(*sim.brokers[:3])
     for broker in sim.brokers[:3]:
         broker.kill()
         broker.wipe()
     sim.run(down_seconds)
+    sim.heal()
 
     for broker in sim.brokers[:3]:
         broker.start()

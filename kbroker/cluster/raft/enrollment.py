@@ -63,9 +63,8 @@ class Enrollment:
         self._told: dict[int, Standing] = {}
         self._hellos_sent = 0
         self._leads = False
-        self._outdated_by: int | None = (
-            None  # the peer that has shown a lone voter's journal to be an old copy
-        )
+        # The peer that has shown a lone voter's journal to be an old copy.
+        self._outdated_by: int | None = None
         if journal.origin is not None:
             self._check(journal.origin)
             self._count_start()
