@@ -61,7 +61,12 @@ def test_an_older_broker_is_named_and_nothing_is_proposed(house, level):
 def in_a_cluster(house, *, leader):
     """Return a gate whose proposals are never answered by themselves, and their callbacks."""
     pending = []
-    log = SimpleNamespace(state=house.state, leader=leader, propose=lambda _, done: pending.append(done))
+    log = SimpleNamespace(
+        state=house.state,
+        leader=leader,
+        status=SimpleNamespace(voters=[1, 2, 3]),
+        propose=lambda _, done: pending.append(done),
+    )
     return FeatureGate(log, Settings.load(VOTERS), clock=house.clock, random=house.random), pending
 
 

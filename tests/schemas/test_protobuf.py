@@ -153,18 +153,23 @@ def test_an_import_is_never_read_from_a_file(tmp_path, monkeypatch):
         ("message A { optional int32 a = 1; optional int32 b = 1; }", "Field number 1 has already been used"),
         ('import "bad";', 'line 1 of the reference "bad": Expected'),
         ('import "circle";', "recursively imports itself"),
-        ("message A {" * 5000, "line 1 of the schema"),
         ("// \ud800\n;", "half of a surrogate pair"),
         (
             encoded(FileDescriptorProto(message_type=[{"name": "A {} message B"}])),
             "Invalid symbol name|not a valid identifier",
         ),
     ],
-    ids=range(10),
+    ids=range(9),
 )
 def test_an_invalid_schema_is_refused_with_its_cause(text, message):
     with pytest.raises(InvalidSchema, match=message):
         parse("PROTOBUF", text, {"bad": "message {", "circle": 'import "circle";'})
+
+
+def test_messages_that_are_nested_without_end_are_refused():
+    # Old versions of protoc have no limit, and crash in their own process.
+    with pytest.raises((InvalidSchema, SchemaTooLarge), match=r"line 1 of the schema|protoc crashes"):
+        parse("PROTOBUF", "message A {" * 5000)
 
 
 def test_a_custom_option_that_no_import_defines_is_not_dropped():

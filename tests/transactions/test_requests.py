@@ -2,6 +2,7 @@
 
 import pytest
 
+from kbroker import is_compiled
 from kbroker.errors import ErrorCode as E
 from kbroker.errors import KafkaError
 from kbroker.protocol.markers import COMMIT, marker_in
@@ -358,6 +359,7 @@ def test_requests_of_very_many_partitions_are_answered_like_small_ones(scene, mo
     assert ([b"1", b"2"], 2) == (scene.committed(), scene.offset())
 
 
+@pytest.mark.skipif(is_compiled(), reason="patches a compiled class")
 def test_a_produce_of_very_many_partitions_adds_them_slice_by_slice(scene, monkeypatch):
     producer, asked = scene.producer(version=2), []
     permits = scene.sim[0].node.services.transactions.permits
