@@ -1,0 +1,135 @@
+"""`FolderBucket`: a mounted folder as a bucket. Each object is a file, which is synced before it gets its name.
+
+obstore's own store for folders syncs nothing, so a power cut could leave a point without its records.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+
+from kbroker.bucket.store import BucketRefused, BucketUnavailable, Listed, ObjectMissing
+from kbroker.config.bucket_url import BucketUrl
+from kbroker.seams import Buffer
+
+UNFINISHED = ".kbroker-unfinished"  # the folder of files that are being written
+# An unfinished file that is so much older than the newest change of its folder was left by a crash.
+ABANDONED_SECONDS = 3600
+
+
+class FolderBucket:
+    """A `Bucket` in a folder. The first write makes that folder, but not its parent: a volume may be unmounted."""
+
+    def __init__(self, url: BucketUrl) -> None:
+        self.url = str(url)
+        self._root = f"/{url.prefix}"
+
+    def put(self, name: str, data: Buffer) -> None:
+        """Store an object."""
+        with self._errors_named(), self._written(name, data) as unfinished:
+            os.replace(unfinished, f"{self._root}/{name}")
+
+    def create(self, name: str, data: Buffer) -> bool:
+        """Store an object unless the name is taken; tell whether the name holds these bytes."""
+        with self._errors_named(), self._written(name, data) as unfinished, suppress(FileExistsError):
+            os.link(unfinished, f"{self._root}/{name}")
+            return True
+        return self.get(name) == data
+
+    def get(self, name: str, at: int = 0, size: int | None = None) -> bytes:
+        """Return an object, or a part of it."""
+        with self._errors_named():
+            try:
+                with open(f"{self._root}/{name}", "rb") as file:
+                    file.seek(at)
+                    return file.read(-1 if size is None else size)
+            except FileNotFoundError:
+                self._check_parent()
+                raise ObjectMissing(f"{self.url}/{name} is missing") from None
+
+    def list(self, folder: str = "") -> Iterator[Listed]:
+        """Yield the objects below a folder."""
+        with self._errors_named():
+            self._check_parent()
+            yield from self._below(f"{folder.strip('/')}/".lstrip("/"))
+
+    def delete(self, names: Sequence[str]) -> None:
+        """Delete objects, and the files that a crash has left unfinished."""
+        with self._errors_named():
+            for name in names:
+                with suppress(FileNotFoundError):
+                    os.unlink(f"{self._root}/{name}")
+            with suppress(FileNotFoundError), os.scandir(f"{self._root}/{UNFINISHED}") as entries:
+                changed = os.stat(f"{self._root}/{UNFINISHED}").st_mtime
+                for entry in entries:
+                    if entry.stat().st_mtime < changed - ABANDONED_SECONDS:
+                        os.unlink(entry.path)
+
+    def _below(self, folder: str) -> Iterator[Listed]:
+        with suppress(FileNotFoundError), os.scandir(f"{self._root}/{folder}") as entries:
+            for entry in entries:
+                if not entry.is_dir(follow_symlinks=False):
+                    with suppress(FileNotFoundError):  # deleted meanwhile
+                        yield Listed(folder + entry.name, entry.stat().st_size)
+                elif entry.name not in (UNFINISHED, "lost+found"):
+                    yield from self._below(f"{folder}{entry.name}/")
+
+    @contextmanager
+    def _written(self, name: str, data: Buffer) -> Iterator[str]:
+        """Yield the path of a synced file with `data`. Afterwards make durable the name that it was given."""
+        self._check_parent()
+        folder = os.path.dirname(f"{self._root}/{name}")
+        _make(folder)
+        _make(f"{self._root}/{UNFINISHED}")
+        descriptor, path = tempfile.mkstemp(dir=f"{self._root}/{UNFINISHED}")
+        try:
+            with open(descriptor, "wb") as file:
+                file.write(data)
+                file.flush()
+                os.fsync(descriptor)
+            yield path
+            _sync(folder)
+        finally:
+            with suppress(FileNotFoundError):
+                os.unlink(path)
+
+    def _check_parent(self) -> None:
+        parent = os.path.dirname(self._root)
+        if not os.path.isdir(parent):
+            raise BucketRefused(
+                f"{self.url}: there is no folder {parent}: mount or create it, or correct the URL"
+            )
+
+    @contextmanager
+    def _errors_named(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            what = f"{self.url}: {error.strerror or error}"
+            if error.errno in (errno.EPERM, errno.EOPNOTSUPP) and error.filename2:
+                raise BucketRefused(f"{what}: choose a file system with hard links") from error
+            if error.errno in (errno.EACCES, errno.EPERM, errno.EROFS):
+                raise BucketRefused(f"{what}: let this user read and write the folder") from error
+            if error.errno in (errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG):
+                raise BucketRefused(f"{what}: name a folder") from error
+            raise BucketUnavailable(f"{what}: check the folder's volume and its free space") from error
+
+
+def _make(folder: str) -> None:
+    """Make a folder and its missing parents, durably."""
+    if not os.path.exists(folder):
+        _make(os.path.dirname(folder))
+        with suppress(FileExistsError):
+            os.mkdir(folder)
+        _sync(os.path.dirname(folder))
+
+
+def _sync(folder: str) -> None:
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

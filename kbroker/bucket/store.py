@@ -1,0 +1,63 @@
+"""`Bucket`: the seam to an object store, and its errors. Knows nothing of what the objects hold."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple, Protocol
+
+from kbroker.seams import Buffer
+
+
+class BucketError(Exception):
+    """A request has failed, or an object is unusable. The text names the cause and the fix, and never a key.
+
+    A write that has failed may have been stored, or may be stored later.
+    """
+
+
+class BucketUnavailable(BucketError):
+    """The store is down, slow, full or out of reach: the same request may succeed later."""
+
+
+class BucketRefused(BucketError):
+    """The bucket does not exist, or the keys or their rights are wrong: somebody has to act."""
+
+
+class ObjectMissing(BucketError):
+    """The bucket has no object of this name."""
+
+
+class ObjectDamaged(BucketError):
+    """An object is not as it was written. Its readers raise this, not the bucket."""
+
+
+class Listed(NamedTuple):
+    """An object in a listing."""
+
+    name: str  # below the bucket's prefix
+    size: int
+
+
+class Bucket(Protocol):
+    """The objects below one prefix. Names are relative to it, with `/` between their parts.
+
+    Every method blocks, may be called by several threads at once, and raises BucketError. An object is there whole
+    or not at all.
+    """
+
+    url: str
+
+    def put(self, name: str, data: Buffer) -> None:
+        """Store an object durably, by one request."""
+
+    def create(self, name: str, data: Buffer) -> bool:
+        """Store an object unless the name is taken. Tell whether the name now holds these very bytes."""
+
+    def get(self, name: str, at: int = 0, size: int | None = None) -> bytes:
+        """Return an object, or its `size` bytes from position `at`: fewer only at its end. Raise ObjectMissing."""
+
+    def list(self, folder: str = "") -> Iterator[Listed]:
+        """Yield the objects at any depth below a folder, such as `points`, in no order. Iterating blocks too."""
+
+    def delete(self, names: Sequence[str]) -> None:
+        """Delete objects. One that is missing is no error."""

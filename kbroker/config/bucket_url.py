@@ -1,0 +1,71 @@
+"""The URL of a bucket: `gs://BUCKET/PREFIX`, `s3://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `file:///FOLDER`."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+FORMS = "gs://BUCKET/PREFIX, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER"
+_SCHEMES = ("gs", "s3", "az", "file")
+_OTHER_SPELLINGS = {"gcs": "gs", "s3a": "s3", "azure": "az", "abfs": "az", "abfss": "az"}
+_BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,220}[A-Za-z0-9]")
+# Stores and their clients escape other characters, each in its own way.
+_PART_OF_PREFIX = re.compile(r"[A-Za-z0-9._=+-]+")
+# The stores allow 1,024 bytes for an object's whole name.
+PREFIX_LENGTH_MAX = 512
+
+
+class BucketUrl(NamedTuple):
+    """A place for objects. `str` gives its one spelling."""
+
+    scheme: str
+    bucket: str  # empty for `file`
+    prefix: str  # without a slash at either end
+
+    def __str__(self) -> str:
+        return f"{self.scheme}://{self.bucket}/{self.prefix}".removesuffix("/")
+
+    def overlaps(self, other: BucketUrl) -> bool:
+        """Tell whether both are the same place, or one lies within the other."""
+        own, others = f"{self}/", f"{other}/"
+        return own.startswith(others) or others.startswith(own)
+
+
+def parse_bucket_url(text: str) -> BucketUrl:
+    """Return the URL, or raise ValueError with the fix. The message repeats no part that may be a key."""
+    scheme, separator, rest = text.strip().partition("://")
+    scheme = scheme.lower()
+    if not separator:
+        is_path = text.strip().startswith("/")
+        raise ValueError("write a folder as file:///FOLDER" if is_path else f"write {FORMS}")
+    if scheme in ("http", "https"):
+        raise ValueError(
+            f"write {FORMS}; the address of an S3 server goes into the variable AWS_ENDPOINT_URL"
+        )
+    if scheme in _OTHER_SPELLINGS:
+        raise ValueError(f"write {_OTHER_SPELLINGS[scheme]}:// in place of {scheme}://")
+    if scheme not in _SCHEMES:
+        raise ValueError(f"write {FORMS}")
+    bucket, _, path = rest.partition("/")
+    parts = [each for each in path.split("/") if each]
+    if "." in parts or ".." in parts:
+        raise ValueError("write the path without . and ..")
+    if scheme == "file":
+        if bucket not in ("", "localhost") or not parts or "\0" in path:
+            raise ValueError("write a folder by its absolute path, with three slashes: file:///FOLDER")
+        return BucketUrl(scheme, "", "/".join(parts))
+    if "@" in rest or "?" in rest:
+        raise ValueError(
+            "the URL takes no keys and no options: they come from the environment (docs/backup.md)"
+        )
+    if ":" in bucket:
+        raise ValueError(
+            "name the bucket only; the address of an S3 server goes into the variable AWS_ENDPOINT_URL"
+        )
+    if not _BUCKET.fullmatch(bucket):
+        raise ValueError("a bucket's name has at least three letters, digits, dots, dashes or underscores")
+    if not all(map(_PART_OF_PREFIX.fullmatch, parts)) or len(path) > PREFIX_LENGTH_MAX:
+        raise ValueError(
+            f"a prefix has up to {PREFIX_LENGTH_MAX} ASCII letters, digits and signs of . _ = + - /"
+        )
+    return BucketUrl(scheme, bucket, "/".join(parts))
