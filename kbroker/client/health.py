@@ -12,7 +12,9 @@ from kbroker.cooperative import run_now
 from kbroker.protocol.messages.metadata import MetadataResponsePartition
 from kbroker.racks import Copies, Risk, rack_risks
 
-NO_MAJORITY_CURE = "start the missing voters; if their disks are lost, see kbroker recover --help"
+NO_MAJORITY_CURE = (
+    "start the missing voters; if their disks are lost, kbroker recover makes a cluster of the rest"
+)
 
 
 class Condition(StrEnum):
