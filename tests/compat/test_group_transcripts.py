@@ -192,9 +192,9 @@ def test_joins_of_any_content(talk: Talk) -> None:
 
 def test_a_group_too_large_to_write(talk: Talk) -> None:
     say, member = talk.say, talk.group.member()
-    say("a subscription of two megabytes, and an assignment too")
-    member.join(protocols=offered("range", metadata=bytes(2_000_000)))
-    member.sync({member.member_id: bytes(2_000_000)})
+    say("a subscription and an assignment that each fit a batch, but not both")
+    member.join(protocols=offered("range", metadata=bytes(700_000)))
+    member.sync({member.member_id: bytes(700_000)})
     member.beat()
     talk.describe()
     say("smaller it works")
