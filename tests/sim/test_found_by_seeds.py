@@ -306,3 +306,27 @@ def test_an_older_file_of_leader_epochs_is_found_behind_the_epochs_of_the_tail(s
     assert "offset 30 has leader epoch" in sim[0].lines("log damaged")[0]
     damaged.assert_all_serve(sim, values)
     assert [] == sim[1].lines("log truncated") + sim[2].lines("log truncated")
+
+
+def test_a_follower_that_drops_its_log_on_a_full_disk_and_loses_power_copies_it_anew(sim):
+    client, follower = sim.client, sim[2]
+    sim.wait(client.create_topic("t", replicas=[(0, 1, 2)]))
+    sim.wait(client.produce("t", 0, b"deleted first", b"copied"))
+    sim.wait(client.delete_records("t", 0, 1))
+    follower.fail_disk(
+        errno.ENOSPC, lambda operation, path: "/t-0/" in path and operation in ("create", "append")
+    )
+    sim.wait(client.produce("t", 0, b"missed"))
+    sim.wait(client.produce("t", 0, b"kept"))
+    sim.wait(client.delete_records("t", 0, 3))
+    sim.until(lambda: not [name for name in follower.disk.list("/data/t-0") if name.endswith(".log")])
+    follower.disk.sync_dir("/data/t-0")
+    follower.mend_disk()
+    follower.power_cut("none")
+
+    sim.start(follower)
+
+    damaged.until_whole(sim)
+    assert follower.lines("flushed records are lost")
+    log = follower.node.partitions.get("t", 0).log
+    assert (3, 4) == (log.start, log.end)

@@ -19,6 +19,7 @@ from tests.sim.world.scheduler import Violation, require
 START_AGAIN = re.compile(rf"directory {DATA_DIR} (failed|cannot be used)")
 REMOVE_FILE = re.compile(rf"{DATA_DIR}/([^\s:,]+).*(move it away|or remove it)", re.DOTALL)
 EMPTY_DIRECTORY = re.compile(r"an empty data directory|use another data directory")
+OLD_COPY = re.compile(rf"{DATA_DIR}/(\S+) is an old copy from when this broker was the only voter")
 EXITS_PER_DAMAGE_MAX = 3
 
 
@@ -97,10 +98,14 @@ class Repairs:
                     await sim.client.reassign(topic.name, index, replicas, at=sim.client.any_broker())
 
     def _restart(self, broker: SimBroker) -> None:
-        """Start a damaged broker again, after the fix that its error names."""
+        """Start a damaged or restored broker again, after the fix that its error names."""
+        error = str(broker.error)
+        if self._unfinished == [broker] and (old := OLD_COPY.search(error)):
+            self._counts["files removed by the operator"] += 1
+            broker.remove(old[1])
+            return broker.start()
         if not broker.damaged:
             return
-        error = str(broker.error)
         self._exits_left[broker] -= 1
         require(self._exits_left[broker] >= 0, f"ends again and again: {broker}: {error}")
         if START_AGAIN.search(error):

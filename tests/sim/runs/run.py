@@ -19,6 +19,7 @@ from kbroker.cluster.state import Topic
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import AlterMovesRequest
 from kbroker.share import state_shard
+from tests.sim.broker import SimBroker
 from tests.sim.checks.cluster_log import checking_raft_messages
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL, STAYING
@@ -196,8 +197,16 @@ def _play(stage: Stage, kinds: Sequence[str], fault_seconds: float, *, stays: bo
         "a live transaction was ended by its leader",
     )
     for broker in sim.others(*stage.repairs.ever_damaged):
-        for event in DAMAGE_FOUND:
-            require(not broker.lines(event), f"whole log taken for a damaged one: {broker}: {event}")
+        for line in _damage_found(broker):
+            raise Violation(f"whole log taken for a damaged one: {broker}: {line}")
+
+
+def _damage_found(broker: SimBroker) -> list[str]:
+    """Return a broker's lines about damage, but for logs that it dropped while a full disk took no new segment."""
+    dropped = broker.lines("log dropped") if broker.lines("log directory full") else []
+    emptied = [f"{word} " for line in dropped for word in line.split() if word.startswith("partition=")]
+    lines = [line for event in DAMAGE_FOUND for line in broker.lines(event)]
+    return [line for line in lines if not ("lacks records" in line and any(each in line for each in emptied))]
 
 
 async def _with_three_replicas(stage: Stage, kinds: Sequence[str]) -> None:
