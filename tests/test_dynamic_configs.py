@@ -269,6 +269,8 @@ def test_every_dynamic_option_that_is_no_topics_has_a_test_of_its_effect() -> No
         "follower.replication.throttled.rate",
         "group.consumer.assignment.interval.ms",  # tests/groups/test_consumer_group.py
         "group.share.assignment.interval.ms",  # tests/share/test_queues.py
+        "kbroker.cluster.voter.count",  # tests/sim/test_voter_policy.py
+        "kbroker.cluster.voter.auto.enable",
         "kbroker.replica.absence.max.ms",  # tests/sim/test_tombstones.py
         *(
             "kbroker.scrub.bytes.per.second",

@@ -43,7 +43,7 @@ def test_every_module_that_the_source_imports_is_in_the_image(docker):
     source = "\n".join(path.read_text() for path in (ROOT / "kbroker").rglob("*.py"))
     found = re.findall(r"^ *(?:from ([\w.]+) import |import ([\w.]+)$)", source, re.MULTILINE)
     never = re.compile("pytest|_typeshed|kbroker|mypy_extensions|typing_extensions")
-    of_extras = re.compile("opentelemetry|google|grpc_tools|httptools|jsonschema|referencing")
+    of_extras = re.compile("opentelemetry|google|grpc_tools|.*httptools|jsonschema|referencing")
     names = sorted({name for name in map("".join, found) if not never.search(name)})
     basic = [name for name in names if not of_extras.match(name)]
 

@@ -156,16 +156,14 @@ async def test_configs_of_few_topics_are_changed_by_one_command(full, ask, handl
     assert names == [change.name for change in command.changes]
 
 
-async def test_a_failed_proposal_is_the_error_of_its_own_topics_only(full):
+async def test_an_undecided_proposal_is_the_error_of_its_own_topics_and_of_those_behind_it(full):
     served = refusing(full.house, 1)
 
     response = await served.ask(incremental(NAMES), 1)
 
-    assert [0] * SLICE + [TIMED_OUT] * SLICE + [0] * (MANY - 2 * SLICE) == [
-        each.error_code for each in response.responses
-    ]
+    assert [0] * SLICE + [TIMED_OUT] * (MANY - SLICE) == [each.error_code for each in response.responses]
     there = [bool(served.house.state.topic_config(name)) for name in NAMES]
-    assert [True] * SLICE + [False] * SLICE + [True] * (MANY - 2 * SLICE) == there
+    assert [True] * SLICE + [False] * (MANY - SLICE) == there
 
 
 async def test_a_topic_that_goes_while_many_are_changed_is_not_known(full):

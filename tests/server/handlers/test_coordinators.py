@@ -5,7 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from kbroker.cluster.log import MemberStatus
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.config import ResourceType
 from kbroker.errors import ErrorCode
@@ -116,8 +118,10 @@ async def test_other_keys_have_no_coordinator_and_make_no_topic(house, key_type)
     assert GROUPS_TOPIC not in house.state.topics
 
 
-async def test_the_groups_topic_waits_for_the_voters_that_its_replicas_need(tmp_path):
-    house = House(tmp_path, {"kbroker.cluster.voters": "1@127.0.0.1:1,2@127.0.0.1:2,3@127.0.0.1:3"})
+async def test_the_groups_topic_waits_for_the_voters_that_its_replicas_need(tmp_path, monkeypatch):
+    house = House(tmp_path)
+    status = replace(house.log.status, voters=tuple(map(MemberStatus, (1, 2, 3))))
+    monkeypatch.setattr(type(house.log), "status", status)
     house.open_disk()
     house.register(2, PLAIN)
     request = FindCoordinatorRequest(key="g")
