@@ -43,6 +43,9 @@ _ABSENT: Final = 0  # the first flush that could use the files has them made
 _READY: Final = 1
 _PAUSED: Final = 2  # while the files are made, or until the next checkpoint: logs sync their own files
 
+# Each partition of a deleted topic waits for its entries to be void.
+_WAITERS_PER_TURN = 1000
+
 
 class _Generation:
     """The live groups of one file."""
@@ -314,7 +317,12 @@ class Journal:
                 self._waiters.append((sequence, erase, done))
         if self._waiters:
             self._retire()
-        for done in served:
+        self._tell(served, failure)
+
+    def _tell(self, waiters: list[Done], failure: BaseException | None) -> None:
+        if later := waiters[_WAITERS_PER_TURN:]:
+            self._threads.run(_nothing, lambda result, error: self._tell(later, failure))
+        for done in waiters[:_WAITERS_PER_TURN]:
             try:
                 done(failure)
             except Exception as raised:  # a door: the other waiters are served

@@ -377,6 +377,20 @@ def test_the_entries_of_a_deleted_partition_are_not_put_aside_whenever_the_power
         assert [] == [name for name in logs.disk.list("/data") if name.endswith("-stray")]
 
 
+def test_thousands_of_waiters_for_one_retirement_are_told_over_several_turns(logs):
+    logs.write()
+    told, counts = [], set()
+    for number in range(2500):
+        logs.logs[0].context.journal.retire(lambda error, number=number: told.append((number, error)))
+
+    for _ in range(20):
+        logs.step()
+        counts.add(len(told))
+
+    assert [(number, None) for number in range(2500)] == told
+    assert {1000, 2000} <= counts
+
+
 def test_a_segment_that_retention_has_deleted_is_not_missed(logs):
     logs.write()
     logs.logs[0].roll()
