@@ -44,13 +44,13 @@ def write(earlier: str, folder: Path, *, killed: bool) -> dict[str, Any]:
             cluster.start(1)
             eventually(lambda: "repair begins" in cluster[1].log(latest=True), "the next repair")
             cluster.kill(1)
-        _take_snapshot(writer, data / "broker-0/cluster/raft.journal")
+        take_snapshot(writer, data / "broker-0/cluster/raft.journal")
         if killed:
             cluster.kill()
     return expected
 
 
-def _take_snapshot(writer: Writer, journal: Path) -> None:
+def take_snapshot(writer: Writer, journal: Path) -> None:
     size = 0
     while size <= (size := journal.stat().st_size):
         writer.configure(TOPIC, "empty", dict.fromkeys(THROTTLED, LARGE))
