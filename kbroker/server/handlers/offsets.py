@@ -34,6 +34,7 @@ MEMBER_EPOCHS_FROM = 9
 TOPIC_IDS_FROM = 10
 INT64_MAX = 2**63 - 1
 KEPT_AS_USUAL = -1  # retention time and expiry time: by the broker's offsets.retention.minutes
+_PARTITIONS_PER_YIELD = 50  # each yield reads the clock, and a usual commit needs none
 
 
 def handle_offset_commit(
@@ -52,6 +53,7 @@ def handle_offset_commit(
     metadata_max, now_ms = services.settings.offset_metadata_max_bytes, services.clock.wall_ms()
     retention_ms = request.retention_time_ms
     expire_ms = min(now_ms + retention_ms, INT64_MAX) if retention_ms != KEPT_AS_USUAL else KEPT_AS_USUAL
+    worked = 0
     for asked in request.topics:
         topic = _topic_of(services.cluster.state, version, asked)
         key: str | bytes = asked.name if version < TOPIC_IDS_FROM else asked.topic_id
@@ -63,9 +65,15 @@ def handle_offset_commit(
         response.topics.append(
             OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=answers)
         )
-        yield 1
+        worked += 1
+        if worked >= _PARTITIONS_PER_YIELD:
+            yield worked
+            worked = 0
         for each in asked.partitions:
-            yield 1
+            worked += 1
+            if worked >= _PARTITIONS_PER_YIELD:
+                yield worked
+                worked = 0
             index, metadata = each.partition_index, each.committed_metadata or ""
             answer = OffsetCommitResponsePartition(partition_index=index)
             answers.append(answer)
