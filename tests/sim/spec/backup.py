@@ -1,0 +1,53 @@
+"""The rules of the backup, which the broker's code names by number. Three models show that each is needed.
+
+`backup_cut.py`: a restore has each transaction whole or not at all, and no group ahead of its log.
+`backup_log.py`: a row that lacks nothing is the log at the cut, whatever compaction and unclean elections do.
+`backup_points.py`: no kept point loses an object, whatever former controllers and a twin cluster do.
+B1 needs bytes, so only the simulation has it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+S = TypeVar("S")
+
+CUT_RULES = {
+    "B2a": "The watermarks of __transaction_state are marked first, and held until all others are marked.",
+    "B2b": "A cut whose hold has ended early is not whole.",
+    "B2c": "Offsets of groups are marked before share states, and both before the records.",
+    "B2d": "A new leader marks nothing until its watermark has reached that of the earlier leaders.",
+    "B2e": "A mark counts only if a barrier afterwards shows its leader epoch.",
+}
+LOG_RULES = {
+    "B3": "From its mark to the end of its upload, compaction changes no log. If it cannot wait, the row lacks records.",
+    "B4": "If compaction has removed a record beyond a row's end, the log is uploaded anew.",
+    "B5": "If the log has another leader epoch at a row's end, it is uploaded anew.",
+}
+POINT_RULES = {
+    "B6a": "A cluster builds only on a point whose token it has committed, and otherwise writes and deletes nothing.",
+    "B6b": "The newest point is looked up in the bucket before each round and each sweep.",
+    "B7a": "A point is created only if its number is free.",
+    "B7b": "Point n names only objects that point n-1 reaches, and objects with the number n.",
+    "B8a": "The oldest kept point is committed before anything is deleted, and never goes back.",
+    "B8b": "A sweep deletes no object with a higher number than the oldest kept point.",
+    "B8c": "The newest whole point is kept, however old.",
+}
+RULES = {
+    "B1": "Objects hold only committed batches, whose CRCs, offsets and leader epochs were checked.",
+    **CUT_RULES,
+    **LOG_RULES,
+    **POINT_RULES,
+}
+
+
+def reachable(first: S, steps: Callable[[S], Iterable[S]]) -> set[S]:
+    """Return all states that any order of steps leads to."""
+    seen, waiting = {first}, [first]
+    while waiting:
+        for state in steps(waiting.pop()):
+            if state not in seen:
+                seen.add(state)
+                waiting.append(state)
+    return seen
