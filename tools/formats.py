@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 SOURCES = Path(__file__).resolve().parent.parent / "kbroker"
-FOLDERS = ("cluster", "coordination", "groups", "peers", "replication", "storage", "transactions")
+FOLDERS = ("bucket", "cluster", "coordination", "groups", "peers", "replication", "storage", "transactions")
 
 _ASSIGNED = re.compile(r"^(\w+)(?::[^=\n]+)? = ", re.MULTILINE)
 _FORMAT_NAME = re.compile(r"[A-Z_]*(VERSION[A-Z_]*|HEADER|MAGIC)|LEVEL")

@@ -56,6 +56,7 @@ def broker_metrics(sources: Sources) -> Iterator[bytes]:
     yield from _logins(sources)
     yield from _authorization(sources)
     yield from _storage(sources)
+    yield from _backup(sources)
     yield from cluster_metrics(sources.services)
     partitions, groups = PartitionMetrics(sources.services), GroupMetrics(sources.services)
     yield from partitions.render()
@@ -130,6 +131,18 @@ def _storage(sources: Sources) -> Iterator[bytes]:
     except OSError:  # the directory is gone, and the broker is about to end
         return
     yield render(m.DISK_FREE, free) + render(m.DISK_SIZE, size)
+
+
+def _backup(sources: Sources) -> Iterator[bytes]:
+    backup, interval_ms = sources.services.backup, sources.services.settings.kbroker_bucket_interval_ms
+    if backup is None:
+        yield b"".join(
+            render_labelled(each, {}) for each in (m.BACKUP_UNSAVED, m.BACKUP_INTERVAL, m.BACKUP_SWEEP_FAILED)
+        )
+        return
+    status = backup.status
+    yield render(m.BACKUP_UNSAVED, status.unsaved_seconds) + render(m.BACKUP_INTERVAL, interval_ms / 1000)
+    yield render(m.BACKUP_SWEEP_FAILED, bool(status.sweep_problem))
 
 
 def _is_writable(health: DirectoryHealth) -> bool:

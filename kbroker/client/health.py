@@ -66,6 +66,16 @@ class BrokerHealth(NamedTuple):
     reason: str | None  # why it may not stop
 
 
+class BackupHealth(NamedTuple):
+    """The backup to a bucket."""
+
+    url: str
+    point: int | None  # the newest whole one
+    point_time_ms: int | None
+    unsaved_seconds: int  # the point lacks no change that is older
+    problem: str | None
+
+
 class Health:
     """The judgement of one survey."""
 
@@ -105,6 +115,24 @@ class Health:
         if len(self._survey.members) < 2:
             return []
         return sorted({each.topic for each in self.partitions if each.min_in_sync >= len(each.replicas)})
+
+    @property
+    def backup(self) -> BackupHealth | None:
+        """The backup as the controller sees it; None if no broker has a bucket."""
+        found = max(
+            self._survey.backups, key=lambda each: (each.is_controller, each.unsaved_ms), default=None
+        )
+        if found is None:
+            return None
+        problem = found.problem or (
+            found.sweep_problem and f"old objects are not deleted: {found.sweep_problem}"
+        )
+        if not found.is_controller:
+            problem = (
+                "no controller makes restore points: it is missing or starting, or has no kbroker.bucket.url"
+            )
+        point, time_ms = (found.point, found.point_time_ms) if found.point else (None, None)
+        return BackupHealth(found.url or "", point, time_ms, -(-found.unsaved_ms // 1000), problem or None)
 
     @cached_property
     def rack_risks(self) -> list[Risk] | None:

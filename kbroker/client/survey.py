@@ -28,6 +28,8 @@ from kbroker.protocol.messages.cluster import (
 from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.protocol.messages.own import (
+    DescribeBackupRequest,
+    DescribeBackupResponse,
     DescribeMovesRequest,
     DescribeMovesResponse,
     DescribeRefusalsRequest,
@@ -77,10 +79,11 @@ class Survey:
     disks: Mapping[int, DiskUse] = field(default_factory=dict)
     moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
     plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)  # the controller's
+    backups: Sequence[DescribeBackupResponse] = ()  # of the brokers that have a bucket
 
 
 async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
-    """Ask all brokers. `with_plan`: also the controller, for the moves that it has yet to make."""
+    """Ask all brokers. `with_plan`: also for the backup, and the controller for the moves that it has yet to make."""
     await cluster.metadata([])
     # at the same time, so that a silent broker and a missing controller cost one wait
     quorum, disks = await asyncio.gather(_quorum(cluster), disk_use(cluster, or_nothing=True))
@@ -89,6 +92,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         each.node_id: Member(Address(each.host, each.port), each.rack, False) for each in answer.brokers
     }
     refusals = await cluster.ask_each(members, lambda node: _refusals(cluster, node))
+    backups = await cluster.ask_each(refusals if with_plan else (), lambda node: _backup(cluster, node))
     can_catch_up = quorum.has_majority and quorum.leader not in cluster.silent
     moves = await _moves(cluster) if can_catch_up else None
     plan = await _plan(cluster, quorum.leader) if with_plan and moves is not None else None
@@ -103,6 +107,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         disks=disks,
         moves=moves or {},
         plan=plan or DescribeMovesResponse(),
+        backups=[each for each in backups.values() if each.url],
     )
 
 
@@ -140,6 +145,14 @@ async def _refusals(cluster: Cluster, node: int) -> list[Refusal]:
     if not connection.offers(DescribeRefusalsRequest):
         return []
     return list((await connection.ask(DescribeRefusalsRequest())).refusals)
+
+
+async def _backup(cluster: Cluster, node: int) -> DescribeBackupResponse:
+    connection = await cluster.broker(node)
+    if not connection.offers(DescribeBackupRequest):
+        return DescribeBackupResponse()
+    answer: DescribeBackupResponse = await connection.ask(DescribeBackupRequest())
+    return answer
 
 
 async def _min_in_sync(cluster: Cluster, topics: Sequence[MetadataResponseTopic]) -> dict[str, MinInSync]:

@@ -417,6 +417,32 @@ class UseLevel(msgspec.Struct, frozen=True, array_like=True, tag="level"):
     level: int
 
 
+class BeginPoint(msgspec.Struct, frozen=True, array_like=True, tag="begin point"):
+    """Let the next restore point have this token. Result: whether `number` is the next."""
+
+    number: int
+    token: bytes
+    url: str
+    is_first: bool  # the bucket has no point
+
+
+class AdoptPoint(msgspec.Struct, frozen=True, array_like=True, tag="adopt point"):
+    """Take note of a restore point that is in the bucket. Result: whether it is the next, with a token that was begun."""
+
+    number: int
+    token: bytes
+    time_ms: int
+    is_whole: bool
+
+
+class SweepPoints(msgspec.Struct, frozen=True, array_like=True, tag="sweep points"):
+    """Give up the points below `floor`, but for the newest whole one. Result: whether they may be deleted."""
+
+    url: str
+    floor: int
+    time_ms: int
+
+
 Command = (
     FormCluster
     | RegisterBroker
@@ -434,6 +460,9 @@ Command = (
     | EnableShareGroups
     | EnableNetworkAcls
     | UseLevel
+    | BeginPoint
+    | AdoptPoint
+    | SweepPoints
     | AdoptTopics
     | AlterInSync
     | ElectLeaders

@@ -25,8 +25,9 @@ CONSUMER_GROUPS = 8  # groups of the consumer protocol (KIP-848) and their recor
 SHARE_GROUPS = 9  # share groups (KIP-932), their records and their calls between brokers
 NETWORK_ACLS = 10  # ACLs whose host is a network match (KIP-1276)
 VOTER_CHANGES = 11  # the voter set changes through the cluster's log
+BACKUP = 12  # restore points in a bucket, and the calls between brokers that make them
 
-LEVEL = VOTER_CHANGES  # the highest that this version knows
+LEVEL = BACKUP  # the highest that this version knows
 
 
 class FirstUse(NamedTuple):
@@ -61,6 +62,7 @@ _LEVELS: dict[type, int] = {
     c.EnableNetworkAcls: NETWORK_ACLS,  # not AlterAcls with a network: older versions stored those
     **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
     **dict.fromkeys((c.RemoveOutdated, c.KeepVoters, c.WishVote), VOTER_CHANGES),
+    **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints), BACKUP),
 }
 
 

@@ -7,6 +7,7 @@ from uuid import UUID
 import msgspec
 
 from kbroker.cluster import commands as c
+from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.condition import Condition
 from kbroker.cluster.entities import Broker, Intents, PartitionState
 from kbroker.cluster.features import NETWORK_ACLS
@@ -46,6 +47,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     planned: list[tuple[UUID, int]] = []  # those of `reassignments` that the planner has begun
     share_partitions: int = 0  # 0: share groups are not enabled
     crowded: list[tuple[UUID, int]] = []
+    backup: BackupProgress = BackupProgress()
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features, snapshot
+from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.entities import Broker, Change, Intents, PartitionState, Reassignment, Topic
 from kbroker.cluster.leadership import Leadership
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, collision_key
@@ -57,6 +58,7 @@ class ClusterState:
         self.acls: dict[Acl, None] = {}  # in the order of their creation
         self.tombstone_bounds: dict[tuple[UUID, int], c.TombstoneBound] = {}  # by topic id and partition
         self.intents = Intents()
+        self.backup = BackupProgress()
         self.next_producer_id = 0
         self.next_broker_epoch = 1
         # The partitions that each coordinators' topic had at its first use. Keys would move if later ones counted.
@@ -483,6 +485,11 @@ class ClusterState:
         self.next_producer_id += command.count
         return first
 
+    def _advance_backup(self, command: c.BeginPoint | c.AdoptPoint | c.SweepPoints, change: Change) -> bool:
+        after = self.backup.after(command)
+        self.backup = after or self.backup
+        return after is not None
+
     def _use_level(self, command: c.UseLevel | c.EnableNetworkAcls, change: Change) -> None:
         """Do nothing more: `apply` notes the level of every command."""
 
@@ -507,8 +514,8 @@ class ClusterState:
 
     # Snapshot --------------------------------------------------------------------------------------------------
 
-    def snapshot(self) -> bytes:
-        """Return the whole state as bytes; equal states give equal bytes."""
+    def snapshot(self, *, with_backup: bool = True) -> bytes:
+        """Return the whole state as bytes; equal states give equal bytes. A restore point has it without `backup`."""
         return snapshot.encode(
             Snapshot(
                 snapshot.version_for(self.level_in_use),
@@ -546,6 +553,7 @@ class ClusterState:
                 share_partitions=self.shard_counts.get(SHARE_STATE_TOPIC, 0),
                 crowded=[(topic.id, index) for topic, index, each in self.partitions() if each.is_crowded],
                 intents=self.intents,
+                backup=self.backup if with_backup else BackupProgress(),
                 planned=[
                     (topic.id, index) for topic, index, each in self.partitions() if each.is_moved_by_plan
                 ],
@@ -578,6 +586,7 @@ class ClusterState:
         change.acls_removed = [acl for acl in former_acls if acl not in self.acls]
         self.tombstone_bounds = {bound[:2]: bound for bound in saved.tombstone_bounds}
         self._set_intents(saved.intents, change)
+        self.backup = saved.backup
         self.next_producer_id = saved.next_producer_id
         self.next_broker_epoch = saved.next_broker_epoch
         self.deleted = dict.fromkeys(saved.deleted)
@@ -645,6 +654,7 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.RaiseEpochs: ClusterState._raise_epochs,
     c.RaiseTombstoneBounds: ClusterState._raise_tombstone_bounds,
     c.UseLevel: ClusterState._use_level,
+    **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints), ClusterState._advance_backup),
     c.EnableNetworkAcls: ClusterState._use_level,
     c.EnableTransactions: ClusterState._enable_transactions,
     c.EnableShareGroups: ClusterState._enable_share_groups,

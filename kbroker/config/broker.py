@@ -883,6 +883,23 @@ class BrokerOptions:
         doc="Most series of each metric with a topic or a group as label. Further ones are left out, and "
         "kbroker_metrics_truncated says so.",
     )  # fmt: skip
+    kbroker_bucket_url: str | None = option(
+        "kbroker.bucket.url", STRING, None,
+        doc="Place of the continuous backup, the same on all brokers: gs://BUCKET/PREFIX, s3://BUCKET/PREFIX, "
+        "az://CONTAINER/PREFIX or file:///FOLDER. The first three need the extra `bucket`. Not set: no backup.",
+    )  # fmt: skip
+    kbroker_bucket_interval_ms: int = option(
+        "kbroker.bucket.interval.ms", LONG, MINUTE_MS, at_least=100, dynamic=CLUSTER_WIDE,
+        doc="Time between two restore points, while anything changes.",
+    )  # fmt: skip
+    kbroker_bucket_keep_ms: int = option(
+        "kbroker.bucket.keep.ms", LONG, 24 * HOUR_MS, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="How far a restore can go back at least. Older points are deleted, but never the newest whole one.",
+    )  # fmt: skip
+    kbroker_bucket_sweep_interval_ms: int = option(
+        "kbroker.bucket.sweep.interval.ms", LONG, 6 * HOUR_MS, at_least=1000, dynamic=CLUSTER_WIDE,
+        doc="Time between two sweeps, which delete old points and the objects that no point needs.",
+    )  # fmt: skip
     kbroker_tracing_endpoint: str | None = option(
         "kbroker.tracing.endpoint", STRING, None,
         doc="URL of an OpenTelemetry collector that takes spans by OTLP over HTTP, such as http://localhost:4318. Needs "

@@ -183,8 +183,9 @@ class TopicConfig:
         doc="Local size under tiered storage. Has no effect here.",
     )  # fmt: skip
     remote_log_copy_disable: bool = option(
-        "remote.log.copy.disable", BOOLEAN, False, doc="Part of tiered storage. Has no effect here."
-    )
+        "remote.log.copy.disable", BOOLEAN, False,
+        doc="Leaves the topic's records out of the backup to kbroker.bucket.url. Has no effect on internal topics.",
+    )  # fmt: skip
     remote_log_delete_on_disable: bool = option(
         "remote.log.delete.on.disable", BOOLEAN, False, doc="Part of tiered storage. Has no effect here."
     )

@@ -22,7 +22,7 @@ from kbroker.errors import DiskFailed, ErrorCode, Expelled, KafkaError, StartErr
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
 from kbroker.net.buffers import OWN_LIMIT_MIN, Budget, Buffers
-from kbroker.node import startup, waiting
+from kbroker.node import backups, startup, waiting
 from kbroker.node.changes import Changes
 from kbroker.node.monitoring import Monitoring
 from kbroker.node.network_acls import NetworkAcls
@@ -55,6 +55,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.admin.admin import Admin
+    from kbroker.bucket.store import Bucket
     from kbroker.node.membership import Membership
     from kbroker.server.authentication.authenticator import Authenticator
     from kbroker.server.authorization.authorizer import Authorizer
@@ -99,7 +100,9 @@ class Node:
         compact_in_process: bool = False,  # logs are compacted by processes of their own, not by threads of this one
         on_failure: Callable[[], None] | None = None,  # called once, on the loop, as soon as `failure` is set
         interceptor: Interceptor | None = None,
+        open_bucket: backups.OpenBucket | None = None,  # in place of the real stores
     ) -> None:
+        self._open_bucket = open_bucket
         self.settings = settings
         self._interceptor = interceptor
         self._net = net
@@ -206,6 +209,7 @@ class Node:
         All parts are complete once the log directory is open: requests of other brokers can be served from then on,
         before the logs are recovered.
         """
+        bucket = backups.bucket_of(self.settings, self._open_bucket)
         self._listeners.bind()
         self._before_flush.callback(self._listeners.close)
         try:
@@ -224,7 +228,7 @@ class Node:
                 )
                 files.callback(storage.release)
                 self._after_flush.callback(self.membership.close)
-                self._opened = self._build(storage)
+                self._opened = self._build(storage, bucket)
                 await self._prepare(self._opened)
                 on_error.pop_all()
         except BaseException as error:
@@ -262,6 +266,9 @@ class Node:
         for background in (parts.log_maintenance, parts.cleaner, parts.scrubber):
             background.start()
             self._before_flush.callback(background.stop)
+        if (backup := parts.services.backup) is not None:
+            backup.start()
+            self._before_flush.callback(backup.stop)
         self.monitoring.watch(
             parts.services, self.connections, self._listeners, parts.cleaner, parts.scrubber
         )
@@ -290,7 +297,7 @@ class Node:
             on_expelled=lambda why: self._failed(Expelled(why)),
         )
 
-    def _build(self, storage: Storage) -> _Parts:
+    def _build(self, storage: Storage, bucket: Bucket | None) -> _Parts:
         """Build the parts that need the open log directory. None of them has begun to work."""
         settings, clock = self.settings, self._clock
         partitions = Replicas(
@@ -323,6 +330,16 @@ class Node:
             clock=clock,
             threads=self._threads,
             leased=self.membership.leased,
+        )
+        backup = backups.new_backup(
+            bucket,
+            settings=settings,
+            cluster=storage.cluster,
+            partitions=partitions,
+            calls=calls,
+            clock=clock,
+            threads=self._threads,
+            random=self._random,
         )
         services = Services(
             node_id=settings.node_id,
@@ -363,6 +380,7 @@ class Node:
             authenticator=self._authenticator(storage),
             authorizer=self._authorizer(storage),
             seat=self.membership.seat,
+            backup=backup,
         )
         if services.authenticator and services.authorizer:
             services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)
@@ -386,6 +404,7 @@ class Node:
                 clock=clock,
                 threads=self._threads,
                 in_process=self._compact_in_process,
+                when_free=None if backup is None else backup.leader.when_free,
             ),
         )
 

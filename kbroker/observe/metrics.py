@@ -220,6 +220,21 @@ SCRUB_PASSES = _storage.add(
     help="Completed passes of the scrubber over all logs.",
 )
 
+_backup = Section("Backup")
+BACKUP_UNSAVED = _backup.add(
+    Gauge, "kbroker_backup_unsaved_seconds",
+    help="Age of the oldest change that the newest whole restore point may lack. The controller has the highest value; "
+    "the others count from its last look for changes. Only with a bucket.",
+)
+BACKUP_INTERVAL = _backup.add(
+    Gauge, "kbroker_backup_interval_seconds",
+    help="Time between two restore points, as configured. Only with a bucket.",
+)
+BACKUP_SWEEP_FAILED = _backup.add(
+    Gauge, "kbroker_backup_sweep_failed",
+    help="1 at the controller while the last sweep of the bucket has failed. Only with a bucket.",
+)
+
 _groups = Section("Consumer groups")
 GROUPS = _groups.add(
     Gauge, "kbroker_groups", "state",
@@ -336,4 +351,4 @@ TRUNCATED = _process.add(
 )
 # fmt: on
 
-SECTIONS = (_requests, _topics, _cluster, _storage, _groups, _transactions, _clients, _process)
+SECTIONS = (_requests, _topics, _cluster, _storage, _backup, _groups, _transactions, _clients, _process)

@@ -39,6 +39,9 @@ BACKOFF_MS_MIN = 50
 # not wait for a whole backoff. If the checkpoint takes longer, the next regular check finds it.
 CHECKPOINT_S = 1.0
 
+# Calls its second argument, at once or later, when a compacted segment may be put into the partition's log.
+WhenFree = Callable[[Partition, Callable[[], None]], None]
+
 
 class DirtyLog(NamedTuple):
     """A log that can be compacted, and its segments to compact."""
@@ -76,7 +79,9 @@ class Cleaner:
         clock: Clock,
         threads: Threads,
         in_process: bool,
+        when_free: WhenFree | None = None,  # of a backup
     ) -> None:
+        self._when_free = when_free or (lambda partition, go_on: go_on())
         self._partitions = partitions
         self._directory = directory
         self._settings = settings
@@ -231,6 +236,7 @@ class Cleaner:
             self._threads,
             self._clock,
             self._tombstone_limit,
+            self._when_free,
             self._round_ended,
         )
         self._rounds[partition] = cleaning
@@ -291,6 +297,7 @@ class _Cleaning:
         threads: Threads,
         clock: Clock,
         tombstone_limit: Callable[[Partition], int],
+        when_free: WhenFree,
         ended: Callable[[_Cleaning, int | None, BaseException | None], None],
     ) -> None:
         self.partition = partition
@@ -299,6 +306,7 @@ class _Cleaning:
         self._threads = threads
         self._clock = clock
         self._tombstone_limit = tombstone_limit
+        self._when_free = when_free
         self._round_ended = ended
         self._truncations = partition.log.truncations
         self._end: int | None = None  # the log is clean up to here, once the round is complete
@@ -328,6 +336,7 @@ class _Cleaning:
         before = after = 0  # bytes of the replaced segments, and of those in their place
         while isinstance(outcome := (yield in_thread(self._threads, self._round.next)), Cleaned):
             yield from self._list_gap(outcome)
+            yield lambda resume: self._when_free(self.partition, partial(resume, None, None))
             if not self.wanted or not (yield partial(self._swap, outcome)):
                 return
             before += sum(size for _, size in outcome.replaced)

@@ -123,6 +123,7 @@ class Partition:
         "has_deadlines",
         "high_watermark",
         "internal",
+        "is_held",
         "is_leader",
         "leader",
         "leader_epoch",
@@ -170,6 +171,7 @@ class Partition:
         self._watchers: dict[Watcher, None] | None = None
         self.gone: ErrorCode | None = None  # why this partition is not served any more
         self.has_deadlines = False  # `Replicas` watches the deadlines of this partition's waiters
+        self.is_held = False  # the high watermark does not rise: a backup takes its cut
         self.is_leader = False
         self.leader: BrokerId = NO_BROKER
         self.leader_epoch: int = NO_EPOCH
@@ -249,6 +251,11 @@ class Partition:
         self.is_leader = False
         self._replace_roles(None, None)
         self._fail_waiters(why)
+
+    def hold(self, *, held: bool) -> None:
+        """Keep a leader's high watermark where it is, or let it rise again. Appends go on, and their answers wait."""
+        self.is_held = held
+        self.log_moved()
 
     @property
     def is_replicated(self) -> bool:
@@ -607,7 +614,7 @@ class Partition:
         elif self.following is not None:
             committed = self.following.settle()
         else:
-            committed = log.flushed if self.gone is None else 0
+            committed = log.flushed if self.gone is None and not self.is_held else 0
         moved = committed > self.high_watermark
         if moved:
             self.high_watermark = committed

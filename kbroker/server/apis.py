@@ -242,6 +242,7 @@ OWN_APIS: dict[int, Api] = {
     27500: _api("handlers.refusals.handle_describe_refusals", 0, 0, on_cluster(Op.DESCRIBE)),
     27501: _api("handlers.moves.handle_describe_moves", 0, 0, on_cluster(Op.DESCRIBE)),
     27502: _api("handlers.moves.handle_alter_moves", 0, 0, on_cluster(Op.ALTER, audited=True)),
+    27503: _api("handlers.backup.handle_describe_backup", 0, 0, on_cluster(Op.DESCRIBE)),
 }
 
 

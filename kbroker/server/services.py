@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from kbroker.bucket.backup import Backup
     from kbroker.cluster.controller.seat import Seat
     from kbroker.cluster.log import ReplicatedLog
     from kbroker.config import Settings
@@ -60,3 +61,4 @@ class Services:
     authenticator: Authenticator | None = None  # None: all listeners are PLAINTEXT
     authorizer: Authorizer | None = None  # None: no ACLs and no audit log
     seat: Seat | None = None  # None: the broker runs alone
+    backup: Backup | None = None  # None: the broker has no bucket

@@ -370,6 +370,22 @@ def test_an_old_open_transaction_raises_an_alert_until_it_ends(watched):
     prometheus.wait_for("kbroker_oldest_open_transaction_seconds == 0")
 
 
+def test_a_backup_that_can_neither_write_nor_sweep_raises_alerts(watched, tmp_path):
+    folder = tmp_path / "bucket"
+    folder.mkdir()
+    options = {"kbroker.bucket.interval.ms": 200, "kbroker.bucket.sweep.interval.ms": 1000}
+    broker, client, prometheus = watched(options | {"kbroker.bucket.url": f"file://{folder}"})
+    eventually(lambda: broker.call(lambda node: node.cluster.state.backup.whole), "a whole point")
+    for alert in ("KbrokerBackupBehind", "KbrokerBackupNotSwept"):
+        assert eventually(lambda alert=alert: prometheus.is_quiet(alert), f"{alert} is quiet")
+
+    (folder / "points" / "999999999999.point").write_bytes(b"of somebody else")
+    produce(client, "orders")
+
+    assert "would lose the changes of the last" in prometheus.fired("KbrokerBackupBehind")
+    assert "The bucket grows" in prometheus.fired("KbrokerBackupNotSwept")
+
+
 def test_more_partitions_than_the_limit_of_series_raise_an_alert(watched):
     _, client, prometheus = watched({"kbroker.metrics.series.max": 2})
 

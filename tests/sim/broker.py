@@ -14,6 +14,7 @@ from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.node.node import Node
 from kbroker.turn import Turn
+from tests.sim.world.bucket import SimStore
 from tests.sim.world.disk import SimDisk
 from tests.sim.world.log import SimLog
 from tests.sim.world.network import Network, SimNet
@@ -45,7 +46,9 @@ class SimBroker:
     net: SimNet
     threads: SimThreads
 
-    def __init__(self, id: int, options: dict[str, str], network: Network, log: SimLog) -> None:
+    def __init__(
+        self, id: int, options: dict[str, str], network: Network, log: SimLog, store: SimStore
+    ) -> None:
         self.id = id
         self.name = f"broker {id}"
         self.ip = ip_of(id)
@@ -67,6 +70,7 @@ class SimBroker:
         self._scheduler = network.scheduler
         self._random = network.scheduler.random
         self._log = log
+        self._store = store
         self._stopping = asyncio.Event()
         self.disk = self._empty_disk()
 
@@ -264,6 +268,7 @@ class SimBroker:
             disk=self.disk,
             random=Random(self._random.getrandbits(64)),
             on_failure=self._stopping.set,
+            open_bucket=partial(self._store.open, broker=self.name, threads=self.threads),
         )
 
     def _wake(self, turn: Turn, process: Process) -> None:

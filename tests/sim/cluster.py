@@ -12,6 +12,7 @@ from kbroker.cluster.commands import Command
 from kbroker.observe import logs
 from tests.sim.broker import PORT, SimBroker, host_of, ip_of
 from tests.sim.client import SimClient
+from tests.sim.world.bucket import SimStore
 from tests.sim.world.log import SimLog
 from tests.sim.world.network import Network, SimNet
 from tests.sim.world.scheduler import Process, Scheduler, Violation
@@ -47,6 +48,7 @@ class SimCluster:
         self.random = self.scheduler.random
         self.network = Network(self.scheduler)
         self.log = SimLog(self.scheduler)
+        self.store = SimStore(self.scheduler)
         self.voters = size if voters is None else voters
         self._named = named
         self._unused_ips = (f"127.1.{number // 250}.{1 + number % 250}" for number in itertools.count())
@@ -83,7 +85,9 @@ class SimCluster:
 
     def add_broker(self, options: dict[str, str] | None = None) -> SimBroker:
         """Add a machine with the next id, not started."""
-        broker = SimBroker(len(self.brokers), self._options | (options or {}), self.network, self.log)
+        broker = SimBroker(
+            len(self.brokers), self._options | (options or {}), self.network, self.log, self.store
+        )
         if self._named:
             self.network.names[host_of(broker.id)] = [broker.ip]
             broker.options["advertised.listeners"] = f"PLAINTEXT://{host_of(broker.id)}:{PORT}"

@@ -308,6 +308,28 @@ groups:
             Run `kbroker transaction list` and `kbroker transaction find-hanging`. Bring back the brokers that
             `__transaction_state` lacks, or abort the transaction.
 
+      - alert: KbrokerBackupBehind
+        expr: kbroker_backup_unsaved_seconds > 3 * kbroker_backup_interval_seconds
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The backup has made no whole restore point for three intervals
+          description: A restore would lose the changes of the last {{ $value | humanizeDuration }}.
+          runbook: >-
+            `kbroker cluster status` and the controller's log name the cause. A first upload may take this long.
+
+      - alert: KbrokerBackupNotSwept
+        expr: kbroker_backup_sweep_failed > 0
+        for: 2h
+        labels:
+          severity: info
+        annotations:
+          summary: Old objects of the backup are not deleted
+          description: The bucket grows, and keeps deleted records.
+          runbook: >-
+            `kbroker cluster status` names the cause. The brokers need the rights to list and to delete objects.
+
       - alert: KbrokerMetricsTruncated
         expr: kbroker_metrics_truncated > 0
         for: 15m

@@ -20,7 +20,7 @@ ROWS_MAX = 20  # of partitions and of moves, on a terminal
 @click.command()
 @remote
 async def status(session: Session) -> None:
-    """Show brokers, their disks, unhealthy partitions, racks that must not fail, and moves.
+    """Show brokers, their disks, unhealthy partitions, racks that must not fail, moves, and the backup.
 
     Changes nothing. The exit code is 1 if a partition refuses reads or writes, or if there is no controller.
     """
@@ -44,6 +44,7 @@ async def status(session: Session) -> None:
         "plan": summary(found.plan),
         "survives_rack_loss": None if health.rack_risks is None else not health.rack_risks,
         "rack_risks": [each._asdict() for each in health.rack_risks or ()],
+        "backup": None if health.backup is None else health.backup._asdict(),
     }
     if session.json:
         session.document(document)
@@ -116,6 +117,9 @@ def _show(document: dict[str, Any], brokers: Sequence[BrokerHealth]) -> None:
         ["reason", ">partitions stuck", "such as"],
         [tuple(each.values()) for each in plan["obstacles"]],
     )
+    if backup := document["backup"]:
+        row = (backup["url"], backup["point"], backup["unsaved_seconds"], backup["problem"])
+        _section("backup", ["backup", ">whole point", ">unsaved seconds", "reason"], [row])
 
 
 def _section(

@@ -84,3 +84,21 @@ class AlterMovesResponse(Message, key=27502, valid="0", flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", default=None)
+
+
+class DescribeBackupRequest(Message, key=27503, valid="0", flexible=0):
+    """The backup to a bucket, as this broker sees it."""
+
+
+class DescribeBackupResponse(Message, key=27503, valid="0", flexible=0):
+    """The newest whole restore point, and how far it is behind. Only the controller knows of problems."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    url: str | None = string(nullable="0+", default=None)  # None: this broker has no bucket
+    is_controller: bool = boolean()
+    point: int = int64()  # 0: there is none
+    point_time_ms: int = int64()
+    unsaved_ms: int = int64()
+    problem: str = string()
+    sweep_problem: str = string()

@@ -177,6 +177,8 @@ class Leading:
         log = partition.log
         start, written = log.start, log.written
         watermark = max(self.in_sync.committed(log.flushed), partition.high_watermark)  # rule 1b
+        if partition.is_held:
+            watermark = partition.high_watermark
         for feed in self.feeds.values():
             feed.log_moved(start, watermark, written)
         if watermark < written and not self._review_asked:

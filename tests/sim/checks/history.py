@@ -69,6 +69,9 @@ class History:
             there == list(values), "acknowledged and not committed", f"{values} at {offset}, found {there}"
         )
 
+    def is_transactional(self, offset: int) -> bool:
+        return offset in self._transactional
+
     def may_be_gone(self, record: Record) -> bool:
         if record.offset in self._transactional:
             return self.compacted

@@ -51,13 +51,13 @@ class SimThreads:
         self.work = Gate(process)
         self.results = Gate(process)
         self._process = process
-        self._delay = delay
+        self.delay = delay  # before the work, and again before its result
         self._free = threads_max
         self._queue: deque[Callable[[], None]] = deque()
 
     def pool(self, name: str, threads_max: int, *, low_priority: bool = False) -> SimThreads:
         if name not in self.pools:
-            self.pools[name] = SimThreads(self._process, self._delay, threads_max, self.pools)
+            self.pools[name] = SimThreads(self._process, self.delay, threads_max, self.pools)
             if name == "journal-sync":  # one pair of gates holds up the flushes of both kinds
                 own = self.pools[name]
                 own.work, own.results = (shared := self.pool("sync", FLUSH_THREADS_MAX)).work, shared.results
@@ -70,14 +70,14 @@ class SimThreads:
     def _take_next(self) -> None:
         if self._free and self._queue:
             self._free -= 1
-            self._process.call_later(self._delay(), self.work.enter, self._queue.popleft())
+            self._process.call_later(self.delay(), self.work.enter, self._queue.popleft())
 
     def _work(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:
         try:
             tell = partial(done, work(), None)
         except Exception as error:
             tell = partial(done, None, error)
-        self._process.call_later(self._delay(), self.results.enter, partial(self._end, tell))
+        self._process.call_later(self.delay(), self.results.enter, partial(self._end, tell))
 
     def _end(self, tell: Callable[[], None]) -> None:
         self._free += 1

@@ -1,0 +1,90 @@
+"""The controller's calls to the leaders of partitions, as MessagePack arrays. A new field goes to the end with a default.
+
+Each answer begins with the reason of a refusal, and needs no other field: `node/backups.py` answers for a broker
+without a bucket.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from uuid import UUID
+
+from msgspec import Struct
+
+from kbroker.bucket.layout import Key, Row
+from kbroker.coordination.calls import BACKUP_METHODS, Method
+
+
+class Stage(IntEnum):
+    """The partitions that a call marks. A cut asks all brokers for one stage after the other (rule B2)."""
+
+    LOOK = 0  # all, without a cut: has anything changed?
+    TRANSACTIONS = 1  # `__transaction_state`, whose watermarks are held from then on
+    GROUPS = 2
+    SHARES = 3
+    RECORDS = 4  # all others
+
+
+class Mark(Struct, frozen=True, array_like=True, gc=False):
+    """A partition's committed offsets at its leader."""
+
+    topic_id: UUID
+    partition: int
+    leader_epoch: int
+    start: int
+    end: int
+    is_left_out: bool
+
+    @property
+    def key(self) -> Key:
+        """The topic's id and the partition's number."""
+        return self.topic_id, self.partition
+
+
+class TakeMarks(Struct, array_like=True):
+    """Mark the partitions of a stage that you lead."""
+
+    url: str
+    cut: bytes  # random: tells the calls of one cut from those of another
+    stage: Stage
+
+
+class Marks(Struct, array_like=True):
+    """The answer to `TakeMarks`. Partitions whose leader cannot tell what is committed are missing."""
+
+    refusal: str
+    marks: list[Mark] = []
+
+
+class Release(Struct, array_like=True):
+    """Let the watermarks rise again. Refused if they were not held all the time."""
+
+    cut: bytes
+
+
+class Released(Struct, array_like=True):
+    """The answer to `Release`."""
+
+    refusal: str
+
+
+class Upload(Struct, array_like=True):
+    """Bring these rows up to their marks. The call is repeated, without rows, until the answer has the new ones."""
+
+    cut: bytes
+    number: int  # of the point
+    tidies: bool  # also replace the objects that keep deleted records in the bucket
+    rows: list[Row] | None
+
+
+class Uploaded(Struct, array_like=True):
+    """The answer to `Upload`."""
+
+    refusal: str
+    rows: list[Row] | None = None  # None: not done yet
+    witness: str = ""  # one of the new objects
+
+
+TAKE_MARKS = Method(BACKUP_METHODS[0], TakeMarks, Marks)
+RELEASE = Method(BACKUP_METHODS[1], Release, Released)
+UPLOAD = Method(BACKUP_METHODS[2], Upload, Uploaded)

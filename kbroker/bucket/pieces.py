@@ -1,0 +1,165 @@
+"""Reads a leader's committed batches for an upload, and checks them. Threads touch the bytes; the loop only finds them."""
+
+from __future__ import annotations
+
+from mmap import mmap
+from typing import NamedTuple
+
+from kbroker.bucket import rows
+from kbroker.bucket.layout import Key
+from kbroker.bucket.marked import MarkedLogs
+from kbroker.cooperative import Steps, in_thread
+from kbroker.errors import KafkaError
+from kbroker.protocol.crc import crc32c_from
+from kbroker.protocol.records import HEADER
+from kbroker.seams import Threads
+from kbroker.storage.derived.epochs import EpochCache
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.region import Region, find_region
+
+# Times that a thread loads batch headers for one region. Then the loop waits for the disk itself.
+LOADS_MAX = 4
+
+_COMPACTED = "compaction could not wait for its upload"
+
+
+class Unreadable(Exception):
+    """The log cannot give the batches of the cut. The text says why."""
+
+
+class Deleted(Unreadable):
+    """The batches were deleted after the cut."""
+
+
+class Piece(NamedTuple):
+    """Whole batches that cover the offsets from `base` to below `end`."""
+
+    data: memoryview
+    crc: int
+    base: int
+    end: int
+    is_dense: bool
+
+
+class Source:
+    """A partition's log up to its mark. The methods raise Unreadable."""
+
+    def __init__(self, marked: MarkedLogs, key: Key, threads: Threads) -> None:
+        found = marked.get(key)
+        if found is None:
+            raise Unreadable(_COMPACTED)
+        self.partition, self.mark = found
+        self._marked = marked
+        self._log = self.partition.log
+        self._threads = threads
+        self._check_unchanged()
+        try:
+            self.epochs = EpochCache(self._log.epochs.pairs)  # a copy that nothing changes
+        except (OSError, scan.Damaged, KafkaError) as error:
+            raise Unreadable(f"its leader epochs cannot be read: {error}") from error
+
+    def seen_from(self, offset: int) -> Steps[rows.Local]:
+        """Return the facts that decide on a row which ends at `offset`."""
+        log, beyond = self._log, 0
+        region = yield from self._find(offset, log.written, 0, min_one=True)
+        if region is not None:
+            for segment in reversed(log.segments):
+                beyond += segment.size
+                if segment.file is region.file:
+                    break
+            beyond -= region.at
+        return rows.Local(self.epochs.epoch_at(offset - 1), log.size - beyond, beyond, log.may_have_gaps)
+
+    def read(self, offset: int) -> Steps[Piece]:
+        """Return the batches from the one that holds `offset`, as many as fit a chunk."""
+        end, room = self.mark.end, rows.CHUNK_BYTES_MAX
+        piece, buffer = Piece(memoryview(b""), 0, offset, offset, True), None
+        while piece.end < end:
+            used = len(piece.data)
+            region = yield from self._find(piece.end, end, room - used, min_one=not used)
+            if region is None and used:
+                break
+            if region is None:
+                if not self._log.may_have_gaps:
+                    raise Unreadable(f"offsets {offset} to {end - 1} are missing in its log")
+                return piece._replace(end=end, is_dense=False)
+            if (
+                buffer is None
+            ):  # only the pages that are written count, and they go back to the system at once
+                buffer = memoryview(mmap(-1, max(room, region.size)))
+            piece = yield from self._add(piece, region, buffer)
+            if len(piece.data) >= room:
+                break
+        return piece
+
+    def _check_unchanged(self) -> None:
+        if self._marked.get(self.mark.key) is None:
+            raise Unreadable(_COMPACTED)
+        if not self.partition.is_leader or self.partition.leader_epoch != self.mark.leader_epoch:
+            raise Unreadable(
+                "its leader has changed" if self.partition.gone is None else "its replica is gone"
+            )
+
+    def _find(self, offset: int, up_to: int, max_bytes: int, *, min_one: bool) -> Steps[Region | None]:
+        """Find batches as `PartitionLog.read` does, but also below the log's start while their segment is there."""
+        log, loads = self._log, 0
+        while True:
+            self._check_unchanged()
+            if offset >= up_to:
+                return None
+            if not log.segments or offset < min(log.start, log.segments[0].base):
+                raise Deleted("records were deleted before their upload")
+            waits, indexes = loads == LOADS_MAX, log.context.indexes
+            try:
+                try:
+                    return find_region(
+                        log, log.segments, indexes, offset, log.end, up_to, max_bytes, min_one, waits
+                    )
+                except scan.NotCached as headers:
+                    loads += 1
+                    yield in_thread(self._threads, headers.load)
+            except (OSError, scan.Damaged) as error:
+                raise self._failure(error, offset) from error
+
+    def _add(self, piece: Piece, region: Region, buffer: memoryview) -> Steps[Piece]:
+        gaps = self._log.may_have_gaps
+        try:
+            piece = yield in_thread(
+                self._threads, _with_region, piece, region, buffer, self.epochs, self.mark.end, gaps
+            )
+        except (OSError, scan.Damaged) as error:
+            raise self._failure(error, piece.end) from error
+        self._check_unchanged()
+        return piece
+
+    def _failure(self, error: OSError | scan.Damaged, offset: int) -> Unreadable:
+        """Return the error of a read, and report it unless the log has changed meanwhile."""
+        self._check_unchanged()
+        log = self._log
+        if offset < log.start:
+            return Deleted("records were deleted before their upload")
+        reported = log.unreadable(error) if isinstance(error, OSError) else log.damaged(error)
+        return Unreadable(reported.message or str(error))
+
+
+def _with_region(
+    piece: Piece, region: Region, buffer: memoryview, epochs: EpochCache, end: int, gaps: bool
+) -> Piece:
+    """Return a piece with the batches of a region added, each checked as the scrubber does it (rule B1). Blocks."""
+    used, first = len(piece.data), region.at
+    data = buffer[used : used + region.size]
+    data = data[: region.file.read_into(data, first)]
+    offset, is_dense, stop = piece.end, piece.is_dense, first + region.size
+    for at, _, base, last, epoch, _, _ in scan.check_by(
+        lambda at, size: data[at - first : at - first + size], first, stop, region.size, stop
+    ):
+        if base < offset <= last and at == first and not used:  # the log starts within this batch
+            offset = base
+        noted = epochs.epoch_at(last)
+        if base != offset or last >= end or epoch != noted:
+            known = None if -1 in (epoch, noted) else noted
+            scan.check_place(at, base, last, epoch, expected=offset, end=end, gaps=gaps, epoch_noted=known)
+        if gaps and is_dense:
+            is_dense = HEADER.unpack_from(data, at - first)[-1] == last + 1 - offset
+        offset = last + 1
+    return Piece(buffer[: used + region.size], crc32c_from(data, piece.crc), piece.base, offset, is_dense)

@@ -1,0 +1,141 @@
+"""`OwnPoints`: the series of restore points that this cluster writes, in the bucket and in the cluster's log.
+
+A point is the cluster's own if the cluster has committed its token before (rule B6). Knows nothing of cuts and uploads.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from kbroker.bucket import layout
+from kbroker.bucket.layout import Point, Summary
+from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
+from kbroker.cluster import commands as c
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.cooperative import Steps, in_thread
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.observe import logs
+from kbroker.seams import Random, Threads
+
+logger = logs.get_logger("backup")
+
+
+class ForeignPrefix(BucketError):
+    """Another cluster writes below the prefix: this one writes and deletes nothing there."""
+
+
+class OwnPoints:
+    """Used by the controller. The methods raise BucketError, and KafkaError where another controller was faster."""
+
+    def __init__(self, bucket: Bucket, cluster: ReplicatedLog, *, threads: Threads, random: Random) -> None:
+        self._bucket = bucket
+        self._cluster = cluster
+        self._state = cluster.state
+        self._threads = threads
+        self._random = random
+        # A point whose creation has failed, and may still take effect. The next try has its token, so that an outage
+        # does not push that token out of the cluster's state.
+        self._in_doubt: Summary | None = None
+        self.newest: Point | None = None  # None: not read yet, or the next point builds on none
+        self.numbers: list[int] = []  # of the points in the bucket at the last `catch_up`, sorted
+
+    def catch_up(self) -> Steps[None]:
+        """Find the newest point in the bucket, and adopt it if a former controller could not."""
+        yield self._cluster.barrier
+        adopted = self._state.backup.newest
+        self.numbers = yield in_thread(self._threads, _point_numbers, self._bucket)
+        number = self.numbers[-1] if self.numbers else 0
+        is_known = self.newest is not None and self.newest.summary.number == number == adopted
+        if not is_known:
+            self.newest = None
+        found = None if is_known or not number else (yield from self._read(number))
+        yield self._cluster.barrier
+        if self._state.backup.newest != adopted:
+            raise _overtaken()
+        if found is not None:
+            yield from self._take(found)
+        if self.newest is None and adopted:
+            logger.warning("the last restore point is not in the bucket: all is uploaded anew", point=adopted)
+
+    def begin(self) -> Steps[c.BeginPoint]:
+        """Commit the token of the next point."""
+        number = self._state.backup.newest + 1
+        token = self._random.getrandbits(128).to_bytes(16, "big")
+        if self._in_doubt is not None and self._in_doubt.number == number:
+            token = self._in_doubt.token
+        begun = c.BeginPoint(number, token, self._bucket.url, is_first=not self.numbers)
+        if not (yield partial(self._cluster.propose_as_leader, begun)):
+            raise _overtaken()
+        return begun
+
+    def create(self, point: Point) -> Steps[None]:
+        """Store a point unless its number is taken, and adopt it (rule B7a)."""
+        self._in_doubt = point.summary
+        if not (yield in_thread(self._threads, _create, self._bucket, point)):
+            raise _overtaken()
+        yield from self._adopt(point)
+
+    def _read(self, number: int) -> Steps[Point | None]:
+        """Return a point; None if it is unusable, and of this cluster."""
+        try:
+            point: Point = yield in_thread(self._threads, read_point, self._bucket, number)
+        except (ObjectDamaged, ObjectMissing) as error:
+            if self._is_former(number):
+                logger.error("restore point unusable", point=number, why=str(error))
+                return None
+            raise ObjectDamaged(
+                f"{error}. Remove it from {self._bucket.url}, or use an empty prefix"
+            ) from error
+        return point
+
+    def _is_former(self, number: int) -> bool:
+        progress = self._state.backup
+        return progress.url == self._bucket.url and number <= progress.newest
+
+    def _take(self, point: Point) -> Steps[None]:
+        summary, progress = point.summary, self._state.backup
+        if progress.is_own(summary.number, summary.token):
+            if summary.number > progress.newest:
+                yield from self._adopt(point)
+            self.newest = point
+        elif not (self._is_former(summary.number + 1) and summary.cluster_id == self._state.cluster_id):
+            raise self._foreign(summary)
+
+    def _adopt(self, point: Point) -> Steps[None]:
+        summary = point.summary
+        command = c.AdoptPoint(summary.number, summary.token, summary.time_ms, summary.is_whole)
+        if not (yield partial(self._cluster.propose_as_leader, command)):
+            raise _overtaken()
+        self.newest = point
+
+    def _foreign(self, summary: Summary) -> ForeignPrefix:
+        is_twin = summary.cluster_id == self._state.cluster_id
+        writer = "a copy or an earlier state of this cluster" if is_twin else f"cluster {summary.cluster_id}"
+        return ForeignPrefix(
+            f"{self._bucket.url} is used by {writer}, which wrote point {summary.number}: "
+            "set kbroker.bucket.url to an empty prefix"
+        )
+
+
+def read_point(bucket: Bucket, number: int) -> Point:
+    """Return a point. One that seems damaged is read a second time. Blocks."""
+    name = layout.point_name(number)
+    try:
+        return layout.decode_point(name, bucket.get(name))
+    except ObjectDamaged:
+        return layout.decode_point(name, bucket.get(name))
+
+
+def _point_numbers(bucket: Bucket) -> list[int]:
+    numbers = (layout.point_number(each.name) for each in bucket.list(layout.POINTS))
+    return sorted(each for each in numbers if each is not None)
+
+
+def _create(bucket: Bucket, point: Point) -> bool:
+    return bucket.create(layout.point_name(point.summary.number), layout.encode_point(point))
+
+
+def _overtaken() -> KafkaError:
+    return KafkaError(
+        ErrorCode.NOT_CONTROLLER, "another controller or cluster has written the next restore point"
+    )

@@ -1,0 +1,155 @@
+"""`Sweep`: deletes old points and the objects that no kept point needs, and finds objects that the newest point lacks.
+
+Later points reach only what the oldest kept point reaches, and objects with higher numbers (rule B7). So two points
+decide: that one, and the newest whole one if it is older. Objects of other names are never touched.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import islice
+
+from kbroker.bucket import layout
+from kbroker.bucket.layout import Key, Point, Row, Summary
+from kbroker.bucket.points import read_point
+from kbroker.bucket.store import Bucket, Listed, ObjectDamaged, ObjectMissing
+from kbroker.cluster.commands import SweepPoints
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.cooperative import Steps, in_thread
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.observe import logs
+from kbroker.seams import Threads
+
+logger = logs.get_logger("backup")
+
+# Objects that are listed or deleted in one go.
+OBJECTS_PER_STEP = 1000
+
+
+class Sweep:
+    """One sweep, beside the rounds. `numbers` are the points in the bucket, of which `newest` is the last."""
+
+    def __init__(
+        self,
+        bucket: Bucket,
+        cluster: ReplicatedLog,
+        numbers: list[int],
+        newest: Point,
+        *,
+        threads: Threads,
+        upload_anew: Callable[[set[Key]], None],
+    ) -> None:
+        self._bucket = bucket
+        self._cluster = cluster
+        self._numbers = numbers
+        self._newest = newest
+        self._threads = threads
+        self._upload_anew = upload_anew
+        self._objects = self._bytes = 0  # deleted
+
+    def run(self, now_ms: int, keep_ms: int) -> Steps[None]:
+        """Keep all points that a restore to the last `keep_ms` needs. Raise BucketError or KafkaError."""
+        floor = yield from self._floor(now_ms, keep_ms)
+        if not (yield partial(self._cluster.propose_as_leader, SweepPoints(self._bucket.url, floor, now_ms))):
+            raise KafkaError(ErrorCode.NOT_CONTROLLER, "the cluster has changed its bucket")
+        floor, whole = self._cluster.state.backup.floor, self._cluster.state.backup.whole  # rule B8
+        needed: set[str] = set()
+        try:
+            for number in {floor, min(floor, whole)} - {0}:
+                point = yield in_thread(self._threads, read_point, self._bucket, number)
+                for row in point.rows:
+                    needed.update((yield from self._objects_of(row)))
+        except (ObjectDamaged, ObjectMissing):  # nothing is deleted; a later sweep has another floor
+            yield from self._sweep_data(0, needed)
+            raise
+        old = [layout.point_name(each) for each in self._numbers if each < floor and each != whole]
+        for at in range(
+            0, len(old), OBJECTS_PER_STEP
+        ):  # before their objects: a point that is listed is usable
+            yield in_thread(self._threads, self._bucket.delete, old[at : at + OBJECTS_PER_STEP])
+        yield from self._sweep_data(floor, needed)
+        if old or self._objects:
+            logger.info(
+                "bucket swept", points=len(old), objects=self._objects, bytes=self._bytes, oldest_point=floor
+            )
+
+    def _floor(self, now_ms: int, keep_ms: int) -> Steps[int]:
+        """Return the newest point that is old enough. Points of a clock that was ahead count for nothing."""
+        floor = self._cluster.state.backup.floor
+        for number in (each for each in self._numbers if each > floor):
+            summary: Summary | None = yield in_thread(self._threads, _summary_of, self._bucket, number)
+            if summary is not None and summary.time_ms <= now_ms:
+                if summary.time_ms > now_ms - keep_ms:
+                    break
+                floor = number
+        return floor
+
+    def _objects_of(self, row: Row) -> Steps[dict[str, int]]:
+        """Return the least size of each object that a row needs."""
+        if not row.indexes:
+            return _sizes(self._bucket, row)
+        sizes: dict[str, int] = yield in_thread(self._threads, _sizes, self._bucket, row)
+        return sizes
+
+    def _sweep_data(self, floor: int, needed: set[str]) -> Steps[None]:
+        """Delete the objects up to point `floor` that are not needed. Report those that the newest point misses."""
+        missing: dict[str, int] = {}
+        for row in self._newest.rows:
+            for name, size in ((yield from self._readable_objects_of(row)) or {}).items():
+                missing[name] = max(size, missing.get(name, 0))
+        listing = _listing(self._bucket)
+        while some := (yield in_thread(self._threads, _next_objects, listing)):
+            garbage = []
+            for each in some:
+                if missing.get(each.name, each.size + 1) <= each.size:
+                    del missing[each.name]
+                number = layout.data_number(each.name)
+                if number is not None and 0 < number <= floor and each.name not in needed:
+                    garbage.append(each)
+            if garbage:
+                yield in_thread(self._threads, self._bucket.delete, [each.name for each in garbage])
+                self._objects += len(garbage)
+                self._bytes += sum(each.size for each in garbage)
+        for row in self._newest.rows if missing else ():
+            if lost := missing.keys() & ((yield from self._readable_objects_of(row)) or ()):
+                self._report(row, f"{min(lost)} is missing or too short")
+
+    def _readable_objects_of(self, row: Row) -> Steps[dict[str, int] | None]:
+        try:
+            return (yield from self._objects_of(row))
+        except (ObjectDamaged, ObjectMissing) as error:
+            self._report(row, str(error))
+            return None
+
+    def _report(self, row: Row, why: str) -> None:
+        topic = self._cluster.state.topics_by_id.get(row.topic_id)
+        logger.error(
+            "the bucket has lost an object: the partition is uploaded anew",
+            partition=f"{row.topic_id if topic is None else topic.name}-{row.partition}",
+            why=why,
+            cure="let no lifecycle rule and no other program delete below the prefix",
+        )
+        self._upload_anew({row.key})
+
+
+def _summary_of(bucket: Bucket, number: int) -> Summary | None:
+    name = layout.point_name(number)
+    try:
+        return layout.decode_summary(name, bucket.get(name, 0, layout.SUMMARY_BYTES_MAX))
+    except (ObjectDamaged, ObjectMissing):
+        return None
+
+
+def _sizes(bucket: Bucket, row: Row) -> dict[str, int]:
+    sizes = {each.name: each.size for each in row.indexes}
+    return sizes | {each.name: each.at + each.size for each in layout.extents_of(row, bucket.get)}
+
+
+def _listing(bucket: Bucket) -> Iterator[Listed]:
+    """Yield the data objects. The first request is made by whoever takes the first one."""
+    yield from bucket.list(layout.DATA)
+
+
+def _next_objects(listing: Iterator[Listed]) -> list[Listed]:
+    return list(islice(listing, OBJECTS_PER_STEP))

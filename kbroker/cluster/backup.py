@@ -1,0 +1,56 @@
+"""`BackupProgress`: what the cluster has committed of its backup. Pure; the rules are in tests/sim/spec/backup.py."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from kbroker.cluster import commands as c
+
+# Tokens that are remembered for one point. Each controller that fails to finish the point adds one.
+TOKENS_MAX = 1000
+
+
+class BackupProgress(Struct, frozen=True, array_like=True):
+    """The restore points that are this cluster's own. Points are numbered from 1; 0 stands for none."""
+
+    url: str = ""
+    newest: int = 0  # the last point that was adopted
+    token: bytes = b""  # of that point
+    begun: tuple[bytes, ...] = ()  # the next point is this cluster's if it has one of these tokens
+    whole: int = 0  # the newest whole point
+    whole_ms: int = -1  # its time
+    floor: int = 0  # no sweep has deleted a point from this one on
+    swept_ms: int = -1  # when the last sweep began; before the first, the time of the first point
+
+    def is_own(self, number: int, token: bytes) -> bool:
+        """Tell whether a point is the newest one that was adopted, or the next one."""
+        if number == self.newest:
+            return token == self.token
+        return number == self.newest + 1 and token in self.begun
+
+    def after(self, command: c.BeginPoint | c.AdoptPoint | c.SweepPoints) -> BackupProgress | None:
+        """Return the progress after a command; None if the command is outdated."""
+        if isinstance(command, c.SweepPoints):
+            if command.url != self.url or command.floor > self.newest:
+                return None
+            return replace(self, floor=max(self.floor, command.floor), swept_ms=command.time_ms)
+        if command.number != self.newest + 1:
+            return None
+        return self._begun(command) if isinstance(command, c.BeginPoint) else self._adopted(command)
+
+    def _begun(self, command: c.BeginPoint) -> BackupProgress:
+        begun = tuple(dict.fromkeys((*self.begun, command.token)))[-TOKENS_MAX:]
+        if command.is_first:
+            return BackupProgress(command.url, self.newest, begun=begun)
+        return replace(self, url=command.url, begun=begun)
+
+    def _adopted(self, command: c.AdoptPoint) -> BackupProgress | None:
+        if command.token not in self.begun:
+            return None
+        adopted = replace(self, newest=command.number, token=command.token, begun=())
+        if self.swept_ms < 0:
+            adopted = replace(adopted, swept_ms=command.time_ms)
+        return (
+            replace(adopted, whole=command.number, whole_ms=command.time_ms) if command.is_whole else adopted
+        )

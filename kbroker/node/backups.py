@@ -1,0 +1,66 @@
+"""Builds a broker's backup, if it has a bucket. One without a bucket imports nothing of `kbroker.bucket`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from kbroker.cluster.log import ReplicatedLog
+from kbroker.config import Settings
+from kbroker.coordination.calls import BACKUP_METHODS, Calls, Method
+from kbroker.errors import StartError
+from kbroker.replication.replicas import Replicas
+from kbroker.seams import Clock, Random, Threads
+
+if TYPE_CHECKING:
+    from kbroker.bucket.backup import Backup
+    from kbroker.bucket.store import Bucket
+    from kbroker.config.bucket_url import BucketUrl
+
+    OpenBucket = Callable[[BucketUrl], Bucket]
+
+
+def bucket_of(settings: Settings, open_bucket: OpenBucket | None) -> Bucket | None:
+    """Return the bucket of `kbroker.bucket.url`, without a request to it. StartError names the fix."""
+    if not settings.kbroker_bucket_url:
+        return None
+    from kbroker.bucket import opening
+    from kbroker.bucket.store import BucketError
+    from kbroker.config.bucket_url import parse_bucket_url
+
+    try:
+        return (open_bucket or opening.open_bucket)(parse_bucket_url(settings.kbroker_bucket_url))
+    except (ValueError, BucketError) as error:
+        raise StartError(f"kbroker.bucket.url: {error}") from None
+
+
+def new_backup(
+    bucket: Bucket | None,
+    *,
+    settings: Settings,
+    cluster: ReplicatedLog,
+    partitions: Replicas,
+    calls: Calls,
+    clock: Clock,
+    threads: Threads,
+    random: Random,
+) -> Backup | None:
+    """Return the backup to a bucket. Without one, refuse the calls of a controller that has one."""
+    if bucket is None:
+        for number in BACKUP_METHODS:
+            calls.serve(
+                Method(number, list[Any], list[str]), lambda _, answer: answer(["has no kbroker.bucket.url"])
+            )
+        return None
+    from kbroker.bucket.backup import Backup
+
+    return Backup(
+        bucket,
+        settings=settings,
+        cluster=cluster,
+        partitions=partitions,
+        calls=calls,
+        clock=clock,
+        threads=threads,
+        random=random,
+    )

@@ -1,0 +1,594 @@
+"""The backup of simulated clusters: what a restore point holds after each kind of trouble, and what it costs."""
+
+from collections import Counter
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import pytest
+
+from kbroker.bucket import layout, leader, marked, rows, sender
+from kbroker.cluster import features
+from kbroker.cluster.commands import ElectUncleanly
+from kbroker.protocol.messages.own import DescribeBackupRequest
+from tests.sim.checks.points import Saved, garbage_in, point_in, point_numbers
+from tests.sim.cluster import SimCluster
+from tests.sim.runs.run import COMPACTED
+from tests.sim.transactional import Scene
+from tests.sim.world.bucket import REQUEST_SECONDS, URL
+
+OPTIONS = {
+    "kbroker.bucket.url": URL,
+    "kbroker.bucket.interval.ms": "1000",
+    "broker.session.timeout.ms": "2000",
+    "transaction.state.log.num.partitions": "2",
+    "log.initial.task.delay.ms": "500",
+    "log.cleaner.backoff.ms": "300",
+    "log.retention.check.interval.ms": "500",
+    "log.segment.delete.delay.ms": "100",
+}
+SWEEPING = {"kbroker.bucket.sweep.interval.ms": "3000", "kbroker.bucket.keep.ms": "0"}
+
+
+@contextmanager
+def backed_up(size=1, options=None, **topic):
+    """Yield a cluster with the topic "t", whose first replica is on the last broker."""
+    with SimCluster(size, voters=0 if size == 1 else size, options=OPTIONS | (options or {})) as sim:
+        sim.start()
+        sim.wait(sim.client.create_topic("t", **{"replicas": [list(range(size))[::-1]]} | topic))
+        yield sim
+        assert not [line.text for line in sim.log.lines if "Traceback" in line.text]
+
+
+def write(sim, *values, topic="t", partition=0, key=None):
+    for value in values:
+        sim.wait(sim.client.produce(topic, partition, value, key=key))
+
+
+def status(sim):
+    return sim.wait(sim.client.ask(sim.controller(), DescribeBackupRequest()))
+
+
+def saved(sim, objects=None):
+    """Wait until a whole point has all changes so far, and return it."""
+    since = sim.now
+
+    def is_saved():
+        controller = sim.controller_now()
+        found = controller and controller.node.services.backup.status
+        return found and found.is_controller and found.whole_point and found.unsaved_seconds < sim.now - since
+
+    sim.until(is_saved, what="a whole point")
+    return Saved(sim.store.objects if objects is None else objects)
+
+
+def next_point(sim):
+    sim.store.on_stored.append(lambda broker, name: stored.append(layout.point_number(name)))
+    stored = []
+    sim.until(lambda: any(stored), what="a point")
+    return Saved(sim.store.objects)
+
+
+def swept(sim):
+    """Wait for two sweeps: the first may only replace the objects that the second deletes."""
+    for _ in range(2):
+        before = sim.newest.state.backup.swept_ms
+        sim.until(lambda before=before: sim.newest.state.backup.swept_ms > max(before, 0))
+    sim.run(1)
+
+
+def is_in_bucket(sim, value):
+    return any(value in data for data in sim.store.objects.values())
+
+
+def compact_away(sim, value):
+    """Write other records until compaction has removed a value from the log of "t"."""
+    broker = sim.leader_of("t")
+    for number in range(60):
+        if not any(value in broker.read(name) for name in broker.files("t-0/*.log")):
+            return
+        write(sim, b"filler %d" % number, key=b"filler")
+        sim.run(0.2)
+    pytest.fail("the log is not compacted")
+
+
+def hold_uploads(sim):
+    """Stop the first broker's next upload before it reads a log. Return the gate."""
+    gate = sim[0].threads.pools["bucket-read"].work
+    gate.hold()
+    return gate
+
+
+# -- what a point holds
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_point_has_records_configs_quotas_and_offsets(size):
+    with backed_up(size) as sim:
+        write(sim, b"one", b"two")
+        sim.wait(sim.client.set_config("t", "retention.ms", "123456789"))
+        sim.wait(sim.client.set_quota("billing", "producer_byte_rate", 1e6))
+        sim.wait(sim.client.commit("g", "t", 0, 1))
+
+        point = saved(sim)
+
+        assert [b"one", b"two"] == point.values("t")
+        assert {("g", "t", 0): 1} == point.offsets()
+        assert {"retention.ms": "123456789"} == point.state.topic_config("t")
+        assert sim.newest.state.quotas == point.state.quotas != {}
+        assert 0 == point.state.backup.newest
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_an_open_transaction_is_in_no_partition_of_a_point_and_a_committed_one_in_all(version):
+    with backed_up(3) as sim:
+        sim.wait(sim.client.create_topic("u", replicas=[[0, 1]]))
+        producer = Scene(sim).producer(version=version)
+        for topic in ("t", "u"):
+            sim.wait(producer.send(topic, 0, b"both"))
+
+        while_open = saved(sim)
+        sim.wait(producer.end(commit=True))
+        committed = saved(sim)
+
+        assert ([], [], True) == (
+            while_open.values("t"),
+            while_open.values("u"),
+            while_open.has_open_transactions,
+        )
+        assert [b"both"] == committed.values("t") == committed.values("u")
+
+
+def test_a_topic_that_opts_out_keeps_only_its_offsets_and_can_opt_in_again():
+    with backed_up(config={"remote.log.copy.disable": "true"}) as sim:
+        write(sim, b"private")
+        sim.wait(sim.client.commit("g", "t", 0, 1))
+        row = saved(sim).logs["t", 0].row
+        write(sim, b"no change")
+        assert (1, 1, True) == (row.start, row.end, row.is_left_out)
+        assert row == saved(sim).logs["t", 0].row
+        assert not is_in_bucket(sim, b"private")
+
+        sim.wait(sim.client.set_config("t", "remote.log.copy.disable", "false"))
+
+        assert [b"private", b"no change"] == saved(sim).values("t")
+
+
+def test_a_row_has_few_extents_after_many_rounds_and_many_chunks():
+    with (
+        patch.multiple(rows, CHUNK_BYTES_MAX=2000, CHUNK_BYTES_MIN=1500, INDEX_EXTENTS=2),
+        backed_up() as sim,
+    ):
+        values, counts = [b"%d" % number for number in range(100)], []
+        for value in values:
+            write(sim, value)
+            counts.append(len(saved(sim).logs["t", 0].row.extents))
+
+        point = saved(sim)
+
+        assert values == point.values("t")
+        assert point.logs["t", 0].row.indexes
+        assert max(counts) <= rows.PACKED_MAX + 3
+
+
+def test_a_batch_that_is_larger_than_a_chunk_is_one_by_itself():
+    with patch.multiple(rows, CHUNK_BYTES_MAX=200, CHUNK_BYTES_MIN=100), backed_up() as sim:
+        write(sim, b"small", bytes(5000), b"last")
+
+        assert [b"small", bytes(5000), b"last"] == saved(sim).values("t")
+
+
+# -- requests
+
+
+def test_an_idle_cluster_sends_no_requests_and_counts_as_saved():
+    with backed_up(3) as sim:
+        write(sim, b"one")
+        saved(sim)
+        sim.store.requests.clear()
+
+        sim.run(20)
+
+        assert [] == sim.store.requests
+        assert (True, "") == (status(sim).unsaved_ms < 1000, status(sim).problem)
+
+
+def test_a_round_of_small_writes_costs_one_object_for_each_broker_and_a_point():
+    with backed_up(3, replicas=[[0], [1], [2]] * 3) as sim:
+        for _ in range(2):  # the first round also reads one object of each broker
+            sim.store.faults["down"] = 1
+            for partition in range(9):
+                write(sim, b"small", partition=partition)
+            sim.store.faults.clear()
+            sim.store.requests.clear()
+            saved(sim)
+
+        assert {"list": 1, "put": 3, "create": 1} == Counter(
+            operation for _, operation, _ in sim.store.requests
+        )
+
+
+# -- a bucket in trouble
+
+
+@pytest.mark.parametrize("trouble", ["down", "hanging"])
+def test_without_its_bucket_a_broker_starts_serves_compacts_and_deletes(trouble):
+    with backed_up(config=COMPACTED) as sim:
+        sim.wait(sim.client.create_topic("short", config={"retention.ms": "100"}))
+        saved(sim)
+        sim.stop()
+        sim.store.faults["down"], sim.store.request_seconds = (
+            1,
+            1e6 if trouble == "hanging" else REQUEST_SECONDS,
+        )
+
+        sim.start()
+        write(sim, b"replaced", b"new", key=b"key")
+        write(sim, b"expired", topic="short")
+        compact_away(sim, b"replaced")
+        sim.run(5)
+
+        assert [] == sim.wait(sim.client.values("short"))
+        assert status(sim).unsaved_ms > 5000
+        assert ("is down" in status(sim).problem) == (trouble == "down")
+
+
+def test_a_bucket_that_is_back_gets_all_and_the_log_has_one_line_for_each_change():
+    with backed_up() as sim:
+        saved(sim)
+        sim.store.faults["down"] = 1
+        write(sim, b"meanwhile")
+        sim.run(10)
+        sim.store.faults.clear()
+
+        assert [b"meanwhile"] == saved(sim).values("t")
+        assert (1, 2) == (len(sim[0].lines("no whole restore point")), len(sim[0].lines("backup up to date")))
+
+
+def test_a_backlog_is_read_no_faster_than_the_bucket_takes_it():
+    with (
+        patch.multiple(rows, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500),
+        patch.object(sender, "SENDING_BYTES_MAX", 2500),
+        backed_up() as sim,
+    ):
+        saved(sim)
+        gate = sim[0].threads.pools["bucket-send"].work
+        gate.hold()
+        write(sim, *[bytes(1000)] * 20)
+        sim.run(10)
+        assert 2 == len(gate.waiting)
+
+        gate.release()
+
+        assert 20 == len(saved(sim).values("t"))
+
+
+def test_chunks_that_were_stored_before_an_outage_are_not_uploaded_again():
+    with patch.multiple(rows, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500), backed_up() as sim:
+        sim.store.faults["down"] = 1
+        write(sim, *[bytes(1000)] * 30)
+        sim.store.faults.clear()
+        sim.until(lambda: len(sim.store.objects) == 20)
+        sim.store.faults["down"] = 1
+        sim.run(5)
+        sim.store.faults.clear()
+
+        assert 30 == len(saved(sim).values("t"))
+        assert len(garbage_in(sim.store.objects)) < sender.REQUESTS_MAX
+
+
+def test_a_new_controller_adopts_the_point_that_the_former_one_has_stored():
+    with backed_up(3) as sim:
+        saved(sim)
+        write(sim, b"one")
+        former, number = sim.controller(), next_point(sim).point.summary.number
+
+        former.kill()
+
+        assert [b"one"] == saved(sim).values("t")
+        assert sim.newest.state.backup.newest > number
+        assert not [line for broker in sim.brokers for line in broker.lines("is used by")]
+
+
+@pytest.mark.parametrize("kind", ["pack", "chunk", "index", "point"])
+def test_an_object_that_the_bucket_has_lost_is_replaced(kind):
+    with (
+        patch.multiple(rows, CHUNK_BYTES_MAX=200, CHUNK_BYTES_MIN=100, INDEX_EXTENTS=2),
+        backed_up(options=SWEEPING) as sim,
+    ):
+        values = [bytes(100)] * 5 + [b"last"]
+        write(sim, *values)
+        saved(sim)
+        del sim.store.objects[max(name for name in sim.store.objects if name.endswith(kind))]
+
+        swept(sim)
+
+        assert values == saved(sim).values("t")
+
+
+# -- logs that change
+
+
+def test_a_key_that_was_deleted_and_compacted_during_an_outage_does_not_come_back():
+    with patch.object(rows, "CHUNK_BYTES_MIN", 1), backed_up(config=COMPACTED) as sim:
+        write(sim, b"deleted", key=b"key")
+        saved(sim)
+        sim.store.faults["down"] = 1
+        write(sim, None, key=b"key")
+        compact_away(sim, b"key")
+        sim.store.faults.clear()
+
+        assert {b"filler"} == {each.key for each in saved(sim).committed("t")}
+
+
+def test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_cut():
+    with backed_up(config=COMPACTED) as sim:
+        saved(sim)
+        gate = hold_uploads(sim)
+        write(sim, b"at the cut", key=b"key")
+        sim.until(lambda: gate.waiting)
+        write(sim, *[b"later"] * 12, key=b"key")
+        sim.run(5)
+        gate.release()
+
+        point = next_point(sim)
+
+        assert (True, [b"at the cut"]) == (point.point.summary.is_whole, point.values("t"))
+        compact_away(sim, b"at the cut")
+
+
+def test_compaction_that_has_waited_too_long_goes_on_and_the_point_is_partial():
+    with patch.object(marked, "COMPACTION_WAIT_SECONDS", 2), backed_up(config=COMPACTED) as sim:
+        saved(sim)
+        gate = hold_uploads(sim)
+        write(sim, b"at the cut", key=b"key")
+        sim.until(lambda: gate.waiting)
+        write(sim, b"later", key=b"key")
+
+        compact_away(sim, b"at the cut")
+        gate.release()
+
+        assert (
+            "t-0 lacks records: compaction could not wait for its upload"
+            == next_point(sim).point.summary.flaw
+        )
+        assert b"later" in saved(sim).values("t")
+
+
+@pytest.mark.parametrize(
+    "segment_bytes, flaw", [("100", "records were deleted before their upload"), ("9999", "")]
+)
+def test_records_that_are_deleted_after_a_cut_are_saved_while_their_segment_is_there(segment_bytes, flaw):
+    with backed_up(config={"internal.segment.bytes": segment_bytes}, replicas=[[0], [0]]) as sim:
+        saved(sim)
+        gate, sim.store.faults["down"] = hold_uploads(sim), 1
+        write(sim, b"in the way")
+        write(sim, b"deleted", b"kept", partition=1)
+        sim.store.faults.clear()
+        sim.until(lambda: gate.waiting)
+        sim.wait(sim.client.delete_records("t", 1, 1))
+        sim.run(3)
+        gate.release()
+
+        point = next_point(sim)
+
+        assert flaw == point.logs["t", 1].row.lack
+        assert ([b"kept"] if flaw else [b"deleted", b"kept"]) == point.values("t", 1)
+        assert [b"kept"] == saved(sim).values("t", 1)
+
+
+def test_after_an_unclean_election_the_log_is_uploaded_anew_and_earlier_points_keep_theirs():
+    with backed_up(3, replicas=[[2, 1]], config={"min.insync.replicas": "1"}) as sim:
+        write(sim, b"shared")
+        sim.stop(sim[1])
+        write(sim, b"lost")
+        before = saved(sim).point.summary.number
+        sim.store.faults["down"] = 1
+        sim[2].kill()
+        sim.start(sim[1])
+        sim.until(lambda: sim.leader_of("t") is None)
+        sim.propose(sim[0], ElectUncleanly([(sim[0].state.topics["t"].id, 0)], False))
+        write(sim, b"other", b"more")
+        sim.store.faults.clear()
+
+        assert [b"shared", b"other", b"more"] == saved(sim).values("t")
+        assert [b"shared", b"lost"] == Saved(sim.store.objects, before).values("t")
+
+
+def test_a_damaged_batch_is_not_uploaded():
+    with backed_up(options={"kbroker.scrub.bytes.per.second": "0"}) as sim:
+        saved(sim)
+        sim.store.faults["down"] = 1
+        write(sim, b"rotten value")
+        sim[0].flip_bit(*sim[0].files("t-0/*.log"), -2)
+        sim.store.faults.clear()
+
+        assert "t-0 lacks records: t-0 is damaged: its CRC is wrong" == next_point(sim).point.summary.flaw
+        assert not is_in_bucket(sim, b"rotten")
+
+
+# -- brokers in trouble
+
+
+def test_an_offline_partition_makes_points_partial_and_the_last_whole_one_is_never_swept():
+    with backed_up(3, SWEEPING, replicas=[[2], [0]]) as sim:
+        write(sim, b"offline")
+        saved(sim)
+        sim[2].kill()
+        sim.run(5)
+        write(sim, b"online", partition=1)
+
+        swept(sim)
+
+        whole, partial = (Saved(sim.store.objects, each) for each in point_numbers(sim.store.objects))
+        assert ("", [b"offline"]) == (whole.point.summary.flaw, whole.values("t"))
+        assert "t-0 lacks records: it has no leader" == partial.point.summary.flaw
+        assert ([b"offline"], [b"online"]) == (partial.values("t"), partial.values("t", 1))
+        assert (whole.point.summary.number, True) == (status(sim).point, "no leader" in status(sim).problem)
+
+
+def test_transactions_go_on_when_the_controller_hangs_during_a_cut():
+    with backed_up(3, {"broker.session.timeout.ms": "30000"}) as sim:
+        Scene(sim).producer()
+        controller = sim.controller()
+
+        def held():
+            return [
+                each for other in sim.others(controller) for each in other.node.partitions if each.is_held
+            ]
+
+        sim.until(held)
+        controller.pause()
+        sim.run(leader.HOLD_SECONDS + 0.1)
+
+        assert [] == held()
+
+
+@pytest.mark.parametrize(
+    "url, why",
+    [
+        ("", "has no kbroker.bucket.url"),
+        ("s3://other/backup", "has another kbroker.bucket.url, s3://other/backup"),
+    ],
+)
+def test_a_broker_with_another_bucket_or_none_is_named(url, why):
+    with SimCluster(4, voters=3, options=OPTIONS) as sim:
+        sim[3].options["kbroker.bucket.url"] = url
+        sim.start()
+        sim.wait(sim.client.create_topic("t", replicas=[[3]]))
+        sim.run(3)
+
+        assert f"t-0 lacks records: broker 3 {why}" == point_in(sim.store.objects).summary.flaw
+        assert why in status(sim).problem
+
+
+def test_a_broker_for_which_the_url_names_another_place_is_named():
+    with SimCluster(4, voters=3, options=OPTIONS) as sim:
+        sim.start()
+        sim[3].node.services.backup.leader._bucket.objects = {}
+        sim.wait(sim.client.create_topic("t", replicas=[[3]]))
+        write(sim, b"elsewhere")
+        sim.run(3)
+
+        assert "broker 3 writes to another place than broker" in point_in(sim.store.objects).summary.flaw
+
+
+def test_the_backup_begins_when_the_last_broker_knows_its_feature_level():
+    with SimCluster(4, voters=3, options=OPTIONS) as sim:
+        sim.store.faults["down"] = 1
+        sim.start(*sim.others(sim[3]))
+        with patch.object(features, "LEVEL", features.BACKUP - 1):
+            sim.start(sim[3])
+        sim.store.faults.clear()
+        sim.store.requests.clear()
+        sim.run(3)
+        assert [] == sim.store.requests
+        assert "upgrade or unregister broker 3" in status(sim).problem
+
+        sim.stop(sim[3])
+        sim.start(sim[3])
+
+        assert features.BACKUP == saved(sim).state.level_in_use
+
+
+# -- twins
+
+
+def test_a_second_cluster_neither_writes_nor_deletes_below_the_prefix():
+    with SimCluster(2, voters=0, options=OPTIONS | SWEEPING) as sim:
+        sim.start(sim[0])
+        saved(sim)
+
+        sim.start(sim[1])
+        sim.run(10)
+
+        assert {"list", "get"} == {
+            operation for broker, operation, _ in sim.store.requests if broker == "broker 1"
+        }
+        [line] = sim[1].lines("no whole restore point")
+        assert f"is used by cluster {sim[0].state.cluster_id}" in line
+
+
+@pytest.mark.parametrize("points_since", [1, 3])
+def test_an_older_copy_of_the_cluster_leaves_the_prefix_alone_and_goes_on_below_another(points_since):
+    with backed_up(options=SWEEPING) as sim:
+        write(sim, b"old")
+        saved(sim)
+        swept(sim)
+        copy = sim[0].copy_disk()
+        for _ in range(points_since):
+            write(sim, b"new")
+            saved(sim)
+        if points_since > 1:
+            swept(sim)  # the number that the copy would use next is free again
+        sim.stop()
+        objects = dict(sim.store.objects)
+
+        sim[0].restore(copy)
+        sim.start()
+        sim.run(10)
+
+        assert objects == sim.store.objects
+        assert "is used by a copy or an earlier state of this cluster" in status(sim).problem
+        sim.stop()
+        sim[0].options["kbroker.bucket.url"] = "s3://simulated/other"
+        sim.start()
+        assert [b"old"] == saved(sim, sim.store.places["s3://simulated/other"]).values("t")
+
+
+# -- sweeps
+
+
+def test_a_sweep_keeps_the_points_that_a_restore_to_the_kept_time_needs():
+    with backed_up(
+        options={"kbroker.bucket.sweep.interval.ms": "20000", "kbroker.bucket.keep.ms": "5000"}
+    ) as sim:
+        while not sim[0].state.backup.floor:
+            write(sim, b"more")
+            sim.run(0.3)
+        sim.run(1)
+
+        oldest, second, *_ = (
+            Saved(sim.store.objects, each).point.summary for each in point_numbers(sim.store.objects)
+        )
+
+        assert oldest.time_ms <= sim[0].state.backup.swept_ms - 5000 < second.time_ms
+
+
+def test_deleted_topics_records_and_values_leave_the_bucket_of_an_idle_cluster_and_other_objects_stay():
+    others = dict.fromkeys(["notes.txt", "points/1.point", "data/000000000001-x.chunk", "data/x/y"], b"")
+    with backed_up(options=SWEEPING, config=COMPACTED) as sim:
+        sim.store.objects.update(others)
+        for topic in ("deleted", "cut"):
+            sim.wait(sim.client.create_topic(topic))
+            write(sim, f"secret of {topic}".encode(), b"stays", topic=topic)
+        write(sim, b"secret value", key=b"key")
+        saved(sim)
+        assert is_in_bucket(sim, b"secret")
+        sim.wait(sim.client.delete_topic("deleted"))
+        sim.wait(sim.client.delete_records("cut", 0, 1))
+        write(sim, b"new value", key=b"key")
+        compact_away(sim, b"secret")
+
+        swept(sim)
+
+        assert not is_in_bucket(sim, b"secret")
+        assert others.keys() == garbage_in(sim.store.objects)
+        assert [b"stays"] == saved(sim).values("cut")
+        sim.store.requests.clear()
+        swept(sim)
+        assert {"list", "get"} == {operation for _, operation, _ in sim.store.requests}
+
+
+def test_a_sweep_that_cannot_read_the_oldest_point_deletes_nothing_and_says_so():
+    with backed_up(options=SWEEPING) as sim:
+        write(sim, b"one")
+        saved(sim)
+        sim.until(lambda: sim[0].state.backup.floor)
+        sim.store.faults["flipped bit"] = 1
+        sim.run(2)
+
+        assert "delete" not in {operation for _, operation, _ in sim.store.requests}
+        assert "damaged" in status(sim).sweep_problem
+        sim.store.faults.clear()
+        swept(sim)
+        assert ("", set()) == (status(sim).sweep_problem, garbage_in(sim.store.objects))
