@@ -54,7 +54,7 @@ EXPOSE 9092
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["/usr/libexec/kbroker/health-check"]
 CMD ["/etc/kafka/docker/run"]
 
-# With all extras, as one more layer: for the schema registry, and for tracing.
+# With all extras, as one more layer: for the schema registry, the backup to a bucket, and tracing.
 FROM base AS full
 COPY --from=full-files /layer /
 

@@ -39,6 +39,7 @@ TESTS = {
     "jsonschema": "schemas/test_json_schema.py schemas/test_protobuf_data.py",
     "msgspec": "peers/test_hello.py cluster/test_commands.py cluster/test_journal.py cluster/test_state.py"
     " client/test_decoding.py",
+    "obstore": "bucket/test_cloud.py",
     "opentelemetry-exporter-otlp-proto-http": "tracing",
     "opentelemetry-sdk": "tracing",
     "prometheus-client": "observe/test_exposition.py admin/test_metrics.py",
@@ -87,7 +88,7 @@ def install(folder: Path, bounds: dict[str, str]) -> Path:
     (wheel,) = folder.glob("*.whl")
     _run(sys.executable, "-m", "venv", "--without-pip", folder / "venv")
     _run(*pip, FASTAPI)
-    _run(*pip, f"{wheel}[patterns,registry,tracing]", *pins.values())
+    _run(*pip, f"{wheel}[bucket,patterns,registry,tracing]", *pins.values())
     found = _run(python, "-c", "import starlette; print(starlette.__version__)").strip()
     if found != ITS_STARLETTE:
         raise SystemExit(f"the wheel replaced starlette {ITS_STARLETTE} of {FASTAPI} by {found}")

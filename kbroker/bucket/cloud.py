@@ -131,7 +131,7 @@ class CloudBucket:
                 prefix=prefix or None,
                 config=config,
                 client_options={
-                    "allow_http": endpoint.startswith("http://"),
+                    "allow_http": endpoint.startswith("http://") or scheme == "gs",  # a key file may name one
                     "timeout": timedelta(seconds=REQUEST_SECONDS),
                     "connect_timeout": timedelta(seconds=CONNECT_SECONDS),
                 },

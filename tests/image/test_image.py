@@ -43,7 +43,7 @@ def test_every_module_that_the_source_imports_is_in_the_image(docker):
     source = "\n".join(path.read_text() for path in (ROOT / "kbroker").rglob("*.py"))
     found = re.findall(r"^ *(?:from ([\w.]+) import |import ([\w.]+)$)", source, re.MULTILINE)
     never = re.compile("pytest|_typeshed|kbroker|mypy_extensions|typing_extensions")
-    of_extras = re.compile("opentelemetry|google|grpc_tools|.*httptools|jsonschema|referencing")
+    of_extras = re.compile("opentelemetry|google|grpc_tools|.*httptools|jsonschema|obstore|referencing")
     names = sorted({name for name in map("".join, found) if not never.search(name)})
     basic = [name for name in names if not of_extras.match(name)]
 
@@ -62,7 +62,7 @@ def test_the_image_full_is_one_more_layer_with_the_extras_in_its_bill_of_materia
 
     assert default == full[:-1]
     assert below < above
-    assert {"grpcio-tools", "jsonschema", "opentelemetry-sdk"} <= above - below
+    assert {"grpcio-tools", "jsonschema", "obstore", "opentelemetry-sdk"} <= above - below
 
 
 def test_the_bill_of_materials_has_the_versions_that_run(docker):
