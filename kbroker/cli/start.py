@@ -51,6 +51,17 @@ if TYPE_CHECKING:
     help="The founders of a new cluster. With --seed: the ids 0 to N-1. Without: ID@HOST:PORT,... of each.",
 )
 @click.option(
+    "--restore",
+    metavar="URL",
+    help="Fill an empty data directory from the backup at gs://, s3://, az:// or file://. Give it to every broker.",
+)
+@click.option(
+    "--at", metavar="TIME", help="Restore the newest whole point up to this time [default: the newest]."
+)
+@click.option(
+    "--allow-partial", is_flag=True, help="Restore also a point that lacks records or tears transactions."
+)
+@click.option(
     "--insecure", is_flag=True, help="Listen beyond loopback even without TLS and client authentication."
 )
 def start(
@@ -61,6 +72,9 @@ def start(
     assignments: tuple[str, ...],
     seeds: tuple[str, ...],
     voters: str | None,
+    restore: str | None,
+    at: str | None,
+    allow_partial: bool,
     insecure: bool,
 ) -> None:
     """Start a broker and serve until SIGTERM or Ctrl-C."""
@@ -68,6 +82,7 @@ def start(
     with failures_reported():
         log_lines(os.environ)
         overrides = [*assignments, *log_dir_of(data_dir, assignments), *cluster_of(seeds, voters)]
+        overrides += restore_of(restore, at, allow_partial)
         settings = load(port=port, overrides=overrides, config=config)
         settings.check_exposure(insecure)
         serve(settings, announce)
@@ -123,6 +138,17 @@ def cluster_of(seeds: Sequence[str], voters: str | None) -> list[str]:
         listed = any(sign in voters for sign in "@:,")
         settings.append(f"kbroker.cluster.{'voters' if listed else 'voter.count'}={voters}")
     return settings
+
+
+def restore_of(url: str | None, at: str | None, allow_partial: bool) -> list[str]:
+    """Return --restore, --at and --allow-partial as settings."""
+    from kbroker.errors import StartError
+
+    for flag, text in (("--restore", url), ("--at", at)):
+        if text is not None and not text.strip():  # it would start an empty cluster, or take the newest point
+            raise StartError(f"{flag} is empty: is a variable of the shell unset?")
+    given = {"url": url, "at": at, "partial.enable": "true" if allow_partial else None}
+    return [f"kbroker.restore.{name}={text}" for name, text in given.items() if text]
 
 
 def serve(settings: Settings, on_ready: Callable[[str], None]) -> None:

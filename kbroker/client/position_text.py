@@ -6,6 +6,7 @@ beginning   end   42   -10 (the last ten)   15m (ago; s m h d w)   2026-11-24T10
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
 
 from kbroker.client.positions import BEGINNING, END, Position
@@ -63,6 +64,14 @@ def parse(text: str, now_ms: int) -> Position:
         if time_ms is not None:
             return Position(time_ms=min(max(time_ms, 0), _TIME_MS_MAX))
     raise ValueError(f"{text!r} is none of {FORMS}")
+
+
+def parse_time(text: str, now_ms: int) -> int:
+    """Parse a time as `parse` does. ValueError for any other text."""
+    with suppress(ValueError):
+        if (time_ms := parse(text, now_ms).time_ms) is not None:
+            return time_ms
+    raise ValueError(f"{text!r} is no time: write 2026-11-24T10:00:00Z, @SECONDS, or 15m (ago; s m h d w)")
 
 
 def mistaken_end(until: Position, end: int) -> str | None:

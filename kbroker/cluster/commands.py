@@ -408,6 +408,39 @@ class EnableNetworkAcls(msgspec.Struct, frozen=True, array_like=True, tag="netwo
     """
 
 
+NOT_RESTORED = -1
+
+
+class Restore(msgspec.Struct, frozen=True, array_like=True):
+    """The restore point that a cluster began with."""
+
+    url: str
+    asked_time: str  # `--at`, as it was written
+    point: int
+    token: bytes  # of the point
+    time_ms: int
+    first_producer_id: int  # lower ids are the lost cluster's
+    # Each broker with replicas: the epoch of the registration that has filled them, or NOT_RESTORED. Empty at the end.
+    awaited: dict[int, int]
+
+
+class BeginRestore(msgspec.Struct, frozen=True, array_like=True, tag="restore"):
+    """Take the topics, configs, users, ACLs and quotas of a snapshot, unless the cluster is in use. Result: None.
+
+    No broker is unfenced until all have reported.
+    """
+
+    restore: Restore
+    state: bytes
+
+
+class ReportRestored(msgspec.Struct, frozen=True, array_like=True, tag="restored"):
+    """Note that the registration `epoch` of a broker has all records of its replicas on disk. Result: None."""
+
+    broker: int
+    epoch: int  # 0: a single broker, which registers later
+
+
 class UseLevel(msgspec.Struct, frozen=True, array_like=True, tag="level"):
     """Keep versions out that do not know a feature level. Result: None.
 
@@ -463,6 +496,8 @@ Command = (
     | BeginPoint
     | AdoptPoint
     | SweepPoints
+    | BeginRestore
+    | ReportRestored
     | AdoptTopics
     | AlterInSync
     | ElectLeaders

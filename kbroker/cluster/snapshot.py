@@ -48,6 +48,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     share_partitions: int = 0  # 0: share groups are not enabled
     crowded: list[tuple[UUID, int]] = []
     backup: BackupProgress = BackupProgress()
+    restored: c.Restore | None = None
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

@@ -59,6 +59,7 @@ class ClusterState:
         self.tombstone_bounds: dict[tuple[UUID, int], c.TombstoneBound] = {}  # by topic id and partition
         self.intents = Intents()
         self.backup = BackupProgress()
+        self.restored: c.Restore | None = None  # the point of a backup that the cluster began with
         self.next_producer_id = 0
         self.next_broker_epoch = 1
         # The partitions that each coordinators' topic had at its first use. Keys would move if later ones counted.
@@ -75,6 +76,22 @@ class ClusterState:
         """The highest feature level that all registered brokers know."""
         levels = (broker.feature_level for broker in self.brokers.values())
         return max(min(levels, default=features.LEVEL), features.CLUSTER)
+
+    @property
+    def is_used(self) -> bool:
+        """Whether a broker serves, or the state holds anything that users have made."""
+        return any((self.unfenced, self.topics, self.configs, self.quotas, self.scram_users, self.acls))
+
+    @property
+    def is_restoring(self) -> bool:
+        """Whether brokers are filling their logs from a backup."""
+        return self.restored is not None and bool(self.restored.awaited)
+
+    def restore_awaits(self) -> list[int]:
+        """Return the brokers whose present registration has not reported its restored replicas."""
+        reported = {} if self.restored is None else self.restored.awaited
+        epochs = {id: each.epoch for id, each in self.brokers.items()}
+        return [id for id, epoch in reported.items() if epoch != epochs.get(id, 0)]
 
     def partitions(self) -> Iterator[tuple[Topic, int, PartitionState]]:
         """Iterate over all partitions, each with its topic and its number."""
@@ -191,7 +208,11 @@ class ClusterState:
 
     def _unfence_broker(self, command: c.UnfenceBroker, change: Change) -> None:
         broker = self.brokers.get(command.broker)
-        if broker is not None and broker.epoch == command.epoch and not broker.stopping:
+        if (
+            broker is not None
+            and broker.epoch == command.epoch
+            and not (broker.stopping or self.is_restoring)
+        ):
             self._set_brokers(self.brokers | {broker.id: replace(broker, fenced=False)}, change)
             Leadership(self, change).unfenced(broker.id)
 
@@ -490,6 +511,33 @@ class ClusterState:
         self.backup = after or self.backup
         return after is not None
 
+    def _begin_restore(self, command: c.BeginRestore, change: Change) -> None:
+        if self.restored is None and not self.is_used:
+            saved = snapshot.decode(command.state)
+            own = replace(
+                saved,
+                cluster_id=self.cluster_id,
+                brokers=list(self.brokers.values()),
+                next_broker_epoch=self.next_broker_epoch,
+                intents=self.intents,
+                level_in_use=max(saved.level_in_use, self.level_in_use),
+                restored=command.restore,
+            )
+            self._install(own, change)
+
+    def _report_restored(self, command: c.ReportRestored, change: Change) -> None:
+        if self.restored is None or command.broker not in self.restored.awaited:
+            return
+        epoch = max(command.epoch, self.restored.awaited[command.broker])
+        self.restored = replace(self.restored, awaited=self.restored.awaited | {command.broker: epoch})
+        if not self.restore_awaits():
+            self.restored = replace(self.restored, awaited={})
+            for topic, index, partition in self.partitions():
+                if partition.isr != partition.replicas:  # a broker has begun again on a new disk
+                    partition.isr = partition.replicas
+                    partition.version += 1
+                    change.partitions_changed.append((topic, index))
+
     def _use_level(self, command: c.UseLevel | c.EnableNetworkAcls, change: Change) -> None:
         """Do nothing more: `apply` notes the level of every command."""
 
@@ -554,6 +602,7 @@ class ClusterState:
                 crowded=[(topic.id, index) for topic, index, each in self.partitions() if each.is_crowded],
                 intents=self.intents,
                 backup=self.backup if with_backup else BackupProgress(),
+                restored=self.restored,
                 planned=[
                     (topic.id, index) for topic, index, each in self.partitions() if each.is_moved_by_plan
                 ],
@@ -569,7 +618,9 @@ class ClusterState:
 
     def install(self, data: bytes | memoryview) -> Change:
         """Become the state of a later `snapshot`, in place, and return the difference. Errors as of `restore`."""
-        saved, change = snapshot.decode(data), Change()
+        return self._install(snapshot.decode(data), Change())
+
+    def _install(self, saved: Snapshot, change: Change) -> Change:
         self.cluster_id = saved.cluster_id
         self._set_brokers({broker.id: broker for broker in saved.brokers}, change)
         self._install_topics(saved, change)
@@ -587,6 +638,7 @@ class ClusterState:
         self.tombstone_bounds = {bound[:2]: bound for bound in saved.tombstone_bounds}
         self._set_intents(saved.intents, change)
         self.backup = saved.backup
+        self.restored = saved.restored
         self.next_producer_id = saved.next_producer_id
         self.next_broker_epoch = saved.next_broker_epoch
         self.deleted = dict.fromkeys(saved.deleted)
@@ -655,6 +707,8 @@ _APPLY: dict[type, Callable[[ClusterState, Any, Change], Any]] = {
     c.RaiseTombstoneBounds: ClusterState._raise_tombstone_bounds,
     c.UseLevel: ClusterState._use_level,
     **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints), ClusterState._advance_backup),
+    c.BeginRestore: ClusterState._begin_restore,
+    c.ReportRestored: ClusterState._report_restored,
     c.EnableNetworkAcls: ClusterState._use_level,
     c.EnableTransactions: ClusterState._enable_transactions,
     c.EnableShareGroups: ClusterState._enable_share_groups,

@@ -914,6 +914,23 @@ class BrokerOptions:
         doc="Id of the cluster, as `kafka-storage format` takes it. A new data directory gets it, and one of another "
         "cluster stops the start. Where not set, a new directory gets a random id.",
     )  # fmt: skip
+    kbroker_restore_url: str | None = option(
+        "kbroker.restore.url", STRING, None,
+        doc="Backup that a new cluster is restored from before it admits clients (--restore). It has no effect once "
+        "that restore is complete.",
+    )  # fmt: skip
+    kbroker_restore_at: str | None = option(
+        "kbroker.restore.at", STRING, None,
+        doc="Time of the restore point (--at): the newest whole one up to then is taken. Default: the newest of all.",
+    )  # fmt: skip
+    kbroker_restore_brokers: int | None = option(
+        "kbroker.restore.brokers", INT, None, at_least=1,
+        doc="Number of brokers that a restore waits for, and spreads the replicas over. Default: the number of voters.",
+    )  # fmt: skip
+    kbroker_restore_partial_enable: bool = option(
+        "kbroker.restore.partial.enable", BOOLEAN, False,
+        doc="Whether a restore may take a partial point, which may lack records and tear transactions (--allow-partial).",
+    )  # fmt: skip
     kbroker_fsync_before_ack: bool = option(
         "kbroker.fsync.before.ack", BOOLEAN, True,
         doc="Whether records are synced to disk before they are acknowledged and read. Without, a power cut loses "

@@ -28,6 +28,7 @@ from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import NO_BROKER, Endpoint, TopicPartition
 from kbroker.node import inspection, startup, waiting
 from kbroker.node.changes import Changes
+from kbroker.node.restoring import Restoring
 from kbroker.node.usage import measure_usage
 from kbroker.observe import logs
 from kbroker.observe.health import Health
@@ -71,6 +72,7 @@ class Membership:
         directory: LogDirectory,
         listeners: Listeners,
         health: Health,
+        restoring: Restoring,
         *,
         net: Net,
         turn: Turn,
@@ -85,6 +87,8 @@ class Membership:
         self._directory = directory
         self._listeners = listeners
         self._health = health
+        self._restoring = restoring
+        self._has_restored = False  # this process has filled its replicas from a backup
         self._endpoints = startup.advertised(settings, listeners.bound)
         self._turn = turn
         self._clock = clock
@@ -216,7 +220,11 @@ class Membership:
             clock=self._clock,
             leased=self.leased,
         )
-        after_recovery = await self._join(opened)
+        after_recovery = await self._join(services, opened)
+        if restored := await self._restoring.run(
+            services, opened, self._propose, founders=len(self.links.voters)
+        ):
+            opened, self._has_restored = restored, True
         # Rule 10: earlier changes are history. An old deletion would take the folders of a newer topic of its name.
         changes.hold()
         changes.follow()
@@ -227,13 +235,14 @@ class Membership:
         await startup.open_partitions(services, opened.partitions)
         changes.release()
 
-    async def _join(self, opened: Opened) -> bool:
+    async def _join(self, services: Services, opened: Opened) -> bool:
         """Catch up with the cluster's log and register, fenced. Waits for a majority for as long as it takes.
 
         Return whether this is the broker's first registration after `kbroker recover`.
         """
         await self._insist(self.log.barrier)
         startup.check_level(self.log.state)
+        self._restoring.check(services, opened)
         await self._wait_for_recovered_broker()
         before = self.log.state.brokers.get(self._settings.node_id)
         self._judge_directory(opened, before)
@@ -291,7 +300,7 @@ class Membership:
         damaged = await inspection.damaged_replicas(services, opened.partitions)
         if self.log.state.feature_level < features.REPAIR:
             return await self._give_up(damaged) if damaged else None
-        crashed = after_recovery or opened.clean_epoch == UNKNOWN_EPOCH
+        crashed = after_recovery or (opened.clean_epoch == UNKNOWN_EPOCH and not self._has_restored)
         reports = inspection.reports(services, damaged, crashed=crashed, after_recovery=after_recovery)
         for at in range(0, len(reports), c.REPORTS_MAX):
             await self._propose(
@@ -334,19 +343,31 @@ class Membership:
         if self._replicator is not None:
             self._replicator.start(epoch)
         await self._propose(c.UnfenceBroker(self._settings.node_id, epoch))
+        if self.log.state.is_restoring:
+            raise StartError("other brokers have begun a restore: start this one again, with their --restore")
         self._ready, self._unfenced_at = True, self._clock.monotonic()
         self._heartbeats.registered(epoch, ready=True)
         self.seat.start(partial(measure_usage, services))
         await self._until(self.leased, LEASE_SECONDS)
         state, links = self.log.state, self.links
-        if not state.topics:
+        if not state.topics or self._has_restored:
             await self._until(
                 lambda: all(each in state.unfenced for each in links.voters if each in links.connected),
                 OTHERS_SECONDS,
             )
+        if self._has_restored and (preferred := self._preferred_but_led_by_others()):
+            await self._propose(c.ElectLeaders(preferred))  # the broker that was unfenced first leads all
         logger.info(
             "broker registered", cluster=state.cluster_id, broker=links.node_id, controller=self.log.leader
         )
+
+    def _preferred_but_led_by_others(self) -> list[tuple[UUID, int]]:
+        own = self._settings.node_id
+        return [
+            (topic.id, at)
+            for topic, at, each in self.log.state.partitions()
+            if each.replicas[0] == own != each.leader
+        ]
 
     async def end_transactions(self, services: Services) -> None:
         """Do nothing: other brokers may hold the states. `transactions.left_open` asks them while clients are served."""

@@ -26,6 +26,7 @@ from kbroker.node import backups, startup, waiting
 from kbroker.node.changes import Changes
 from kbroker.node.monitoring import Monitoring
 from kbroker.node.network_acls import NetworkAcls
+from kbroker.node.restoring import Restoring
 from kbroker.node.standalone import Standalone
 from kbroker.node.startup import Storage
 from kbroker.node.takeover import metadata
@@ -105,6 +106,7 @@ class Node:
         self._open_bucket = open_bucket
         self.settings = settings
         self._interceptor = interceptor
+        self._restoring = Restoring(settings, clock=clock, threads=threads, open_bucket=open_bucket)
         self._net = net
         self._turn = turn
         self._clock = clock
@@ -210,6 +212,7 @@ class Node:
         before the logs are recovered.
         """
         bucket = backups.bucket_of(self.settings, self._open_bucket)
+        self._restoring.check_options()
         self._listeners.bind()
         self._before_flush.callback(self._listeners.close)
         try:
@@ -280,7 +283,7 @@ class Node:
 
     def _new_membership(self) -> Membership | Standalone:
         if self.settings.cluster is None:
-            return Standalone(self.settings, self.directory, self._listeners)
+            return Standalone(self.settings, self.directory, self._listeners, self._restoring)
         from kbroker.node.membership import Membership
 
         return Membership(
@@ -288,6 +291,7 @@ class Node:
             self.directory,
             self._listeners,
             self.health,
+            self._restoring,
             net=self._net,
             turn=self._turn,
             clock=self._clock,

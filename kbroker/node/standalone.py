@@ -9,6 +9,7 @@ from kbroker.cluster.local import LocalLog
 from kbroker.config import Settings
 from kbroker.node import startup, waiting
 from kbroker.node.changes import Changes
+from kbroker.node.restoring import Restoring
 from kbroker.node.takeover import metadata
 from kbroker.observe import logs
 from kbroker.server.listeners import Listeners
@@ -27,7 +28,10 @@ class Standalone:
     calls = None  # there is no other broker to call
     seat = None  # it needs no controller
 
-    def __init__(self, settings: Settings, directory: LogDirectory, listeners: Listeners) -> None:
+    def __init__(
+        self, settings: Settings, directory: LogDirectory, listeners: Listeners, restoring: Restoring
+    ) -> None:
+        self._restoring = restoring
         self._settings = settings
         self._directory = directory
         self._listeners = listeners
@@ -62,8 +66,10 @@ class Standalone:
     async def recover(self, services: Services, opened: Opened, changes: Changes) -> None:
         """Recover the logs, and register."""
         startup.check_level(services.cluster.state)
+        self._restoring.check(services, opened)
+        opened = await self._restoring.run(services, opened, services.propose, founders=1) or opened
         # Without a registration, folders are Kafka's, also where a start that was cut short has adopted their topics.
-        if not services.cluster.state.brokers:
+        if not services.cluster.state.brokers and services.cluster.state.restored is None:
             await metadata.take_over(services, opened.partitions)
             if opened.partitions:
                 from kbroker.node.takeover.steps import take_over

@@ -12,12 +12,14 @@ from kbroker.storage.directory import LogDirectory
 POLL_SECONDS = 0.002
 
 
-async def until(clock: Clock, there: Callable[[], bool], seconds_max: float = inf) -> None:
+async def until(
+    clock: Clock, there: Callable[[], bool], seconds_max: float = inf, *, poll_seconds: float = POLL_SECONDS
+) -> None:
     """Wait until `there()`, or until the time is over."""
     deadline = clock.monotonic() + seconds_max
     while not there() and clock.monotonic() < deadline:
         paused = asyncio.Event()
-        clock.call_at(clock.monotonic() + POLL_SECONDS, paused.set)
+        clock.call_at(clock.monotonic() + poll_seconds, paused.set)
         await paused.wait()
 
 

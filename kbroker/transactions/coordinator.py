@@ -99,6 +99,7 @@ class TransactionCoordinator:
             self._new_producer_id,
             self.outcomes,
             self._catch_up,
+            0 if self._state.restored is None else self._state.restored.first_producer_id,
         )
         return TransactionShard(partition, context)
 

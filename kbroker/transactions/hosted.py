@@ -61,6 +61,7 @@ class Host(NamedTuple):
     forget: Callable[[str], None]
     # gives an answer if this shard is still current
     confirm: Callable[[Callable[[Answer], None], Answer], None]
+    first_producer_id: int = 0  # lower ids came with a restore from a backup
 
 
 class _Waiting(NamedTuple):
@@ -207,6 +208,8 @@ class HostedId:
     def _decide(self, request: Request) -> Decision:
         now_ms, new_id = self._host.clock.wall_ms(), self._host.new_id
         if not self._writes:
+            if self.state is not None and self._is_restored(self.state):
+                return machine.decide_restored(self.state, request, now_ms, new_id)
             return machine.decide(self.state, request, now_ms, new_id)
         # The partitions of several leaders join side by side: each record names all that came before it.
         proposed = self._proposed
@@ -219,6 +222,9 @@ class HostedId:
             and request.partitions <= self.state.partitions
         )
         return decision if decision.state is not None or has_joined else WAIT
+
+    def _is_restored(self, state: Transaction) -> bool:
+        return state.producer_id < self._host.first_producer_id
 
     # -- the log
 
@@ -289,6 +295,8 @@ class HostedId:
         state = self.state
         if state is None or state.status is not Status.ONGOING or self._writes:
             return inf
+        if self._is_restored(state):
+            return max(now, self._retry_at)
         by_stored_start = now + (state.deadline_ms - self._host.clock.wall_ms()) * 0.001
         # A wall clock that is set back, or is behind the former coordinator's, must not put off the time-out.
         at_the_latest = self._began_at + state.timeout_ms * 0.001
@@ -302,7 +310,12 @@ class HostedId:
             self._write(machine.fenced(state, ended_ms, host.new_id), None, None)
         except KafkaError:  # no producer id is at hand
             self._retry_at = host.clock.monotonic() + RETRY_SECONDS
-        if is_first_try:
+        if is_first_try and self._is_restored(state):
+            logger.info(
+                "transaction aborted: it was open at the restore point",
+                transactional_id=self.transactional_id,
+            )
+        elif is_first_try:
             logger.warning(
                 "transaction timed out, and is aborted",
                 transactional_id=self.transactional_id,

@@ -135,6 +135,16 @@ def decide(state: Transaction | None, request: Request, now_ms: int, new_id: New
     return _end(state, request, now_ms)
 
 
+def decide_restored(state: Transaction, request: Request, now_ms: int, new_id: NewId) -> Decision:
+    """Decide a request for an id whose producer is of the cluster that a backup was made of.
+
+    That producer may have gone on after the point, and would commit half a transaction. Only a new one gets the id.
+    """
+    if not isinstance(request, Init) or request.producer_id >= 0:
+        return _FENCED
+    return _init(state if state.status in OPEN else None, request, now_ms, new_id)
+
+
 def fenced(state: Transaction, now_ms: int, new_id: NewId) -> Transaction:
     """Return the state in which the coordinator aborts a transaction by itself."""
     return _prepared_in_next_epoch(state, Status.PREPARE_ABORT, now_ms, new_id)

@@ -38,6 +38,7 @@ class ShardContext(NamedTuple):
     new_id: NewId
     outcomes: Counter[str]
     catch_up: CatchUp
+    first_producer_id: int = 0  # lower ids came with a restore from a backup
 
 
 class TransactionShard:
@@ -67,6 +68,7 @@ class TransactionShard:
             context.outcomes,
             self._forget,
             self._confirm,
+            context.first_producer_id,
         )
         self._catch_up = context.catch_up
         self._loaded: dict[str, Transaction] = {}

@@ -57,6 +57,10 @@ EXAMPLES = [
     c.EnableShareGroups(),
     c.EnableNetworkAcls(),
     c.UseLevel(8),
+    c.BeginRestore(
+        c.Restore("s3://bucket/prefix", "2h", 7, b"token", 1, 1000, {0: c.NOT_RESTORED}), b"state"
+    ),
+    c.ReportRestored(0, 3),
     c.BeginPoint(7, b"token", "s3://bucket/prefix", is_first=False),
     c.AdoptPoint(7, b"token", 1_700_000_000_000, is_whole=True),
     c.SweepPoints("s3://bucket/prefix", 5, 1_700_000_000_000),

@@ -150,3 +150,16 @@ def test_every_state_is_read_back_from_its_record_and_no_producer_gets_the_last_
             current = after or current
         _, read = read_state(state_key("id"), state_value(current))
         assert current._replace(last_epoch=-1) == read._replace(last_epoch=-1)
+
+
+@pytest.mark.parametrize(
+    "status", [Status.EMPTY, Status.ONGOING, Status.PREPARE_COMMIT, Status.COMPLETE_COMMIT]
+)
+def test_after_a_restore_the_former_producer_is_fenced_and_a_new_one_gets_a_new_producer_id(status):
+    def decide_restored(request):
+        return machine.decide_restored(state(status), request, 2000, lambda: NEW_ID)
+
+    for request in (Add(7, 5, U), End(7, 5, True, False), End(7, 5, True, True), Init(1000, 7, 5)):
+        assert (None, Answer(FENCED)) == decide_restored(request)
+    waits = status in machine.OPEN  # until the transaction has ended
+    assert (None if waits else Answer(OK, NEW_ID, 0)) == decide_restored(Init(1000, -1, -1)).answer

@@ -1,0 +1,84 @@
+"""Find the restore points of a bucket, and choose one. All functions with a bucket block, and raise BucketError."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from datetime import UTC, datetime, timedelta
+from functools import cache, partial
+from typing import NamedTuple
+
+from kbroker.bucket import layout
+from kbroker.bucket.layout import Summary
+from kbroker.bucket.store import Bucket, BucketRefused, ObjectDamaged, ObjectMissing
+
+
+class Choice(NamedTuple):
+    """The chosen point, and a sentence for each newer one that was passed over, the newest first."""
+
+    summary: Summary
+    passed_over: list[str]
+
+
+def time_text(time_ms: int) -> str:
+    """Return a time in UTC, exact enough for `--at` to choose the point of that time."""
+    moment = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=time_ms)
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def point_numbers(bucket: Bucket) -> list[int]:
+    """Return the numbers of all points, the oldest first. Raise BucketRefused if there is none."""
+    numbers = (layout.point_number(each.name) for each in bucket.list(layout.POINTS))
+    if found := sorted(number for number in numbers if number is not None):
+        return found
+    raise BucketRefused(f"{bucket.url} has no restore point: give the URL that kbroker.bucket.url had")
+
+
+def read_summary(bucket: Bucket, number: int) -> Summary | ObjectDamaged | None:
+    """Return a point's summary, or its damage; None if the sweep has removed the point."""
+    name = layout.point_name(number)
+    try:
+        return layout.decode_summary(name, bucket.get(name, 0, layout.SUMMARY_BYTES_MAX))
+    except ObjectMissing:
+        return None
+    except ObjectDamaged as damage:
+        return damage
+
+
+def choose(bucket: Bucket, at_ms: int | None, *, allow_partial: bool = False) -> Choice:
+    """Return the newest whole point, or the newest one of a time up to `at_ms`.
+
+    A damaged point is passed over only with `at_ms`: the user must know that the restore is not of the newest state.
+    """
+    numbers, summary_of = point_numbers(bucket), cache(partial(read_summary, bucket))
+
+    def time_of(number: int) -> int:
+        found = summary_of(number)
+        return found.time_ms if isinstance(found, Summary) else 0
+
+    end = len(numbers) if at_ms is None else bisect_right(numbers, at_ms, key=time_of)
+    passed_over: list[str] = []
+    damage: ObjectDamaged | None = None
+    has_partial = False
+    for found in map(summary_of, reversed(numbers[:end])):
+        if isinstance(found, ObjectDamaged):
+            damage = damage or found
+            passed_over.append(str(found))
+        elif found is None:
+            continue
+        elif at_ms is not None and found.time_ms > at_ms:
+            passed_over.clear()  # damaged points behind it are too new as well
+        elif not (found.is_whole or allow_partial):
+            has_partial = True
+            passed_over.append(f"point {found.number} of {time_text(found.time_ms)} is partial: {found.flaw}")
+        elif damage is not None and at_ms is None:
+            raise BucketRefused(
+                f"{bucket.url}: {damage}; --at {time_text(found.time_ms)} takes an earlier point"
+            )
+        else:
+            return Choice(found, passed_over)
+    when = "" if at_ms is None else f" of {time_text(at_ms)} or earlier"
+    why = f" ({passed_over[0]})" if passed_over else ""
+    fix = "; --allow-partial takes a partial one" if has_partial else ""
+    raise BucketRefused(
+        f"{bucket.url} has no whole point{when}{why}: `kbroker backup list` shows the points{fix}"
+    )

@@ -1,0 +1,93 @@
+"""`Source`: the bucket of a restore, as the loop uses it. Threads make the requests, and failed ones are repeated."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Iterable
+from functools import partial
+from typing import Any, TypeVar
+
+from kbroker.bucket.restore import reads
+from kbroker.bucket.restore.reads import Read
+from kbroker.bucket.store import Bucket, BucketUnavailable, ObjectDamaged
+from kbroker.observe import logs
+from kbroker.seams import Clock, Threads
+
+logger = logs.get_logger("bucket")
+
+T = TypeVar("T")
+
+# Reads run ahead of the log until one of these is reached: four chunks, or many small objects.
+AHEAD_BYTES_MAX = 32 << 20
+AHEAD_REQUESTS_MAX = 16
+# A bucket that stays unavailable for so long ends the start, and the next start goes on.
+PATIENCE_SECONDS = 300.0
+# Before its first answer a wrong address is likelier than an outage.
+FIRST_PATIENCE_SECONDS = 5.0
+PAUSE_SECONDS = 1.0
+DAMAGED_TRIES = 3  # the damage may have happened on the way
+LINE_SECONDS = 5.0  # between two warnings
+
+
+class Source:
+    """Calls blocking functions of a bucket without blocking."""
+
+    def __init__(self, bucket: Bucket, *, clock: Clock, threads: Threads) -> None:
+        self._bucket = bucket
+        self._clock = clock
+        self._threads = threads.pool("restore", AHEAD_REQUESTS_MAX)
+        self._patience_seconds = FIRST_PATIENCE_SECONDS
+        self._line_at = 0.0
+
+    def call(self, work: Callable[[Bucket], T]) -> asyncio.Future[T]:
+        """Begin `work` now. The future gets its result, or the BucketError of its last try."""
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        began, damaged = self._clock.monotonic(), 0
+
+        def attempt() -> None:
+            if not future.done():
+                self._threads.run(partial(work, self._bucket), ended)
+
+        def ended(result: Any, error: BaseException | None) -> None:
+            nonlocal damaged
+            if future.done():  # cancelled
+                return
+            now = self._clock.monotonic()
+            damaged += isinstance(error, ObjectDamaged)
+            if error is None:
+                self._patience_seconds = PATIENCE_SECONDS
+                future.set_result(result)
+            elif isinstance(error, ObjectDamaged) and damaged < DAMAGED_TRIES:
+                attempt()
+            elif isinstance(error, BucketUnavailable) and now - began < self._patience_seconds:
+                self._warn(error, now)
+                self._clock.call_at(now + PAUSE_SECONDS, attempt)
+            else:
+                future.set_exception(error)
+
+        attempt()
+        return future
+
+    async def fetched(self, planned: Iterable[Read]) -> AsyncGenerator[tuple[Read, list[memoryview]], None]:
+        """Yield each read with the checked bytes of its parts, in order. Close the generator to end the others."""
+        ahead: deque[tuple[Read, asyncio.Future[list[memoryview]]]] = deque()
+        try:
+            for read in planned:
+                while ahead and (
+                    len(ahead) >= AHEAD_REQUESTS_MAX
+                    or sum(each.size for each, _ in ahead) + read.size > AHEAD_BYTES_MAX
+                ):
+                    yield ahead[0][0], await ahead.popleft()[1]
+                ahead.append((read, self.call(partial(reads.fetch, read=read))))
+            while ahead:
+                yield ahead[0][0], await ahead.popleft()[1]
+        finally:
+            for _, future in ahead:
+                if not future.cancel() and not future.cancelled():
+                    future.exception()  # asyncio would log an error that nobody has looked at
+
+    def _warn(self, error: BucketUnavailable, now: float) -> None:
+        if now >= self._line_at:
+            self._line_at = now + LINE_SECONDS
+            logger.warning("the restore waits for the bucket", why=str(error))

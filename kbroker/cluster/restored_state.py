@@ -1,0 +1,81 @@
+"""Fit the state of a restore point to the brokers of a new cluster. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from kbroker.cluster.entities import Broker
+from kbroker.cluster.placement import place
+from kbroker.cluster.snapshot import Row, Snapshot
+from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
+from kbroker.config.options import ResourceType
+from kbroker.model import NO_BROKER
+
+# The lost cluster has given out producer ids after the point, which clients may still hold.
+PRODUCER_IDS_SKIPPED = 1_000_000
+_MIN_INSYNC = "min.insync.replicas"
+_THROTTLED = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
+
+
+class Fitted(NamedTuple):
+    """A state for `BeginRestore`, and what it lacks of the point's."""
+
+    state: Snapshot
+    fewer_replicas: list[str]  # topics
+    lower_min_insync: list[str]  # topics; "" stands for the default of all brokers
+    brokers_with_configs: list[str]  # their own dynamic configs are dropped: those name files and addresses
+
+
+def fit(saved: Snapshot, brokers: Mapping[int, Broker]) -> Fitted:
+    """Return the state with its replicas on `brokers`, without leaders, and with skipped epochs and producer ids.
+
+    The replicas stay where they were if the brokers have the same ids and racks as before.
+    """
+    is_alike = {each.id: each.rack for each in saved.brokers} == {
+        id: each.rack for id, each in brokers.items()
+    }
+    targets = {(topic_id, index): target for topic_id, index, (_, target) in saved.reassignments}
+    topics, fewer, placed = [], [], 0
+    for name, topic_id, rows in saved.topics:
+        replicas = [targets.get((topic_id, index), row[3]) for index, row in enumerate(rows)]
+        factor = max(map(len, replicas))
+        if factor > len(brokers):
+            fewer.append(name)
+        if not (is_alike and all(id in brokers for each in replicas for id in each)):
+            factor = min(factor, len(brokers))
+            replicas = place(brokers.values(), partitions=len(rows), replication_factor=factor, start=placed)
+        placed += len(rows)
+        topics.append((name, topic_id, list(map(_without_leader, rows, replicas))))
+    configs, lower, dropped = [], [], []
+    for kind, name, values in saved.configs:
+        if kind == ResourceType.BROKER and name:
+            dropped.append(name)
+            continue
+        kept = {key: value for key, value in values.items() if key not in _THROTTLED}
+        if int(kept.get(_MIN_INSYNC) or 1) > len(brokers) and len(brokers) < len(saved.brokers):
+            kept[_MIN_INSYNC] = str(len(brokers))
+            lower.append(name)
+        if kept:
+            configs.append((kind, name, kept))
+    state = replace(
+        saved,
+        topics=topics,
+        configs=configs,
+        next_producer_id=saved.next_producer_id + PRODUCER_IDS_SKIPPED,
+        brokers=[],
+        deleted=[],
+        reassignments=[],
+        planned=[],
+        crowded=[],
+        conditions=[],
+        tombstone_bounds=[],
+    )
+    return Fitted(state, fewer, lower, dropped)
+
+
+def _without_leader(row: Row, replicas: tuple[int, ...]) -> Row:
+    """Skip leader epochs: a consumer of the lost cluster then notices that it is beyond the restored log."""
+    return NO_BROKER, row[1] + LEADER_EPOCHS_SKIPPED, 0, replicas, None

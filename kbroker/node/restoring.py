@@ -1,0 +1,62 @@
+"""`Restoring`: the steps of a start that concern a restore. Imports the restore only where there is one."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from kbroker.cluster.commands import Command
+from kbroker.config import Settings
+from kbroker.seams import Clock, Threads
+from kbroker.server.services import Services
+from kbroker.storage.directory import Opened
+
+if TYPE_CHECKING:
+    from kbroker.node.backups import OpenBucket
+    from kbroker.node.restorer import Restorer
+
+
+class Restoring:
+    """Does nothing unless the options ask for a restore, or the cluster is in the middle of one."""
+
+    def __init__(
+        self, settings: Settings, *, clock: Clock, threads: Threads, open_bucket: OpenBucket | None
+    ) -> None:
+        self._settings = settings
+        self._clock = clock
+        self._threads = threads
+        self._open_bucket = open_bucket
+        self._is_asked = bool(settings.kbroker_restore_url or settings.kbroker_restore_at)
+
+    def check_options(self) -> None:
+        """Raise StartError for a wrong URL or time."""
+        if self._is_asked:
+            _ = self._restorer
+
+    def check(self, services: Services, opened: Opened) -> None:
+        """Raise StartError if the options ask for a restore, and the cluster has other data."""
+        if self._is_asked:
+            self._restorer.check(services, opened)
+
+    async def run(
+        self,
+        services: Services,
+        opened: Opened,
+        propose: Callable[[Command], Awaitable[object]],
+        *,
+        founders: int,
+    ) -> Opened | None:
+        """Return the directory's content once the restore is complete; None if none was under way."""
+        state = services.cluster.state
+        if state.is_restoring or (self._is_asked and state.restored is None):
+            return await self._restorer.run(services, opened, propose, founders)
+        return None
+
+    @cached_property
+    def _restorer(self) -> Restorer:
+        from kbroker.node.restorer import Restorer
+
+        return Restorer(
+            self._settings, clock=self._clock, threads=self._threads, open_bucket=self._open_bucket
+        )

@@ -1,0 +1,200 @@
+"""A single broker is restored from points that are written by hand."""
+
+import re
+import shutil
+
+import pytest
+
+from kbroker.bucket import layout
+from kbroker.bucket.layout import Row
+from kbroker.bucket.restore import points, reads
+from kbroker.bucket.store import BucketRefused
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.errors import StartError
+from kbroker.testing import Broker
+from tests.faults.clusters import contents
+from tests.support.memory_bucket import MemoryBucket
+from tests.support.points import FIRST_MS, HandMade, batch_at
+from tests.support.states import TOPIC_ID
+
+
+@pytest.fixture
+def backup(tmp_path):
+    return HandMade(tmp_path / "backup")
+
+
+@pytest.fixture
+def restored(backup, tmp_path):
+    return lambda **options: Broker(
+        data_dir=tmp_path / "data", **{"kbroker_restore_url": backup.url} | options
+    )
+
+
+def offsets(broker, partition=0):
+    """Return the offsets of the records, which must be those that their values name."""
+    records = broker.records("t", partition)
+    assert [each.offset for each in records] == [int(each.value) for each in records]
+    return [each.offset for each in records]
+
+
+def refusal(broker):
+    with pytest.raises(StartError) as raised:
+        broker.start()
+    return str(raised.value)
+
+
+@pytest.mark.parametrize("fsync", [False, True])
+def test_each_log_has_its_start_its_gaps_and_its_end_also_after_a_crash(tmp_path, fsync):
+    backup = HandMade(tmp_path / "backup", partitions=6)
+    backup.point(
+        backup.row(batch_at(0, 2), batch_at(2, padding=300_000) + batch_at(3)),
+        backup.row(batch_at(100, 2), batch_at(102, 2) + batch_at(104, 3), partition=1, start=105),
+        backup.row(batch_at(7) + batch_at(20), partition=2, start=5, end=30),  # compacted
+        backup.row(partition=3, start=40, end=40, is_left_out=True),
+        backup.row(partition=4, start=0, end=9),  # compaction has left nothing
+    )
+    before = contents(backup.folder)
+
+    with Broker(
+        data_dir=tmp_path / "data", kbroker_restore_url=backup.url, kbroker_fsync_before_ack=fsync
+    ) as broker:
+        for partition, end in enumerate([4, 107, 30, 40, 9, 0]):
+            broker.produce("t", str(end), partition=partition)
+        expected = [[0, 1, 2, 3, 4], [105, 106, 107], [7, 20, 30], [40], [9], [0]]
+        assert expected == [offsets(broker, each) for each in range(6)]
+        broker.kill()
+        broker.start()
+        assert expected == [offsets(broker, each) for each in range(6)]
+
+    assert before == contents(backup.folder)
+
+
+def test_the_same_flag_at_a_later_start_needs_no_backup_any_more(backup, restored):
+    backup.point(backup.row(batch_at(0)))
+    with restored(kbroker_restore_at="2030-01-01") as broker:
+        broker.produce("t", "1")
+    shutil.rmtree(backup.folder)
+
+    for options in ({"kbroker_restore_at": "2030-01-01"}, {}, {"kbroker_restore_url": ""}):
+        with restored(**options) as broker:
+            assert [0, 1] == offsets(broker)
+    for other in ({"kbroker_restore_at": "2029-01-01"}, {"kbroker_restore_url": f"{backup.url}2"}):
+        assert f"holds point 1 of {backup.url}, of 2027-01-15T08:00:00.000Z" in refusal(restored(**other))
+
+
+def test_a_used_directory_is_refused_and_keeps_its_records(backup, restored):
+    backup.point(backup.row(batch_at(0, 5)))
+    with restored(kbroker_restore_url="") as broker:
+        broker.produce("t", "0")
+
+    assert "is in use, and --restore replaces no data" in refusal(restored())
+
+    with restored(kbroker_restore_url="") as broker:
+        assert [0] == offsets(broker)
+
+
+@pytest.mark.parametrize(
+    "fault, words", [("missing", "is missing"), ("flipped", "checksum is wrong"), ("cut", "bytes were")]
+)
+def test_a_faulty_object_is_named_and_the_restore_goes_on_once_it_is_back(backup, restored, fault, words):
+    row = backup.row(batch_at(10, 2), batch_at(12), batch_at(13), start=11)
+    backup.point(row)
+    first, name = row.extents[0].name, row.extents[2].name
+    whole = backup.bucket.get(name)
+    if fault == "missing":
+        backup.bucket.delete([name])
+    else:
+        backup.bucket.put(name, whole[:-1] + b"!" * (fault == "flipped"))
+
+    assert re.search(rf"cannot be restored: .*{name}.*{words}", refusal(restored()))
+
+    backup.bucket.put(name, whole)
+    backup.bucket.delete([first])  # it is not read again
+    backup.point(backup.row(batch_at(0, 50)))  # nor is a newer point taken
+    with restored(kbroker_restore_url="") as broker:
+        assert [11, 12, 13] == offsets(broker)
+
+
+def test_wrong_options_are_named_before_a_directory_is_made(backup, restored, tmp_path):
+    assert "write gs://" in refusal(restored(kbroker_restore_url="gcs://backups"))
+    assert "SECRET" not in refusal(restored(kbroker_restore_url="s3://id:SECRET@backups"))
+    assert "'42' is no time" in refusal(restored(kbroker_restore_at="42"))
+    assert "name that with --restore" in refusal(restored(kbroker_restore_url="", kbroker_restore_at="1h"))
+    assert "never writes to its source" in refusal(restored(kbroker_bucket_url=f"{backup.url}/new"))
+
+    assert [] == list(tmp_path.iterdir())
+
+
+def test_a_start_with_the_wrong_prefix_leaves_the_directory_fit_for_the_right_one(backup, restored):
+    backup.point(backup.row(batch_at(0)))
+
+    assert "has no restore point" in refusal(restored(kbroker_restore_url=f"{backup.url}-typo"))
+
+    with restored() as broker:
+        assert [0] == offsets(broker)
+
+
+def test_a_point_of_a_later_feature_level_is_refused(backup, restored):
+    backup.scene.apply(c.UseLevel(features.LEVEL + 1))
+    backup.point()
+
+    assert "point 1 needs a later kbroker" in refusal(restored())
+
+
+def test_a_point_larger_than_the_disk_is_refused_before_it_is_read(backup, restored):
+    extent = layout.Extent(layout.data_name(1, 1, "chunk"), 0, 1 << 60, 0, 0, 1, True)
+    backup.point(Row(TOPIC_ID, 0, end=1, extents=(extent,)))
+
+    assert "give it a larger volume" in refusal(restored())
+
+
+def test_the_newest_whole_point_up_to_a_time_is_chosen():
+    backup = HandMade(bucket=MemoryBucket())
+    names = [backup.point(flaw=flaw) for flaw in ("", "", "broker 1 was away", "", "", "broker 2 was away")]
+    backup.bucket.put("points/notes.txt", b"somebody else's")
+    backup.flip(names[3], at=20)
+
+    def chosen(minute, **options):
+        at_ms = None if minute is None else FIRST_MS + round(60_000 * minute)
+        summary, passed_over = points.choose(backup.bucket, at_ms, **options)
+        return summary.number, len(passed_over)
+
+    assert [(5, 1), (5, 0), (2, 2), (2, 0), (1, 0)] == [chosen(each) for each in (None, 4, 3.5, 1, 0.999)]
+    assert (6, 0) == chosen(None, allow_partial=True)
+    with pytest.raises(BucketRefused, match=r"no whole point of 2027-01-15T07:59:00.000Z or earlier"):
+        chosen(-1)
+    backup.flip(names[4], at=20)
+    with pytest.raises(
+        BucketRefused, match=r"000005.point is damaged.*--at 2027-01-15T08:01:00.000Z takes an earlier"
+    ):
+        chosen(None)
+
+
+def test_a_partial_point_is_restored_only_on_request(backup, restored):
+    backup.point(backup.row(batch_at(0)), flaw="broker 1 was away")
+
+    assert re.search("no whole point.*broker 1 was away.*--allow-partial", refusal(restored()))
+
+    with restored(kbroker_restore_partial_enable=True) as broker:
+        assert [0] == offsets(broker)
+
+
+def test_a_pack_is_one_request_for_all_its_partitions_and_indexes_are_followed():
+    backup = HandMade(bucket=MemoryBucket())
+    index, data = layout.encode_index(
+        layout.data_name(1, 0, "index"), tuple(backup.stored(batch_at(0), kind="chunk"))
+    )
+    backup.bucket.put(index.name, data)
+    backup.number = 2
+    older = backup.stored(batch_at(1), batch_at(0), batch_at(0))
+    backup.number = 3
+    newer = backup.stored(batch_at(2), batch_at(1), batch_at(1))
+    rows = [Row(TOPIC_ID, at, 0, 3, 0, (index,) * (at == 0), (older[at], newer[at])) for at in range(3)]
+
+    planned = reads.plan(backup.bucket, [(rows[0], 0), (rows[1], 0), (rows[2], 1)])
+
+    assert [[(0, 0)], [(0, 1), (1, 0)], [(0, 2), (1, 1), (2, 1)]] == [
+        [(row.partition, extent.base) for row, extent in read.parts] for read in planned
+    ]
+    assert [batch_at(2), batch_at(1), batch_at(1)] == reads.fetch(backup.bucket, planned[2])

@@ -1,0 +1,80 @@
+"""Restore points that are written by hand, for logs that a backup makes rarely or slowly."""
+
+from uuid import UUID
+
+from kbroker import __version__
+from kbroker.bucket import layout
+from kbroker.bucket.layout import Extent, Point, Row, Summary
+from kbroker.bucket.opening import open_bucket
+from kbroker.cluster import commands as c
+from kbroker.config.bucket_url import parse_bucket_url
+from kbroker.protocol.crc import crc32c
+from kbroker.protocol.records import build_batch, record, split_batches
+from tests.support.states import TOPIC_ID, Scene
+
+FIRST_MS = 1_800_000_000_000  # 2027-01-15T08:00:00Z; each further point is a minute later
+NEVER_DELETED = {"retention.ms": "-1"}
+
+
+def batch_at(offset, count=1, *, padding=0):
+    """Return a batch whose values are their offsets."""
+    values = (str(offset + each).encode() + b" " * padding for each in range(count))
+    return build_batch(
+        [record(each, key=each[:9], timestamp=1) for each in values], base_offset=offset, epoch=0
+    )
+
+
+class HandMade:
+    """A backup in a folder, of three brokers with the topic t."""
+
+    def __init__(self, folder=None, *, partitions=1, configs=NEVER_DELETED, bucket=None):
+        self.folder, self.url = folder, f"file://{folder}"
+        self.bucket = bucket or open_bucket(parse_bucket_url(self.url))
+        self.scene = Scene(*[(0, 1, 2)] * partitions, configs=configs)
+        self.scene.apply(c.FormCluster("the-lost-cluster-id-00"))
+        self.number = 1  # of the next point
+        self._objects = 0
+
+    def stored(self, *pieces, kind="pack"):
+        """Store the pieces in one object, and return their extents."""
+        self._objects += 1
+        name, extents, at = layout.data_name(self.number, 99 - self._objects, kind), [], 0
+        self.bucket.put(name, b"".join(pieces))
+        for piece in pieces:
+            first, *_, last = split_batches(memoryview(piece)) * 2
+            extents.append(
+                Extent(name, at, len(piece), crc32c(piece), first.base_offset, last.next_offset, False)
+            )
+            at += len(piece)
+        return extents
+
+    def row(self, *pieces, partition=0, **fields):
+        """Return a row with a chunk for each piece."""
+        extents = tuple(self.stored(each, kind="chunk")[0] for each in pieces)
+        fields = {"end": extents[-1].end if extents else 0, "last_epoch": 0} | fields
+        return Row(TOPIC_ID, partition, extents=extents, **fields)
+
+    def point(self, *rows, flaw=""):
+        """Write the next point, and return its name."""
+        summary = Summary(
+            number=self.number,
+            token=UUID(int=self.number).bytes,
+            cluster_id=self.scene.state.cluster_id,
+            time_ms=FIRST_MS + 60_000 * (self.number - 1),
+            flaw=flaw,
+            topics=1,
+            partitions=len(self.scene.state.topics["t"].partitions),
+            lacking=0,
+            data_bytes=sum(each.data_bytes for each in rows),
+            brokers=3,
+            kbroker_version=__version__,
+        )
+        name = layout.point_name(self.number)
+        self.bucket.put(name, layout.encode_point(Point(summary, self.scene.state.snapshot(), list(rows))))
+        self.number += 1
+        return name
+
+    def flip(self, name, at=-1):
+        data = bytearray(self.bucket.get(name))
+        data[at] ^= 1
+        self.bucket.put(name, data)
