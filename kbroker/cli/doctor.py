@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 import click
@@ -26,8 +27,13 @@ CHECK_WIDTH = 24
     shell_complete=complete_topics,
     help="Send the test record to this topic, instead of a temporary one.",
 )
+@click.option(
+    "--bucket",
+    metavar="URL",
+    help="Probe this bucket instead of a cluster, with the keys of this machine: create, read, list and delete an object.",
+)
 @remote
-async def doctor(session: Session, topic: str | None) -> None:
+async def doctor(session: Session, topic: str | None, bucket: str | None) -> None:
     """Diagnose the connection to a cluster.
 
     Names, connections, TLS, versions, every advertised address, then a record there and back, in a topic that is deleted
@@ -38,7 +44,8 @@ async def doctor(session: Session, topic: str | None) -> None:
     from kbroker.cli.diagnosis.walk import examine
 
     found: list[Finding] = []
-    async for finding in examine(session.reach, topic, secrets.token_hex(6)):
+    token = secrets.token_hex(6)
+    async for finding in examine(session.reach, topic, token) if bucket is None else _probe(bucket, token):
         found.append(finding)
         if not session.json:
             show(finding)
@@ -47,6 +54,17 @@ async def doctor(session: Session, topic: str | None) -> None:
         session.document({"ok": well, "checks": [finding._asdict() for finding in found]})
     if not well:
         raise click.exceptions.Exit(1)
+
+
+async def _probe(url: str, token: str) -> AsyncIterator[Finding]:
+    import asyncio
+
+    from kbroker.cli.backup import bucket_at
+    from kbroker.cli.diagnosis.bucket import probe
+
+    findings = probe(bucket_at(url), token)
+    while (finding := await asyncio.to_thread(next, findings, None)) is not None:
+        yield finding
 
 
 def show(finding: Finding) -> None:

@@ -32,17 +32,19 @@ class Progress:
     def show(self, done_bytes: int, records: int) -> None:
         """Show how many bytes and records are done; draw at most once in EVERY_SECONDS."""
         now = time.monotonic()
+        if now >= self._next:
+            rate = done_bytes / 1e6 / max(now - self._began, 0.001)
+            self.tell(f"{records:,} records, {done_bytes / 1e6:,.0f} MB, {rate:,.0f} MB/s", done_bytes)
+
+    def tell(self, words: str, done_bytes: int = 0) -> None:
+        """Show these words, as often as `show` would."""
+        now = time.monotonic()
         if now < self._next:
             return
         self._next = now + EVERY_SECONDS
         if self._bar is None:
             self._bar = self._start()
-        rate = done_bytes / 1e6 / max(now - self._began, 0.001)
-        self._bar.update(
-            self._task,
-            completed=done_bytes,
-            words=f"{records:,} records, {done_bytes / 1e6:,.0f} MB, {rate:,.0f} MB/s",
-        )
+        self._bar.update(self._task, completed=done_bytes, words=words)
         self._bar.refresh()
 
     def _start(self) -> Any:

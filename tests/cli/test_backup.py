@@ -1,0 +1,89 @@
+"""`kbroker backup list` and `verify`, and `doctor --bucket`, on a folder."""
+
+import pytest
+
+from kbroker.cli.diagnosis.bucket import probe
+from tests.faults.clusters import contents
+from tests.support.memory_bucket import MemoryBucket
+from tests.support.points import HandMade, batch_at
+
+
+@pytest.fixture
+def backup(tmp_path):
+    return HandMade(tmp_path / "backup", partitions=2)
+
+
+def test_list_shows_whole_partial_and_damaged_points(cli, backup):
+    backup.point(backup.row(batch_at(0)))
+    backup.point(flaw="broker 1 \x1b[31mwas away")
+    backup.flip(backup.point(), at=20)
+
+    assert [
+        ["1", "2027-01-15T08:00:00.000Z", "whole", "1", "2", str(len(batch_at(0))), "-"],
+        ["2", "2027-01-15T08:01:00.000Z", "partial", "1", "2", "0", "broker 1 \\x1b[31mwas away"],
+        ["3", "-", "damaged", "-", "-", "-", "points/000000000003.point is damaged: its checksum is wrong"],
+    ] == cli("backup", "list", backup.url).rows
+    assert ["whole", "partial", "damaged"] == [
+        each["state"] for each in cli("backup", "list", backup.url, "-o", "json").json
+    ]
+
+
+def test_verify_reads_the_point_of_a_listed_time_and_writes_nothing(cli, backup):
+    backup.point(backup.row(batch_at(0, 2), batch_at(2)), backup.row(batch_at(0), partition=1))
+    backup.point(backup.row(batch_at(0, 7)))
+    before, listed = contents(backup.folder), cli("backup", "list", backup.url).rows
+
+    assert (
+        "point 2 of 2027-01-15T08:01:00.000Z is whole and matches" in cli("backup", "verify", backup.url).out
+    )
+    found = cli("backup", "verify", backup.url, "--at", listed[0][1], "-o", "json").json
+    assert (1, True, 4) == (found["point"], found["ok"], found["records"])
+    assert before == contents(backup.folder)
+
+
+def test_verify_names_every_faulty_object_with_its_partition(cli, backup):
+    rows = backup.row(batch_at(0), batch_at(1)), backup.row(batch_at(0), partition=1)
+    backup.point(*rows)
+    missing, damaged = rows[0].extents[1].name, rows[1].extents[0].name
+    backup.bucket.delete([missing])
+    backup.flip(damaged)
+
+    done = cli("backup", "verify", backup.url, code=1)
+
+    assert [
+        ["t-0", f"{backup.url}/{missing} is missing"],
+        ["t-1", f"{damaged} is damaged: its checksum is wrong"],
+    ] == sorted(done.rows)
+    assert "point 1 of 2027-01-15T08:00:00.000Z cannot be restored" in done.err
+
+
+@pytest.mark.parametrize("verb", ["list", "verify"])
+def test_a_wrong_url_is_named(cli, backup, verb):
+    assert "has no restore point" in cli("backup", verb, backup.url, code=1).err
+    assert "write a folder as file:///FOLDER" in cli("backup", verb, backup.folder, code=2).err
+
+
+@pytest.mark.parametrize("flag", ["--restore", "--at"])
+def test_an_empty_flag_of_a_restore_starts_no_broker(process, tmp_path, flag):
+    _, err = process("start", "--port", "0", "--data-dir", tmp_path / "data", flag, "").communicate()
+
+    assert f"{flag} is empty" in err.decode()
+
+
+def test_doctor_probes_a_bucket_and_leaves_no_object(cli, backup):
+    done = cli("doctor", "--bucket", backup.url)
+
+    assert ["ok"] * 5 == [row[0] for row in done.rows]
+    assert [] == list(backup.bucket.list())
+    [row] = cli("doctor", "--bucket", f"{backup.url}/not/mounted", code=1).rows
+    assert ["failed", "bucket create", "mount or create it, or correct the URL"] == [*row[:2], row[3]]
+
+
+def test_the_probe_finds_a_store_that_overwrites_in_place_of_refusing():
+    bucket = MemoryBucket()
+    bucket.create = lambda name, data: not bucket.put(name, data)
+
+    assert [("bucket create", "ok"), ("bucket create twice", "failed")] == [
+        each[:2] for each in probe(bucket, "x")
+    ]
+    assert {} == bucket.objects
