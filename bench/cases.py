@@ -10,6 +10,7 @@ from collections.abc import Callable
 from bench import (
     authorization,
     balance,
+    bucket,
     cluster_life,
     compaction,
     consumer_groups,
@@ -40,6 +41,7 @@ KBROKER_ONLY = frozenset(
         "failover",
         "catch-up",
         "balance",
+        "bucket",
         "authorization",
         "cluster-kills",
         "stalls",
@@ -47,7 +49,7 @@ KBROKER_ONLY = frozenset(
 )
 
 # They run only if --only names them.
-ON_REQUEST = frozenset({"stalls"})
+ON_REQUEST = frozenset({"bucket", "stalls"})
 
 # They do one round: on one broker, on the other, and so on. The others, which leave groups behind or need long to begin,
 # do all of theirs at once.
@@ -82,6 +84,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "failover": replicated.failover,
     "catch-up": replicated.catch_up,
     "balance": balance.balance,
+    "bucket": bucket.bucket,
     "stalls": stalls,
 }
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {

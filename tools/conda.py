@@ -20,6 +20,7 @@ INSTALLERS = ("micromamba", "mamba", "conda")
 INSTALL_S_MAX = 900
 
 HELM = "kubernetes-helm=3.19"
+SEAWEEDFS = "seaweedfs=4.18"  # an S3 server; later versions report telemetry by default
 
 
 def folder_of(*packages: str) -> Path:

@@ -1,0 +1,101 @@
+"""The backup to an S3 server on this machine: a producer's latency beside it, its cost, and the speed of a restore."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import threading
+import time
+from collections import deque
+from pathlib import Path
+from unittest import mock
+
+from bench import client, frames, machine
+from bench.brokers import Peer
+from bench.clusters import until
+from bench.common import GB, MB, PARTITIONS, REQUEST_SIZE, Bench, put_delays, running
+from kbroker.bucket.opening import open_bucket
+from kbroker.bucket.restore import points
+from kbroker.bucket.store import BucketRefused
+from kbroker.config.bucket_url import parse_bucket_url
+from tests.support.s3_server import BUCKET, s3_server
+
+BYTES_PER_SECOND = 50 * MB
+# A load lasts so many times --seconds, and a point is due after each.
+INTERVALS = 4
+TOPIC = "load"
+
+
+def bucket(bench: Bench, name: str) -> None:
+    """Measure each round without a bucket, with one, and the restore from it."""
+    folder = bench.folder / "s3"
+    for _ in range(bench.rounds):
+        folder.mkdir()
+        try:
+            with s3_server(folder) as environment, mock.patch.dict(os.environ, environment):
+                _round(bench, name, f"s3://{BUCKET}/bench")
+        finally:
+            shutil.rmtree(folder)
+    bench.told(name, *(key for key in bench.values if "bucket" in key or key == "restore"))
+
+
+def _round(bench: Bench, name: str, url: str) -> None:
+    with running(bench.new_peer(name, fsync=True)) as peer:
+        size = _load(bench, peer, "no_bucket")
+        cpu_s, peak = machine.cpu_s(peer.pid), _peak_bytes(peer)
+    config = {"kbroker.bucket.url": url, "kbroker.bucket.interval.ms": str(int(bench.seconds * 1000))}
+    with running(bench.new_peer(name, fsync=True, config=config)) as peer:
+        _load(bench, peer, "bucket")
+        until(lambda: _backed_up_bytes(url) >= size, pause_s=0.2)
+        bench.put(name, "bucket_cpu", (machine.cpu_s(peer.pid) - cpu_s) / (size / GB))
+        bench.put(name, "bucket_memory", (_peak_bytes(peer) - peak) / MB)
+        ends = client.ends(peer.plain, TOPIC, PARTITIONS)
+    os.sync()
+    with bench.page_cache():
+        began = time.perf_counter()
+        with running(bench.new_peer(name, fsync=True, config={"kbroker.restore.url": url})) as peer:
+            # the request waits in the listener's queue until clients are admitted
+            if ends != client.ends(peer.plain, TOPIC, PARTITIONS):
+                raise RuntimeError("the restored logs have other ends")
+            bench.put(name, "restore", size / (time.perf_counter() - began) / MB)
+
+
+def _load(bench: Bench, peer: Peer, key: str) -> int:
+    """Send requests with acks=all by the clock, whatever is unanswered. Return the bytes of their batches."""
+    batch = frames.batch_of_size(REQUEST_SIZE, 1024).data
+    sent = [frames.produce(TOPIC, partition, batch) for partition in range(PARTITIONS)]
+    count = int(INTERVALS * bench.seconds * BYTES_PER_SECOND / len(batch))
+    client.create_topic(peer.plain, TOPIC, PARTITIONS)
+    due_times, delays = deque[float](), list[float]()
+    os.sync()
+    with bench.page_cache(), peer.plain.connect() as sock:
+
+        def receive() -> None:
+            while len(delays) < count and not frames.produce_error(TOPIC, client.read_answer(sock)):
+                delays.append(time.perf_counter() - due_times.popleft())
+
+        receiver = threading.Thread(target=receive)
+        receiver.start()
+        began = time.perf_counter()
+        for number in range(count):
+            due_times.append(due := began + number * len(batch) / BYTES_PER_SECOND)
+            time.sleep(max(due - time.perf_counter(), 0))
+            sock.sendall(sent[number % PARTITIONS])
+        receiver.join()
+    if len(delays) != count:
+        raise RuntimeError(f"{count - len(delays)} of {count} requests were not acknowledged")
+    put_delays(bench, peer, key, delays)
+    return count * len(batch)
+
+
+def _backed_up_bytes(url: str) -> int:
+    try:
+        return points.choose(open_bucket(parse_bucket_url(url)), None).summary.data_bytes
+    except BucketRefused:  # no point yet
+        return 0
+
+
+def _peak_bytes(peer: Peer) -> int:
+    [kib] = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{peer.pid}/status").read_text())
+    return int(kib) * 1024
