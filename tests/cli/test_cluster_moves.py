@@ -2,6 +2,8 @@
 
 import pytest
 
+from kbroker.cli.cluster.waiting import Report
+from kbroker.protocol.messages.own import DescribeMovesResponse, Obstacle
 from kbroker.testing import Cluster
 from tests.cli.conftest import LIMIT_S
 from tests.cli.test_cluster import status_when
@@ -56,3 +58,13 @@ def test_a_fourth_broker_is_filled_emptied_and_unregistered(cli, monkeypatch):
         status_when(cli, lambda found: "down" in [each["state"] for each in found["brokers"]])
         assert "the cluster goes on" in cli("cluster", "balance", "--timeout", 1, code=1).err
         assert "stuck\tthe balance waits for broker" in cli("cluster", "status").out
+
+
+def test_an_obstacle_that_outlasts_a_balance_is_printed_once(capsys):
+    full = Obstacle(reason="the disk of broker 3 is too full", partitions=["t-0"], partition_count=1)
+    report, plan = Report(), DescribeMovesResponse(obstacles=[full])
+
+    report.show(plan)
+    report.show_obstacles(plan)
+
+    assert 1 == capsys.readouterr().err.count("t-0: the disk of broker 3 is too full")

@@ -47,7 +47,7 @@ async def balance(session: Session, dry_run: bool, cancel: bool, no_wait: bool, 
 
     The controller does the work, throttled by kbroker.move.bytes.per.second, and goes on after Ctrl-C.
     """
-    from kbroker.cli.cluster.waiting import wait_for_moves
+    from kbroker.cli.cluster.waiting import Report, wait_for_moves
     from kbroker.client.moves import alter_moves, describe_moves
 
     _check_options(dry_run=dry_run, cancel=cancel, no_wait=no_wait, timeout=timeout)
@@ -58,11 +58,11 @@ async def balance(session: Session, dry_run: bool, cancel: bool, no_wait: bool, 
         if cancel or no_wait:
             words = "the balance is cancelled" if cancel else "the balance has begun"
             return session.done(words, plans.document(await describe_moves(cluster)))
-        await wait_for_moves(cluster, lambda plan: not plan.balancing, timeout)
+        report = Report()
+        await wait_for_moves(cluster, lambda plan: not plan.balancing, timeout, report)
         # as a further balance would see it: with the disks that were too full, and what a cancellation has left
         plan = await describe_moves(cluster, balance=True)
-    for each in plan.obstacles:
-        click.echo(plans.obstacle_line(each), err=True)
+    report.show_obstacles(plan)
     counts = ", ".join(f"{each.replicas} on broker {each.broker_id}" for each in plan.brokers)
     return session.done(f"the balance has ended; replicas: {counts}", plans.document(plan))
 

@@ -27,10 +27,13 @@ LOG_LINE_SECONDS = 10.0  # between two lines of progress where stderr is no term
 
 
 async def wait_for_moves(
-    cluster: Cluster, is_done: Callable[[DescribeMovesResponse], bool], seconds_max: float | None
+    cluster: Cluster,
+    is_done: Callable[[DescribeMovesResponse], bool],
+    seconds_max: float | None,
+    report: Report | None = None,
 ) -> DescribeMovesResponse:
     """Return the first plan that `is_done`. Failure after `seconds_max`; None waits until Ctrl-C."""
-    report, pause = _Report(), POLL_SECONDS_MIN
+    report, pause = report or Report(), POLL_SECONDS_MIN
     try:
         async with asyncio.timeout(seconds_max):
             while True:
@@ -48,7 +51,7 @@ async def wait_for_moves(
         raise Failure(f"not done after {seconds_max:g} s, and the cluster goes on: {report.last}") from None
 
 
-async def _ask(cluster: Cluster, report: _Report) -> DescribeMovesResponse | None:
+async def _ask(cluster: Cluster, report: Report) -> DescribeMovesResponse | None:
     """Return the plan; None while no controller answers."""
     try:
         return await describe_moves(cluster)
@@ -59,7 +62,7 @@ async def _ask(cluster: Cluster, report: _Report) -> DescribeMovesResponse | Non
         return None
 
 
-class _Report:
+class Report:
     """The lines on stderr: progress when it has changed, and each obstacle once."""
 
     def __init__(self) -> None:
@@ -79,9 +82,13 @@ class _Report:
             self._progress = progress
             self._next_line_at = now + (POLL_SECONDS_MAX if sys.stderr.isatty() else LOG_LINE_SECONDS)
             click.echo(progress, err=True)
+        self.last = printable("; ".join([progress, *self.show_obstacles(plan)]))
+
+    def show_obstacles(self, plan: DescribeMovesResponse) -> list[str]:
+        """Print the obstacles that are new. Return the lines of all."""
         obstacles = {each.reason: obstacle_line(each) for each in plan.obstacles}
         self._tell(obstacles)
-        self.last = printable("; ".join([progress, *obstacles.values()]))
+        return list(obstacles.values())
 
     def no_answer(self, error: Exception) -> None:
         self.last = printable(f"no controller answers: {say(error)}")
