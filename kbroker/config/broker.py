@@ -106,6 +106,11 @@ class BrokerOptions:
         "the cluster. Set for all brokers while they run: the number that the cluster keeps. Default: as many as founded "
         "it; 3 after one founder.",
     )  # fmt: skip
+    kbroker_cluster_founding_brokers: int = option(
+        "kbroker.cluster.founding.brokers", INT, 0, at_least=0, at_most=1000,
+        doc="Number of brokers, by node.id from 0, that must answer before a new cluster is founded. Founders that have "
+        "lost their disks then wait for the others, which may hold the cluster's log.",
+    )  # fmt: skip
     kbroker_cluster_voter_auto_enable: bool = option(
         "kbroker.cluster.voter.auto.enable", BOOLEAN, True, dynamic=CLUSTER_WIDE,
         doc="Whether the controller keeps the number of voters, spreads them over racks, and replaces one that stays away.",
@@ -210,6 +215,11 @@ class BrokerOptions:
     default_replication_factor: int = option(
         "default.replication.factor", INT, 1, doc="Replicas of a new topic's partitions."
     )
+    kbroker_default_replication_factor_max: int | None = option(
+        "kbroker.default.replication.factor.max", INT, None, at_least=1,
+        doc="In place of default.replication.factor: a new topic gets as many replicas as the cluster has brokers, up to "
+        "this number.",
+    )  # fmt: skip
     min_insync_replicas: int = option(
         "min.insync.replicas", INT, 1, at_least=1, dynamic=CLUSTER_WIDE,
         doc="In-sync replicas that a produce with acks=all needs. Where not set, a majority of the replicas.",

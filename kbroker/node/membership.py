@@ -182,6 +182,7 @@ class Membership:
             random=self._random,
             cluster_id=opened.identity.cluster_id or None,
             may_form=has_log or not opened.partitions,
+            witnesses=range(self._settings.kbroker_cluster_founding_brokers),
             on_joined=self._joined,
             on_refused=self._log_refused,
             on_failure=self._directory.health.fail,

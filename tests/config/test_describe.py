@@ -79,6 +79,8 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.cluster.listeners",
         "kbroker.cluster.certificate.names",
         "kbroker.cluster.voter.count",
+        "kbroker.cluster.founding.brokers",
+        "kbroker.default.replication.factor.max",
         "kbroker.cluster.voter.auto.enable",
         "kbroker.cluster.open",
         "kbroker.admin.port",

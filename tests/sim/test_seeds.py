@@ -4,6 +4,7 @@ import pytest
 
 from kbroker.cluster import commands as c
 from kbroker.errors import StartError
+from kbroker.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 from tests.sim.broker import PORT
 from tests.sim.cluster import SimCluster
 
@@ -72,6 +73,59 @@ def test_a_broker_joins_through_a_member_without_a_vote(sim):
 
     assert {0, 1, 2} <= set(last.node.membership.links.connected)
     assert [0, 1, 2, 3, 4] == list(last.state.unfenced)
+
+
+def test_an_empty_founder_waits_for_a_stopped_broker_that_must_answer_first(single):
+    sim = single
+    sim[0].options["kbroker.cluster.founding.brokers"] = "1"
+    open_up(sim)
+    member = join(sim, sim[0])
+    sim.stop(member)
+    sim.stop(sim[0])
+    sim[0].wipe()
+    sim[0].options["kbroker.cluster.founding.brokers"] = "2"
+
+    sim[0].start()
+    sim.run(10)
+    assert "no cluster is founded without broker 1" in sim[0].lines("waiting for the cluster")[-1]
+    member.start()
+    sim.run(30)
+
+    assert not sim[0].serving
+    assert "kbroker recover" in sim[0].lines("waiting for the cluster")[-1]
+
+
+def test_a_cluster_is_founded_once_all_brokers_that_must_answer_have_started():
+    with SimCluster(4, voters=0) as sim:
+        for broker in sim.brokers:
+            broker.options |= seed_of(sim[0]) | OPEN
+            broker.options |= {"kbroker.cluster.voter.count": "3", "kbroker.cluster.founding.brokers": "4"}
+        for broker in sim.brokers[:3]:
+            broker.start()
+        sim.run(10)
+        assert [] == sim[0].lines("cluster formed")
+
+        sim[3].start()
+
+        sim.until(lambda: all(each.serving for each in sim.brokers))
+
+
+def test_default_replicas_follow_the_number_of_brokers(single):
+    def replicas_of_new(topic):
+        request = CreateTopicsRequest(
+            topics=[CreatableTopic(name=topic, num_partitions=1, replication_factor=-1)], timeout_ms=5000
+        )
+        return sim.wait(sim.client.ask(sim[0], request)).topics[0].replication_factor
+
+    sim = single
+    sim[0].options |= {"kbroker.default.replication.factor.max": "3", "default.replication.factor": "2"}
+    open_up(sim)
+    assert 1 == replicas_of_new("alone")
+
+    grow(sim)
+    join(sim, sim[0])
+
+    assert 3 == replicas_of_new("together")
 
 
 def test_a_broker_with_only_a_seed_founds_nothing_and_says_what_it_lacks():

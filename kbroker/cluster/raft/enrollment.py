@@ -6,7 +6,7 @@ the latest on theirs. They also know which committed entries it had acknowledged
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -47,6 +47,7 @@ class Enrollment:
         cluster_id: str | None,
         alone: LocalLog | None,
         may_form: bool,
+        witnesses: Iterable[int],
         damage: StartError | None,  # of the journal on the disk, which counts as missing
     ) -> None:
         self.start_id = random.getrandbits(62)
@@ -58,6 +59,7 @@ class Enrollment:
         self._cluster_id = alone.state.cluster_id if alone else cluster_id
         self._alone = alone
         self._may_form = may_form and damage is None
+        self._witnesses = frozenset(witnesses)
         self._damage = damage
         self._heard: dict[int, Hello] = {}  # the latest on each link
         self._told: dict[int, Standing] = {}
@@ -197,7 +199,11 @@ class Enrollment:
     def source(self) -> forming.Source | None:
         """Return where this broker gets its first journal, or None while it must wait."""
         source = forming.source(self._peers.node_id, self._peers.voters, self._standings())
-        return None if source and source.broker == self._peers.node_id and self.is_listening else source
+        founds = source is not None and source.broker == self._peers.node_id
+        return None if founds and (self.is_listening or self._unheard_witnesses()) else source
+
+    def _unheard_witnesses(self) -> frozenset[int]:
+        return self._witnesses.difference(self._standings())
 
     def found(self) -> None:
         """Begin the journal of a new cluster."""
@@ -241,6 +247,12 @@ class Enrollment:
         ]
         if not voters and not peers.connected:
             missing.append(f"none has answered ({peers.why_missing(NO_BROKER)})")
+        unheard = self._unheard_witnesses()
+        if unheard and not missing and forming.has_no_log(peers.node_id, voters, standings):
+            return (
+                f"no cluster is founded without {forming.brokers(unheard)}, where an earlier one's log may be: "
+                "start all brokers, or lower kbroker.cluster.founding.brokers"
+            )
         return "; ".join([forming.obstacle(voters, standings), *missing])
 
     def _count_start(self) -> None:

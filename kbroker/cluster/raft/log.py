@@ -7,7 +7,7 @@ calls back, and it sends and applies only what relies on nothing unsynced.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from math import inf
 
 from kbroker.cluster import commands
@@ -54,6 +54,7 @@ class RaftLog:
 
     `cluster_id`: the id that the configuration or the data directory names, if any.
     `may_form`: False where the directory has partitions and no log, so that an empty cluster would disown them.
+    `witnesses`: the brokers that must have answered before this one founds a cluster.
     `on_joined(cluster_id)` is called once, when the disk holds a journal. `on_refused(error)`: this broker cannot be
     part of the cluster. `on_failure(why, error)`: its disk has failed. After these two the log is closed.
     """
@@ -69,6 +70,7 @@ class RaftLog:
         random: Random,
         cluster_id: str | None,
         may_form: bool = True,
+        witnesses: Iterable[int] = (),
         on_joined: Callable[[str], None],
         on_refused: Callable[[StartError], None],
         on_failure: Callable[[str, BaseException], None],
@@ -133,6 +135,7 @@ class RaftLog:
             cluster_id=cluster_id,
             alone=alone,
             may_form=may_form,
+            witnesses=witnesses,
             damage=damage,
         )
         self._proposals = Proposals(peers.node_id, self._enrollment.start_id, clock)

@@ -212,13 +212,23 @@ def _place(services: Services, partitions: int, factor: int) -> list[Replicas]:
     if partitions == DEFAULT:
         partitions = services.settings.num_partitions
     if factor == DEFAULT:
-        factor = services.settings.default_replication_factor
+        factor = _default_factor(services)
     if partitions <= 0:
         raise KafkaError(
             ErrorCode.INVALID_PARTITIONS,
             "Number of partitions must be larger than 0, or -1 for the broker's default.",
         )
     return _spread(services, partitions, factor)
+
+
+def _default_factor(services: Services) -> int:
+    most = services.settings.kbroker_default_replication_factor_max
+    if most is None:
+        return services.settings.default_replication_factor
+    # A founder counts before it has registered, so that the first topics of a cluster get all their replicas.
+    state = services.cluster.state
+    staying = {*state.brokers, *services.cluster.status.voter_ids}.difference(state.intents.leaving)
+    return min(most, max(len(staying), 1))
 
 
 def _spread(services: Services, partitions: int, factor: int, *, first: int = 0) -> list[Replicas]:
