@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -13,6 +14,7 @@ from kbroker.cli.output import on_terminal, printable, styled
 
 if TYPE_CHECKING:
     from kbroker.cli.diagnosis.findings import Finding
+    from kbroker.client.connection import Address
 
 SIGNS = {"ok": ("✓", "green"), "warning": ("!", "yellow"), "failed": ("✗", "red")}
 CHECK_WIDTH = 24
@@ -26,8 +28,15 @@ CHECK_WIDTH = 24
     shell_complete=complete_topics,
     help="Send the test record to this topic, instead of a temporary one.",
 )
+@click.option("--each-broker", is_flag=True, help="Send a test record through each broker.")
+@click.option(
+    "--connect-to",
+    multiple=True,
+    metavar="HOST:PORT=HOST:PORT",
+    help="Connect to the second address in place of the first, which the certificate must still name. Repeatable.",
+)
 @remote
-async def doctor(session: Session, topic: str | None) -> None:
+async def doctor(session: Session, topic: str | None, each_broker: bool, connect_to: Sequence[str]) -> None:
     """Diagnose the connection to a cluster.
 
     Names, connections, TLS, versions, every advertised address, then a record there and back, in a topic that is deleted
@@ -35,10 +44,11 @@ async def doctor(session: Session, topic: str | None) -> None:
     """
     import secrets
 
-    from kbroker.cli.diagnosis.walk import examine
+    from kbroker.cli.diagnosis.walk import Trip, examine
 
     found: list[Finding] = []
-    async for finding in examine(session.reach, topic, secrets.token_hex(6)):
+    trip = Trip(topic, secrets.token_hex(6), each_broker)
+    async for finding in examine(session.reach, trip, dict(map(_route, connect_to))):
         found.append(finding)
         if not session.json:
             show(finding)
@@ -47,6 +57,17 @@ async def doctor(session: Session, topic: str | None) -> None:
         session.document({"ok": well, "checks": [finding._asdict() for finding in found]})
     if not well:
         raise click.exceptions.Exit(1)
+
+
+def _route(text: str) -> tuple[Address, Address]:
+    from kbroker.bootstrap import parse_servers
+    from kbroker.client.connection import Address
+
+    try:
+        (told,), (target,) = (parse_servers(each).addresses for each in text.split("="))
+    except ValueError:
+        raise click.BadParameter(f"{text!r} is not HOST:PORT=HOST:PORT", param_hint="--connect-to") from None
+    return Address(*told), Address(*target)
 
 
 def show(finding: Finding) -> None:

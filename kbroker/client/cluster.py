@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
@@ -62,6 +62,7 @@ class Cluster:
     """A cluster found through its bootstrap servers. `async with Cluster(servers, tls) as cluster`.
 
     An `impatient` one gives a broker only the short wait for a connection, even where no answer is possible without it.
+    `routes` has the addresses to connect to in place of others.
     """
 
     def __init__(
@@ -73,10 +74,12 @@ class Cluster:
         client_id: str = CLIENT_ID,
         retry_seconds: float = RETRY_SECONDS_MAX,
         impatient: bool = False,
+        routes: Mapping[Address, Address] | None = None,
     ) -> None:
         self.bootstrap = list(bootstrap)
         self.tls = tls
         self.sasl = sasl
+        self.routes = routes or {}
         self.brokers: dict[int, Address] = {}
         self.controller_id = -1
         self.cluster_id: str | None = None
@@ -126,7 +129,7 @@ class Cluster:
             found = self._connections.get(which)
             if found is None or not found.open:
                 found = self._connections[which] = await connect(
-                    address, self.tls, self._client_id, self.sasl
+                    address, self.tls, self._client_id, self.sasl, via=self.routes.get(address)
                 )
             return found
 

@@ -283,10 +283,18 @@ def _disconnected(address: Address, error: Exception) -> Disconnected | Unreacha
 
 
 async def connect(
-    address: Address, tls: ssl.SSLContext | None, client_id: str = CLIENT_ID, sasl: Credentials | None = None
+    address: Address,
+    tls: ssl.SSLContext | None,
+    client_id: str = CLIENT_ID,
+    sasl: Credentials | None = None,
+    *,
+    via: Address | None = None,
 ) -> Connection:
-    """Return a connection that knows the broker's versions and has logged in. Raises Unreachable or LoginRefused."""
-    connection = await _open(address, tls, client_id)
+    """Return a connection that knows the broker's versions and has logged in. Raises Unreachable or LoginRefused.
+
+    With `via` the socket goes there, and the certificate must still name `address`.
+    """
+    connection = await _open(address, tls, client_id, via or address)
     if sasl is not None:
         try:
             await connection.log_in(sasl)
@@ -299,7 +307,7 @@ async def connect(
 async def _check_needs_no_login(address: Address, tls: ssl.SSLContext | None) -> None:
     """Raise LoginRefused if a listener has SASL: such a one closes on other requests without saying why."""
     with suppress(Unreachable, Disconnected):
-        connection = await _open(address, tls, CLIENT_ID)
+        connection = await _open(address, tls, CLIENT_ID, address)
         try:
             offered = await connection.sasl_handshake("SCRAM-SHA-512")
         finally:
@@ -308,11 +316,11 @@ async def _check_needs_no_login(address: Address, tls: ssl.SSLContext | None) ->
             raise LoginRefused(f"{address} wants a SASL login ({', '.join(offered)})", Cause.SASL_EXPECTED)
 
 
-async def _open(address: Address, tls: ssl.SSLContext | None, client_id: str) -> Connection:
+async def _open(address: Address, tls: ssl.SSLContext | None, client_id: str, via: Address) -> Connection:
     try:
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
             reader, writer = await asyncio.open_connection(
-                address.host, address.port, ssl=tls, limit=STREAM_BYTES
+                via.host, via.port, ssl=tls, server_hostname=address.host if tls else None, limit=STREAM_BYTES
             )
     except (OSError, TimeoutError) as error:
         raise _not_connected(address, error, tls=tls is not None) from None

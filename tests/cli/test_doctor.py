@@ -23,6 +23,7 @@ from kbroker.client.connection import Address
 from kbroker.protocol.frames import encode_response
 from kbroker.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 from kbroker.testing import Broker, Cluster
+from tests.support.peers import free_ports
 
 LIMIT_S = 60
 
@@ -57,6 +58,39 @@ def test_an_existing_topic_is_used_and_none_is_created(cli, broker, topic):
 
     assert ("ok", True) == (found["consume"][0], "create topic" not in found)
     assert 1 == len(broker.records(topic, 0))
+
+
+def test_a_record_goes_through_each_broker_and_one_that_leads_nothing_is_named(cli):
+    with Cluster(3) as cluster:
+        cluster.create_topic("single", 1, replication_factor=1)
+        doctor = ("doctor", "-b", cluster.bootstrap_servers, "--each-broker")
+
+        found, given = checks(cli(*doctor)), checks(cli(*doctor, "--topic", "single"))
+
+        assert ["ok"] * 3 == [found[f"broker {id}: consume"][0] for id in range(3)]
+        assert ["ok", "warning", "warning"] == sorted(given[f"broker {id}: produce"][0] for id in range(3))
+        assert "ok" == found["delete topic"][0]
+        cluster.kill()
+
+
+def test_a_listener_is_tested_through_another_address_than_it_advertises(cli):
+    (port,) = free_ports(1)
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        told = f"127.0.0.1:{unused.getsockname()[1]}"
+        with Broker(
+            {"listeners": f"PLAINTEXT://127.0.0.1:{port}", "advertised.listeners": f"PLAINTEXT://{told}"}
+        ):
+            assert "nobody listens" in failure(cli("doctor", "-b", told, code=1))[1]
+
+            found = checks(cli("doctor", "-b", told, "--connect-to", f"{told}=127.0.0.1:{port}"))
+
+    assert "ok" == found["consume"][0]
+
+
+@pytest.mark.parametrize("route", ["a:1", "a:1=", "a:1=b:2=c:3", "a:1,b:1=c:1", "a:x=b:1"])
+def test_a_malformed_route_is_refused(cli, route):
+    assert "is not HOST:PORT=HOST:PORT" in cli("doctor", "--connect-to", route, code=2).err
 
 
 def test_json_is_one_document(cli):

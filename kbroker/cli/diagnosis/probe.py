@@ -48,6 +48,7 @@ class AddressSource(NamedTuple):
 
     name: str  # bootstrap, or the broker that advertises it
     advertised: bool
+    via: Address | None = None  # where connections to the address go instead
 
     def cure(self, what: str) -> str:
         """Return the cure for a wrong address: the option to set to `what`."""
@@ -79,12 +80,12 @@ def probe(
     """All steps, up to the first that fails. `any_tls` is for finding out whether TLS is spoken at all."""
     findings = Findings(tell)
     try:
-        hosts = _resolve(address, source, findings)
-        sock = _connect(address, source, hosts, findings)
+        target = source.via or address
+        sock = _connect(target, source, _resolve(target, source, findings), findings)
         with sock:
             stream = _shake_hands(address, source, sock, tls, findings) if tls else sock
             with stream:
-                _check_kafka(address, source, stream, tls, any_tls, findings)
+                _check_kafka(target, source, stream, tls, any_tls, findings)
     except _Stop as stop:
         findings.append(stop.finding)
         return Probe(findings, False)
@@ -169,7 +170,7 @@ def _shake_hands(
             fix = f"{source.cure('a name that is in it')}, {ADD_NAME}"
         raise _Stop(failed(check, why, fix)) from None
     except (OSError, ValueError) as error:
-        raise _Stop(failed(check, *_why_no_tls(address, error))) from None
+        raise _Stop(failed(check, *_why_no_tls(source.via or address, error))) from None
     certificate = stream.getpeercert() or {}
     said = f"{stream.version()}, certificate accepted"
     ends = certificate.get("notAfter")

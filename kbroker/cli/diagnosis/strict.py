@@ -32,10 +32,10 @@ _OTHERWISE = (
 )
 
 
-def check_strictly(address: Address, context: ssl.SSLContext) -> Finding | None:
+def check_strictly(address: Address, context: ssl.SSLContext, via: Address) -> Finding | None:
     """A warning where a strict look refuses the certificate that was accepted; `context` is nobody else's."""
     context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
-    refused = _refusal(address, context)
+    refused = _refusal(address, context, via)
     if refused is None:
         return None
     cures = (cure for codes, cure in _CURES if refused.verify_code in codes)
@@ -47,10 +47,10 @@ def check_strictly(address: Address, context: ssl.SSLContext) -> Finding | None:
     )
 
 
-def check_root(address: Address, context: ssl.SSLContext) -> Finding | None:
+def check_root(address: Address, context: ssl.SSLContext, via: Address) -> Finding | None:
     """A warning where the trusted certificates lack the root; `context` is nobody else's."""
     context.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
-    refused = _refusal(address, context)
+    refused = _refusal(address, context, via)
     if refused is None:
         return None
     return warning(
@@ -61,10 +61,10 @@ def check_root(address: Address, context: ssl.SSLContext) -> Finding | None:
     )
 
 
-def _refusal(address: Address, context: ssl.SSLContext) -> ssl.SSLCertVerificationError | None:
+def _refusal(address: Address, context: ssl.SSLContext, via: Address) -> ssl.SSLCertVerificationError | None:
     """Why the certificate is not accepted."""
     try:
-        _shake_hands(address, context)
+        _shake_hands(address, context, via)
     except ssl.SSLCertVerificationError as error:
         return error
     except (OSError, ValueError):
@@ -72,11 +72,11 @@ def _refusal(address: Address, context: ssl.SSLContext) -> ssl.SSLCertVerificati
     return None
 
 
-def _shake_hands(address: Address, context: ssl.SSLContext) -> None:
+def _shake_hands(address: Address, context: ssl.SSLContext, via: Address) -> None:
     """Up to the verdict on the certificate. Nothing of it is told to the broker, whose log would take it for a failure."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     tls = context.wrap_bio(incoming, outgoing, server_hostname=address.host)
-    with socket.create_connection(address, timeout=probe.STEP_SECONDS_MAX) as sock:
+    with socket.create_connection(via, timeout=probe.STEP_SECONDS_MAX) as sock:
         while True:
             try:
                 return tls.do_handshake()

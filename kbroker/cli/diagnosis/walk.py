@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 from kbroker.cli.diagnosis.acls import check_acls
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
@@ -42,6 +43,8 @@ TIMEOUT_MS = 10_000
 SKEW_SECONDS, SKEW_SECONDS_MAX = 2.0, 60.0
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
+# The answer of a broker that has not heard of a new topic yet.
+NEW_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 REFUSED = frozenset(
     {
         ErrorCode.TOPIC_AUTHORIZATION_FAILED,
@@ -51,8 +54,18 @@ REFUSED = frozenset(
 )
 
 
-async def examine(reach: ClientSettings, topic: str | None, token: str) -> AsyncIterator[Finding]:
-    """All findings, as they come. `token` makes the temporary topic's name and record nobody else's."""
+class Trip(NamedTuple):
+    """The round trip that ends the checks."""
+
+    topic: str | None  # None: a temporary one
+    token: str  # makes the temporary topic's name and the record nobody else's
+    each_broker: bool = False
+
+
+async def examine(
+    reach: ClientSettings, trip: Trip, routes: Mapping[Address, Address]
+) -> AsyncIterator[Finding]:
+    """All findings, as they come. `routes` has the addresses to connect to in place of others."""
     tls = reach.context()
     any_tls = tls or replace(reach, tls=True, ssl_options={}).context()
     assert any_tls is not None
@@ -62,23 +75,29 @@ async def examine(reach: ClientSettings, topic: str | None, token: str) -> Async
     usable: list[Address] = []
     for address in reach.bootstrap:
         failures = 0
-        async for finding in _probe_live(address, AddressSource("bootstrap", False), tls, any_tls):
+        source = AddressSource("bootstrap", False, routes.get(address))
+        async for finding in _probe_live(address, source, tls, any_tls):
             failures += finding.status == "failed"
             yield finding
         if not failures:
             usable.append(address)
-            for finding in await _check_for_stricter_clients(address, reach):
+            for finding in await _check_for_stricter_clients(address, source.via or address, reach):
                 yield finding
     if not usable:
         return
     cluster = Cluster(
-        usable, tls, sasl=reach.sasl, client_id=reach.client_id, retry_seconds=TIMEOUT_MS / 1000
+        usable,
+        tls,
+        sasl=reach.sasl,
+        client_id=reach.client_id,
+        retry_seconds=TIMEOUT_MS / 1000,
+        routes=routes,
     )
     try:
         async with cluster:
             if reach.sasl is not None:
                 yield _logged_in(reach.sasl.mechanism, encrypted=reach.tls)
-            async for finding in _examine_cluster(cluster, usable, tls, any_tls, topic, token):
+            async for finding in _examine_cluster(cluster, usable, tls, any_tls, trip):
                 yield finding
     except LoginRefused as error:
         yield failed("login", str(error), fix_of(error))
@@ -96,13 +115,13 @@ def _logged_in(mechanism: str, *, encrypted: bool) -> Finding:
     )
 
 
-async def _check_for_stricter_clients(address: Address, reach: ClientSettings) -> list[Finding]:
+async def _check_for_stricter_clients(address: Address, via: Address, reach: ClientSettings) -> list[Finding]:
     """Check the broker's certificate as clients do that ask more of it than we do; return their findings."""
     found = []
     for look in (check_strictly, check_root):
         context = reach.context()
         if context is not None:
-            found.append(await asyncio.to_thread(look, address, context))
+            found.append(await asyncio.to_thread(look, address, context, via))
     return [finding for finding in found if finding is not None]
 
 
@@ -124,15 +143,17 @@ async def _examine_cluster(
     known: list[Address],
     tls: ssl.SSLContext | None,
     any_tls: ssl.SSLContext,
-    topic: str | None,
-    token: str,
+    trip: Trip,
 ) -> AsyncIterator[Finding]:
     surveyed = await survey(cluster)
     for finding in _check_metadata(cluster, surveyed):
         yield finding
     new = [(node, at) for node, at in sorted(cluster.brokers.items()) if at not in known][:BROKERS_MAX]
     looked = await asyncio.gather(
-        *(_probe(address, AddressSource(f"broker {node}", True), tls, any_tls) for node, address in new)
+        *(
+            _probe(address, AddressSource(f"broker {node}", True, cluster.routes.get(address)), tls, any_tls)
+            for node, address in new
+        )
     )
     for (node, address), found in zip(new, looked, strict=True):
         for finding in found.findings:
@@ -151,7 +172,7 @@ async def _examine_cluster(
     for finding in await check_acls(cluster):
         yield finding
     yield await _coordinator(cluster)
-    async for finding in _round_trip(cluster, topic, token):
+    async for finding in _round_trip(cluster, trip):
         yield finding
 
 
@@ -204,7 +225,7 @@ def _check_metadata(cluster: Cluster, found: Survey) -> list[Finding]:
 
 async def _same_cluster(cluster: Cluster, node: int, address: Address, tls: ssl.SSLContext | None) -> Finding:
     check = f"broker {node}: cluster"
-    async with Cluster([address], tls, sasl=cluster.sasl, retry_seconds=0) as there:
+    async with Cluster([address], tls, sasl=cluster.sasl, retry_seconds=0, routes=cluster.routes) as there:
         answer = await there.metadata([])
     if answer.cluster_id == cluster.cluster_id:
         return ok(check, f"{address} is of the same cluster")
@@ -231,15 +252,17 @@ async def _coordinator(cluster: Cluster) -> Finding:
 # -- the round trip
 
 
-async def _round_trip(cluster: Cluster, topic: str | None, token: str) -> AsyncIterator[Finding]:
+async def _round_trip(cluster: Cluster, trip: Trip) -> AsyncIterator[Finding]:
+    topic, token = trip.topic, trip.token
     name = topic or f"{TOPIC_PREFIX}{token}"
     if topic is None:
-        made = await _create(cluster, name)
+        made = await _create(cluster, name, len(cluster.brokers) if trip.each_broker else 1)
         yield made
         if made.status == "failed":
             return
     try:
-        async for finding in _send_and_read(cluster, name, token):
+        through = _through_each_broker if trip.each_broker else _send_and_read
+        async for finding in through(cluster, name, token):
             yield finding
     finally:
         if topic is None:
@@ -251,10 +274,12 @@ async def _round_trip(cluster: Cluster, topic: str | None, token: str) -> AsyncI
             yield failed("delete topic", f"{name}: {say(error)}", f"kbroker topic delete {name}")
 
 
-async def _create(cluster: Cluster, name: str) -> Finding:
+async def _create(cluster: Cluster, name: str, partitions: int) -> Finding:
     configs = {"message.timestamp.type": "LogAppendTime"}  # the broker's clock, to look at
     try:
-        await admin.create_topic(cluster, name, partitions=1, replicas=admin.DEFAULTS, configs=configs)
+        await admin.create_topic(
+            cluster, name, partitions=partitions, replicas=admin.DEFAULTS, configs=configs
+        )
     except KafkaError as error:
         cure = "see the broker's log"
         if error.code in REFUSED:
@@ -265,13 +290,29 @@ async def _create(cluster: Cluster, name: str) -> Finding:
     return ok("create topic", name)
 
 
-async def _send_and_read(cluster: Cluster, topic: str, token: str) -> AsyncIterator[Finding]:
+async def _through_each_broker(cluster: Cluster, topic: str, token: str) -> AsyncIterator[Finding]:
+    try:
+        found = await cluster.retry(lambda: cluster.topic(topic), also=NEW_TOPIC)
+    except KafkaError as error:
+        yield failed("produce", f"{topic}: {say(error)}", _cure_of(error))
+        return
+    led = {each.leader_id: each.partition_index for each in found.partitions}
+    for node in sorted(cluster.brokers):
+        if node not in led:
+            cure = "uncordon the broker, or give a topic with a partition on each broker as --topic NAME"
+            yield warning(f"broker {node}: produce", f"it leads no partition of {topic}", cure)
+            continue
+        async for finding in _send_and_read(cluster, topic, token, led[node]):
+            yield finding._replace(check=f"broker {node}: {finding.check}")
+
+
+async def _send_and_read(
+    cluster: Cluster, topic: str, token: str, partition: int = 0
+) -> AsyncIterator[Finding]:
     value = token.encode()
     began = time.time()
     try:
-        sent = await cluster.retry(
-            lambda: _send(cluster, topic, value), also=frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
-        )
+        sent = await cluster.retry(lambda: _send(cluster, topic, partition, value), also=NEW_TOPIC)
     except KafkaError as error:
         yield failed("produce", f"{topic}: {say(error)}", _cure_of(error))
         return
@@ -284,7 +325,7 @@ async def _send_and_read(cluster: Cluster, topic: str, token: str) -> AsyncItera
     again = time.monotonic()
     try:
         async with asyncio.timeout(READ_SECONDS_MAX):
-            found = await _read(cluster, topic, sent.base_offset)
+            found = await _read(cluster, topic, partition, sent.base_offset)
     except TimeoutError:
         waited = f"the record did not come within {READ_SECONDS_MAX:.0f} s"
         yield failed(
@@ -304,10 +345,10 @@ async def _send_and_read(cluster: Cluster, topic: str, token: str) -> AsyncItera
     yield ok("consume", f"the same record, after {(time.monotonic() - again) * 1000:.0f} ms")
 
 
-async def _send(cluster: Cluster, topic: str, value: bytes) -> PartitionProduceResponse:
+async def _send(cluster: Cluster, topic: str, partition: int, value: bytes) -> PartitionProduceResponse:
     batch = build_batch([Record(-1, time.time_ns() // 1_000_000, b"doctor", value)])
-    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=0, records=batch)])
-    leader = await cluster.leader(topic, 0)
+    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=partition, records=batch)])
+    leader = await cluster.leader(topic, partition)
     answer = await leader.ask(ProduceRequest(acks=-1, timeout_ms=TIMEOUT_MS, topic_data=[data]), newest=12)
     part = answer.responses[0].partition_responses[0]
     if part.error_code:
@@ -316,8 +357,8 @@ async def _send(cluster: Cluster, topic: str, value: bytes) -> PartitionProduceR
     return part
 
 
-async def _read(cluster: Cluster, topic: str, offset: int) -> Record:
-    reading = Consumer(cluster, {(topic, 0): offset}).read()
+async def _read(cluster: Cluster, topic: str, partition: int, offset: int) -> Record:
+    reading = Consumer(cluster, {(topic, partition): offset}).read()
     try:
         async for chunk in reading:
             if isinstance(chunk, Chunk):
