@@ -27,6 +27,7 @@ def cluster_metrics(services: Services) -> Iterator[bytes]:
     yield render_labelled(m.REPLICATED_BYTES, {"in": counters.bytes_in, "out": counters.bytes_out})
     yield render(m.TRUNCATIONS, counters.truncations)
     yield render(m.REPAIRS, counters.repairs) + render(m.SALVAGED, counters.salvaged_offsets)
+    yield render(m.PUT_ASIDE, counters.salvaged_offsets)
 
 
 def _racks(state: ClusterState, voters: list[int]) -> Iterator[bytes]:

@@ -165,6 +165,10 @@ SALVAGED = _cluster.add(
     Counter, "kbroker_committed_offsets_put_aside_total",
     help="Committed offsets that a leader lacked, and that a follower on this broker has moved into a -stray folder.",
 )
+PUT_ASIDE = _cluster.add(
+    Gauge, "kbroker_put_aside_offsets",
+    help="The counter above as a gauge, for alerts: some collectors subtract a counter's first value.",
+)
 OFFLINE = _cluster.add(
     Gauge, "kbroker_offline_partitions",
     help="Partitions of this broker that have no leader, cannot be opened, or were stopped after an error.",

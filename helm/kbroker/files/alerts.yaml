@@ -1,5 +1,6 @@
 # Prometheus rules for kbroker. They expect the scrape job to be named kbroker.
 # docs/operating.md, "Alerts", lists them; tests/admin/test_alerts.py makes each one fire.
+# Read a counter only by rate(): Google's Managed Prometheus subtracts its first scraped value.
 groups:
   - name: kbroker
     rules:
@@ -165,7 +166,7 @@ groups:
             With one replica, restore the file from a backup or move consumers past the segment, then restart.
 
       - alert: KbrokerRecordsPutAside
-        expr: kbroker_committed_offsets_put_aside_total > 0
+        expr: kbroker_put_aside_offsets > 0
         for: 1m
         labels:
           severity: critical
@@ -268,8 +269,8 @@ groups:
           count by (job, namespace, service, instance, group, topic) (
             (
               min_over_time(kbroker_group_lag[5m]) > 0 or
-              (kbroker_group_committed_offset unless kbroker_group_lag) < on (namespace, service, topic, partition) group_left ()
-              max by (namespace, service, topic, partition) (kbroker_partition_high_watermark)
+              (kbroker_group_committed_offset unless kbroker_group_lag) < on (job, namespace, service, topic, partition) group_left ()
+              max by (job, namespace, service, topic, partition) (kbroker_partition_high_watermark)
             ) and changes(kbroker_group_committed_offset[5m]) == 0
           ) and on (job, namespace, service, group) kbroker_group_members > 0
         for: 10m
