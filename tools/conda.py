@@ -20,6 +20,7 @@ INSTALLERS = ("micromamba", "mamba", "conda")
 INSTALL_S_MAX = 900
 
 HELM = "kubernetes-helm=3.19"
+HELM_4 = "kubernetes-helm=4"
 
 
 def folder_of(*packages: str) -> Path:

@@ -22,3 +22,7 @@ brokerRackAwareness:
 persistence:
   storageClass: standard-rwo
   size: 10Gi
+
+metrics:
+  podMonitoring:
+    partitions: false  # Managed Prometheus bills every sample

@@ -12,3 +12,7 @@ brokerRackAwareness:
 persistence:
   storageClass: standard-rwo
   size: 10Gi
+
+metrics:
+  podMonitoring:
+    partitions: false  # Managed Prometheus bills every sample

@@ -1,18 +1,19 @@
 # Every value of the chart, with its default. docs/kubernetes.md has examples.
 
-# Number of brokers: 1, or at least voterCount. Default: 3 for a new release; an upgrade keeps the number.
+# Number of brokers: 1, or at least 3; over three zones a multiple of 3. Default: 3 for a new release; an upgrade keeps the number.
 replicaCount: null
-# 3, 5 or 7 brokers vote, at first those with the lowest ids, and a majority of them must run. This value cannot change once the cluster exists.
+# The cluster keeps 3, 5 or 7 voters, as far as it has the brokers, and chooses them itself. A majority of them must run.
 voterCount: 3
 # A lower replicaCount first empties the brokers that leave.
 resizing:
-  balance: true  # even out the replicas after each change of replicaCount
+  balance: true  # even out the replicas after each change of replicaCount, and give the topics of a single broker three
   waitSeconds: 120  # Helm waits this long for the balance, which then goes on by itself
 # true: go on with an upgrade that would cost the majority or a partition.
 forceUpgrade: false
 # Stops all brokers, and gives each volume a pod without a broker: deploy/FULLNAME-maintenance-N.
 maintenance:
   enabled: false
+  confirm: ""  # only after an upgrade that failed to end a maintenance: the refusal names this word
 
 # No image is published: build one from docker/Dockerfile and push it to a registry that the nodes reach.
 image:
@@ -82,6 +83,10 @@ service:
 
 externalAccess:
   enabled: false
+  # A new broker starts once its address exists and its certificate names it. After this time its pod fails with the cause,
+  # and tries again. 0: no such check.
+  waitSeconds: 240
+  reachableFromPods: true  # false: only clients outside resolve or reach the addresses, so `helm test` does not insist
   service:
     # LoadBalancer        one load balancer for each broker
     # NodePort            one port of the nodes for each broker
@@ -158,7 +163,7 @@ brokerRackAwareness:
 
 podAntiAffinityPreset: soft  # brokers on different nodes: soft, hard, or "" for no rule
 affinity: {}  # a podAntiAffinity here replaces the preset
-zoneSpreadPreset: soft  # brokers evenly over the zones: soft, or hard, which needs three zones
+zoneSpreadPreset: soft  # brokers evenly over the zones: soft, or hard, which insists on three zones for the first three
 topologySpreadConstraints: []  # these replace the preset
 nodeSelector: {}
 tolerations: []
@@ -200,7 +205,7 @@ serviceAccount:
   name: ""
   annotations: {}
 rbac:
-  create: true  # for the jobs around an upgrade, and where a broker has to look up its node or its service
+  create: true  # for the jobs around an upgrade, for `helm test`, and where a broker has to look up its node or its service
 
 networkPolicy:
   enabled: true
@@ -221,6 +226,7 @@ metrics:
     enabled: false
     interval: 30s
     rules: false  # the alerts too
+    partitions: true  # false: without the four series of each partition's replica, since every sample is billed
   dashboard:  # a ConfigMap for Grafana's sidecar
     enabled: false
     labels: {grafana_dashboard: "1"}

@@ -51,6 +51,7 @@ class Cluster:
     def __init__(self, context: str, image: str, reachable: list[str]) -> None:
         self.context = context
         self.reachable = reachable
+        self.helm_program = "helm"
         repository, _, tag = image.rpartition(":")
         self.values = {"image": {"repository": repository, "tag": tag}}
 
@@ -68,7 +69,7 @@ class Cluster:
         return run(*self.outside("kubectl", "--context", self.context, *arguments), stdin=stdin)
 
     def helm(self, *arguments, stdin: str = "") -> str:
-        return run(*self.outside("helm", "--kube-context", self.context, *arguments), stdin=stdin)
+        return run(*self.outside(self.helm_program, "--kube-context", self.context, *arguments), stdin=stdin)
 
     def get(self, *arguments) -> dict:
         return json.loads(self.kubectl("get", *arguments, "--output=json"))

@@ -36,6 +36,7 @@ DEFINITIONS = {
     "github.com/kubernetes-csi/external-snapshotter/client/v8@v8.2.0": [
         "config/crd/snapshot.storage.k8s.io_volumesnapshots.yaml",
         "config/crd/snapshot.storage.k8s.io_volumesnapshotclasses.yaml",
+        "config/crd/snapshot.storage.k8s.io_volumesnapshotcontents.yaml",
     ],
 }
 

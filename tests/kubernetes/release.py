@@ -86,7 +86,7 @@ class Release:
         ).split()
 
     def wait_until_ready(self) -> None:
-        pods = PODS[: self.get("statefulset", "kbroker")["spec"]["replicas"]]
+        pods = [f"kbroker-{id}" for id in range(self.get("statefulset", "kbroker")["spec"]["replicas"])]
         eventually(
             "ready pods", lambda: self.kubectl("wait", "pod", *pods, "--for=condition=Ready", "--timeout=10s")
         )
@@ -127,6 +127,20 @@ class Release:
         script = 'KBROKER_PASSWORD=$(cat /mnt/users/admin) kbroker "$@" -b kbroker --ca /mnt/pod/ca.crt --sasl-user admin'
         return self.inside("sh", "-c", script, "-", *arguments, stdin=stdin)
 
+    def status(self) -> dict:
+        return json.loads(self.kbroker("cluster", "status", "--output=json"))
+
+    def test(self) -> str:
+        """Run `helm test`, and return its findings."""
+        return self.helm("test", "kbroker", "--logs")
+
+    def waits_for(self, pod: str) -> str:
+        """Return the last thing that a pod's init container waits for, once there is one."""
+        return eventually(
+            f"the wait of {pod}",
+            lambda: re.findall(r"waiting: (.*)", self.kubectl("logs", pod, "--container=prepare")),
+        )[-1]
+
     def partitions(self, topic: str, pod: str = POD) -> list[dict]:
         return json.loads(self.inside("kbroker", "topic", "describe", topic, "--output=json", pod=pod))[
             "partitions"
@@ -146,6 +160,7 @@ class Release:
 
     def load_balancer(self, service: str) -> str:
         """Return the address of a load balancer, once it has one."""
+        eventually("the service", lambda: self.get("service", service))
         self.cluster.give_address(self.namespace, service)
         ingress = eventually(
             "the load balancer", lambda: self.get("service", service)["status"]["loadBalancer"].get("ingress")

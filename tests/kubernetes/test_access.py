@@ -18,6 +18,8 @@ pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 
 MUTUAL_TLS = "listeners.client.protocol=SSL,listeners.client.sslClientAuth=required"
 
+ROUTERS = "--selector=app.kubernetes.io/component=router"
+
 # The command line, with every name leading to one address, as a wildcard record in DNS would have it.
 WITH_WILDCARD_DNS = """
 import socket, sys
@@ -60,7 +62,7 @@ def test_one_value_gives_each_broker_a_load_balancer_whose_address_is_advertised
 ):
     require(cluster, "LoadBalancer")
     release.install(EXTERNAL, wait=False)
-    eventually("the init container", lambda: "waiting" in release.kubectl("logs", POD, "--container=prepare"))
+    assert "service kbroker-0-external has no address" in release.waits_for(POD)
 
     hosts = [release.load_balancer(f"{pod}-external") for pod in PODS]
     release.wait_until_ready()
@@ -87,6 +89,14 @@ def test_a_shared_load_balancer_routes_by_server_name(cluster, release):
     assert [0, 1, 2] == [number for number in range(8) if f"broker-{number}.kafka.test:9094" in findings]
     with pytest.raises(CommandFailed, match="TLS"):
         doctor("broker-7.kafka.test")  # the certificate has this name, the router does not
+    assert 2 == len({pod["spec"]["nodeName"] for pod in release.get("pods", ROUTERS)["items"]})
+
+    with pytest.raises(
+        CommandFailed, match=rf"broker-0\.kafka\.test has no address: point its DNS record at {address}"
+    ):
+        release.test()
+    release.upgrade("externalAccess.reachableFromPods=false")
+    assert "ok\texternal: broker 2: consume" in release.test()
 
 
 @pytest.mark.long

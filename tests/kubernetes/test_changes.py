@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
-from tests.kubernetes.chart import ANY_DISK, ONE, SASL, commands
+from tests.kubernetes.chart import ANY_DISK, FIXED_VOTERS, GKE, NODE_PORT, ONE, SASL, commands
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually
 from tests.kubernetes.release import POD, PODS
 from tests.kubernetes.traffic import nothing_lost_and_no_error, values_for_traffic
+from tools import conda
 
 pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 
@@ -17,13 +19,9 @@ QUICK = "drainSeconds=0"
 NEW_OPTION = r"overrideConfiguration.log\.retention\.hours=1"
 
 
-def status(release):
-    return json.loads(release.kbroker("cluster", "status", "--output=json"))
-
-
 def assert_balanced_over(release, count):
     brokers = eventually(
-        f"{count} registered brokers", lambda: len(found := status(release)["brokers"]) == count and found
+        f"{count} registered brokers", lambda: len(found := release.status()["brokers"]) == count and found
     )
     replicas = [each["replicas"] for each in brokers]
     assert ({"serving"}, True) == ({each["state"] for each in brokers}, max(replicas) - min(replicas) <= 1), (
@@ -129,7 +127,7 @@ def extra_volume(release, secret):
 
 @pytest.mark.long
 def test_an_upgrade_beside_a_broken_pod_is_refused_and_the_manuals_steps_mend_it(release):
-    release.install(QUICK, extra_volume(release, "first"))
+    release.install(QUICK, extra_volume(release, "first"), "provisioning.topics[0].name=declared")
     records = fill(release)
     break_first_pod(release)
     before = release.containers()
@@ -144,6 +142,7 @@ def test_an_upgrade_beside_a_broken_pod_is_refused_and_the_manuals_steps_mend_it
     release.type(commands("OnDelete"))
     assert records == read(release)
     assert set() == before.items() & release.containers().items()
+    assert "second" in release.helm("get", "values", "kbroker")
 
 
 @pytest.mark.long
@@ -162,15 +161,74 @@ def test_force_lets_an_upgrade_stop_a_second_broker(release):
 def test_a_growth_that_fails_under_atomic_leaves_three_serving_brokers(release):
     release.install(ONE, QUICK, ANY_DISK)
     records = fill(release)
+    release.kbroker("consume", "orders", "--group=readers", "--stop-at-end")
     wrong = r"replicaCount=3,provisioning.topics[0].name=a,provisioning.topics[0].config.retention\.hours=1"
 
-    with pytest.raises(CommandFailed, match="this cluster has 3 voters"):
+    with pytest.raises(CommandFailed, match=r"broker 1, 2 cannot be emptied: .*__consumer_offsets"):
         release.type(f"helm upgrade kbroker helm/kbroker --reuse-values --atomic --set '{wrong}'")
-    assert (records, 3) == (read(release), len(status(release)["brokers"]))
+    assert (records, 3) == (read(release), len(release.status()["brokers"]))
 
     release.type(commands("pending-rollback"))
     release.upgrade("replicaCount=3")
     assert_balanced_over(release, 3)
+
+
+@pytest.mark.long
+def test_the_number_of_voters_changes_without_a_restart(release):
+    release.install(QUICK, ANY_DISK, "replicaCount=5")
+    before = release.containers()
+
+    for count in (5, 3):
+        release.upgrade(f"voterCount={count}")
+        eventually(f"{count} voters", lambda count=count: count == len(release.status()["voters"]))
+
+    assert before == release.containers()
+
+
+@pytest.mark.long
+def test_reused_values_begin_no_maintenance_after_an_upgrade_has_failed_to_end_one(release):
+    release.install(ONE, QUICK)
+    release.type(commands("maintenance.enabled=true"))
+    with pytest.raises(CommandFailed):
+        release.type(
+            commands("maintenance.enabled=false").replace(
+                "--wait", "--wait --timeout 20s --set startupProbe.initialDelaySeconds=25"
+            )
+        )
+    release.wait_until_ready()
+    before = release.containers()
+
+    with pytest.raises(CommandFailed, match="would stop all brokers") as refusal:
+        release.upgrade("networkPolicy.enabled=false")
+    assert before == release.containers()
+
+    release.upgrade(re.search(r"maintenance\.confirm=\S+", str(refusal.value))[0])
+    eventually("the stop", lambda: not release.containers())
+    for step in ("maintenance.enabled=false", "maintenance.enabled=true"):
+        release.type(commands(step))
+    assert {} == release.containers()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("helm_version, brokers", [(3, 3), (4, 3), (4, 1)])
+def test_a_release_with_fixed_voters_keeps_records_and_secrets_and_then_grows_without_a_restart(
+    cluster, release, monkeypatch, helm_version, brokers
+):
+    if helm_version == 4:
+        monkeypatch.setattr(cluster, "helm_program", conda.install(conda.HELM_4) / "helm")
+    assert release.helm("version", "--short").startswith(f"v{helm_version}.")
+    release.install(QUICK, ANY_DISK, NODE_PORT, f"replicaCount={brokers}", chart=FIXED_VOTERS)
+    records, secrets = fill(release), release.secrets()
+
+    release.upgrade()
+    release.kubectl("rollout", "status", "statefulset/kbroker")
+    before = release.containers()
+    release.upgrade(f"replicaCount={max(3, brokers + 1)}")
+
+    assert_balanced_over(release, max(3, brokers + 1))
+    assert (records, secrets) == (read(release), release.secrets())
+    assert before.items() <= release.containers().items()
+    assert "external: broker 2: consume" in release.test()
 
 
 @pytest.mark.long
@@ -192,21 +250,33 @@ def test_one_volume_of_three_is_recovered_in_maintenance(release):
         release.type(commands(step))
 
     assert records == read(release)
-    assert status(release)["ok"]
+    assert release.status()["ok"]
 
 
 @pytest.mark.long
 def test_three_brokers_are_copied_in_maintenance_and_restored_into_a_new_release(release):
-    release.install(QUICK)
-    records = fill(release)
+    def walk_through(start):
+        (line,) = re.findall(rf"^\$ ({re.escape(start)}.*)", (GKE / "README.md").read_text(), re.MULTILINE)
+        release.type(line)
+
+    release.install(QUICK, NODE_PORT)
+    records, secrets = fill(release), release.secrets()
     for step in ("maintenance.enabled=true", "tar -c"):
         release.type(commands(step))
+    walk_through("(umask 077")
+    walk_through("helm get values")
+    claims = [
+        {**each, "metadata": {"name": each["metadata"]["name"]}, "spec": each["spec"] | {"volumeName": None}}
+        for each in release.get("pvc")["items"]
+    ]
     release.helm("uninstall", "kbroker", "--wait")
-    release.kubectl("delete", "pvc", "--all")
-    release.install(QUICK)
+    release.kubectl("delete", "pvc,secrets", "--all")
 
-    for step in ("maintenance.enabled=true", "tar -x", "maintenance.enabled=false"):
+    walk_through("kubectl create -f secrets.yaml")
+    release.kubectl("create", "--filename=-", stdin="".join(map(json.dumps, claims)))
+    walk_through("helm install kbroker helm/kbroker -f values.yaml")
+    for step in ("tar -x", "maintenance.enabled=false"):
         release.type(commands(step))
 
-    assert records == read(release)
-    assert [] == status(release)["partitions"]
+    assert (records, secrets) == (read(release), release.secrets())
+    assert [] == release.status()["partitions"]

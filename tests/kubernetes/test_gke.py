@@ -65,9 +65,16 @@ def test_the_check_finds_broken_rules(change, rules):
 
 def test_the_api_server_accepts_the_objects_for_disks_and_backups(local_cluster, release):
     texts = [path.read_text() for path in (GKE / "objects").iterdir()]
-    objects = [yaml.safe_load(text.replace("BACKUP", "20270131-0400").replace("ID", "0")) for text in texts]
+    text = (
+        "---\n".join(texts)
+        .replace("BACKUP", "20270131-0400")
+        .replace("ID", "0")
+        .replace("REGION", "us-central1")
+        .replace("SIZE", "47Gi")
+    )
+    objects = list(yaml.safe_load_all(text))
 
-    assert 5 == len(release.validate(objects))
+    assert 7 == len(release.validate(objects))
 
 
 @pytest.mark.parametrize(
@@ -79,9 +86,16 @@ def test_the_walk_through_serves_at_its_static_addresses(local_cluster, release,
     release.install(
         GKE / f"{mode}.yaml", GKE / "public.yaml", "persistence.storageClass=local", reserved, wait=False
     )
+    assert f"check that {addresses[PODS[2]]} of externalAccess" in release.waits_for(PODS[2])
+    assert {} == release.containers()
+    for pod in PODS:
+        release.load_balancer(f"{pod}-external")
     release.wait_until_ready()
     for pod, node in release.nodes().items():
-        local_cluster.route(release.load_balancer(f"{pod}-external"), node)
+        local_cluster.route(addresses[pod], node)
 
     assert [f"{address}:9094" for address in addresses.values()] == release.follow_notes().split(",")
     assert 3 == len(set(release.nodes().values()))
+    findings = release.test()
+    assert "ok\texternal: broker 2: consume" in findings
+    assert "ok\tzones\t1 in zone-1, 1 in zone-2, 1 in zone-3" in findings

@@ -29,7 +29,10 @@ def test_default_values_pass_helm_test_and_records_outlive_the_release(release):
     release.install()
     print(f"helm install --wait: {time.monotonic() - began:.1f} s")
 
-    findings = release.helm("test", "kbroker", "--logs")
+    findings = release.test()
+    assert all(f"ok\tclient: broker {id}: consume" in findings for id in range(3))
+    assert "\tzones\t" in findings
+    assert "kbroker-doctor" not in release.kbroker("topic", "list", "--all")
     assert PODS == tuple(pod for pod in PODS if f"{pod}.kbroker-headless.{release.namespace}" in findings)
     release.kbroker("produce", "greetings", stdin="hello\n")
     (partition,) = release.partitions("greetings")
@@ -40,6 +43,7 @@ def test_default_values_pass_helm_test_and_records_outlive_the_release(release):
     assert 'topic="greetings"' in metrics
 
     release.helm("uninstall", "kbroker", "--wait", "--cascade=foreground")
+    eventually("the end of the test's pod", lambda: not release.get("pods")["items"])
     release.install()
 
     assert "hello\n" == release.kbroker("consume", "greetings", "--stop-at-end")
@@ -51,27 +55,29 @@ def test_a_release_of_the_first_chart_stays_one_broker_and_grows_to_three_with_i
     release.install(quick, chart=RELEASED)
     release.kbroker("produce", "greetings", stdin="hello\n")
     assert "hello\n" == release.kbroker(*group)
+    with pytest.raises(CommandFailed, match="upgrade with replicaCount=1 first"):
+        release.upgrade("replicaCount=3")
     # With this flag, the defaults of the newer values are missing.
-    secure = "--set=replicaCount=3,listeners.client.protocol=SASL_SSL,auth.authorization=true"
+    secure = "--set=listeners.client.protocol=SASL_SSL,auth.authorization=true,externalAccess.enabled=true"
     assert "SCRAM-SHA-512" in release.helm(
         "upgrade", "kbroker", CHART, "--reuse-values", secure, "--dry-run=server"
     )
 
     release.helm("upgrade", "kbroker", CHART, "--reset-then-reuse-values", "--wait")
-    assert [POD] == list(release.nodes())
-    release.upgrade(
-        "replicaCount=3,provisioning.topics[0].name=greetings,provisioning.topics[0].replicationFactor=3"
-    )
+    before = release.containers()
+    assert [POD] == list(before)
+    release.upgrade("replicaCount=3")
 
+    assert before.items() < release.containers().items()
     eventually("three replicas", lambda: 3 == len(release.partitions("greetings")[0]["in_sync"]))
+    release.kbroker("topic", "create", "later")
+    assert 3 == len(release.partitions("later")[0]["replicas"])
     release.kbroker("produce", "greetings", stdin="again\n", pod=PODS[1])
     assert "again\n" == release.kbroker(*group, pod=PODS[2])
     assert "hello\nagain\n" == release.kbroker("consume", "greetings", "--stop-at-end", pod=PODS[2])
-    with pytest.raises(CommandFailed, match="the chart cannot change that"):
-        release.upgrade(ONE)
     with pytest.raises(CommandFailed, match="changes in three upgrades"):
         release.upgrade("listeners.interbroker.protocol=PLAINTEXT")
-    with pytest.raises(CommandFailed, match="no broker was stopped: this cluster has 3 voters"):
+    with pytest.raises(CommandFailed, match="no broker was stopped: broker 1, 2 cannot be emptied"):
         release.helm("rollback", "kbroker", "2")
     assert 3 == len(release.containers())
 

@@ -141,7 +141,8 @@ def test_the_volumes_of_another_release_with_the_same_cut_name_are_not_claimed(p
 
 @pytest.mark.parametrize("name, values", [("kbroker", ()), (LONG, ("persistence.enabled=false",))])
 def test_the_hook_may_not_list_claims_where_no_older_volume_matters(name, values):
-    rules = of_kind(render(*values, release=name), "Role")["rules"]
+    hooks = {key: each for key, each in render(*values, release=name).items() if key.endswith("-hooks")}
+    rules = of_kind(hooks, "Role")["rules"]
 
     assert {"pods", "configmaps", "secrets"} == {resource for rule in rules for resource in rule["resources"]}
 

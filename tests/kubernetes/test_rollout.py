@@ -66,3 +66,23 @@ def test_a_topic_that_can_never_lose_a_broker_does_not_forbid_upgrades():
 
 def test_a_refusal_names_three_partitions_and_counts_the_others():
     assert "t-0, t-1, t-2 and 2 more without" in cost("OOO", *[([0, 1, 2], [1, 2], 2)] * 5)
+
+
+def test_the_only_voter_does_not_forbid_upgrades():
+    assert cost("OOO", voters=[0]) is None
+
+
+def in_racks(racks):
+    return {"brokers": [{"id": id, "rack": rack.strip() or None} for id, rack in enumerate(racks)]}
+
+
+def test_fewer_brokers_must_stay_in_three_racks_if_the_cluster_has_them():
+    assert "are all in a, b, and" in ROLLOUT["lost_racks"](in_racks("aabbcc"), 3)
+    assert [None] * 4 == [
+        ROLLOUT["lost_racks"](in_racks(each), 3) for each in ("abcabc", "abcd", "abab", "    ")
+    ]
+
+
+def test_only_the_first_three_brokers_must_not_share_a_rack():
+    assert "brokers 0 and 2 are both in a" == ROLLOUT["shared_rack"](in_racks("abacbc"))
+    assert [None] * 2 == [ROLLOUT["shared_rack"](in_racks(each)) for each in ("abcaaa", "   ")]

@@ -16,9 +16,11 @@ from tests.kubernetes.chart import (
     CERT_MANAGER,
     CHART,
     EXTERNAL,
+    GKE,
     MONITORING,
     NODE_PORT,
     ONE,
+    ROOT,
     SASL,
     SHARED,
     containers,
@@ -47,8 +49,9 @@ def test_the_chart_passes_lint_and_names_this_version_of_kbroker():
 @pytest.mark.parametrize(
     "values, message",
     [
-        ("replicaCount=2", "replicaCount must be 1, or at least voterCount, 3"),
+        ("replicaCount=2", "replicaCount must be 1, or at least 3"),
         ("voterCount=4", "voterCount"),
+        (r"overrideConfiguration.kbroker\.cluster\.voter\.count=5", "see the values voterCount"),
         ("auth.clientProtocol=sasl", "clientProtocol.*not allowed"),
         ("auth.authorization=true", "would deny every client"),
         (f"{SASL},auth.superUsers={{User:a}}", "without auth.authorization"),
@@ -149,16 +152,16 @@ def test_fields_that_kubernetes_cannot_change_stay_as_released():
     "values, roles",
     [
         ("replicaCount=3", set()),
-        (SHARED, set()),
+        (SHARED, {"Role"}),
         (EXTERNAL, {"Role"}),
         (NODE_PORT, {"Role", "ClusterRole"}),
-        (f"{NODE_PORT},{SERVICE}.domain=nodes.test,{SERVICE}.nodePorts={{30094,30095,30096}}", set()),
+        (f"{NODE_PORT},{SERVICE}.domain=nodes.test,{SERVICE}.nodePorts={{30094,30095,30096}}", {"Role"}),
         ("brokerRackAwareness.enabled=true", {"ClusterRole"}),
     ],
 )
-def test_a_pod_may_read_only_what_the_values_leave_open(values, roles):
+def test_a_broker_may_read_services_only_for_external_access_and_nodes_only_for_what_they_tell(values, roles):
     objects = render(values)
-    del objects["Role/kbroker-hooks"]
+    del objects["Role/kbroker-hooks"], objects["Role/kbroker-test"]
 
     assert roles == {each["kind"] for each in objects.values() if "rules" in each}
 
@@ -212,7 +215,7 @@ def test_cert_manager_is_asked_for_the_advertised_names(values, names, addresses
     spec = objects["Certificate/kbroker"]["spec"]
     assert (names, addresses) == (spec.get("dnsNames"), spec.get("ipAddresses"))
     secrets = {each["secret"]["secretName"] for each in broker_pod(objects)["volumes"] if "secret" in each}
-    assert {spec["secretName"]} == secrets
+    assert {spec["secretName"], "kbroker-ca"} == secrets
 
 
 def test_a_public_issuer_is_asked_only_for_the_names_of_its_listener():
@@ -235,20 +238,57 @@ def test_the_same_values_render_the_same_objects_and_no_secret(values):
 
 
 @pytest.mark.parametrize("access", ["externalAccess.enabled=false", EXTERNAL, NODE_PORT, SHARED])
-def test_a_fourth_broker_restarts_none_of_the_others(access):
-    three, four = (render(access, f"replicaCount={count}")["StatefulSet/kbroker"]["spec"] for count in (3, 4))
+def test_no_number_of_brokers_or_voters_changes_the_pods(access):
+    counts = ("replicaCount=1", "replicaCount=3", "replicaCount=6,voterCount=5")
 
-    assert three | {"replicas": 4} == four
+    one, three, six = (
+        render(GKE / "standard.yaml", access, each)["StatefulSet/kbroker"]["spec"] for each in counts
+    )
+
+    assert one | {"replicas": 6} == three | {"replicas": 6} == six
 
 
-def test_a_further_node_port_restarts_no_broker_and_a_changed_one_does():
+def test_a_further_node_port_restarts_no_broker_and_a_changed_first_one_does():
     def template(*ports):
         values = f"replicaCount={len(ports)},{SERVICE}.nodePorts={{{','.join(map(str, ports))}}}"
         return render(NODE_PORT, values)["StatefulSet/kbroker"]["spec"]["template"]
 
-    assert (
-        template(30001, 30002, 30003) == template(30001, 30002, 30003, 30004) != template(30001, 30002, 30009)
+    assert template(30001) == template(30001, 30002, 30003, 30004) != template(30009)
+
+
+@pytest.mark.parametrize("brokers, voters, founders", [(1, 5, 1), (3, 5, 3), (4, 5, 3), (6, 3, 3), (6, 5, 5)])
+def test_an_odd_number_founds_the_cluster_once_all_brokers_answer(brokers, voters, founders):
+    files = render(f"replicaCount={brokers},voterCount={voters}")["ConfigMap/kbroker"]["data"]
+
+    assert [str(founders), str(brokers)] == re.findall(r"=(\d+)", files["founding.sh"])
+
+
+@pytest.mark.parametrize(
+    "values, follows",
+    [
+        (ONE, True),
+        (r"overrideConfiguration.default\.replication\.factor=2", False),
+        ("extraEnvVars[0].name=KAFKA_DEFAULT_REPLICATION_FACTOR", False),
+    ],
+)
+def test_default_replicas_follow_the_brokers_unless_the_values_name_a_number(values, follows):
+    names = [each["name"] for each in broker_pod(render(values))["containers"][0]["env"]]
+
+    assert follows == ("KAFKA_KBROKER_DEFAULT_REPLICATION_FACTOR_MAX" in names)
+
+
+@pytest.mark.parametrize("brokers, rule", [(3, "DoNotSchedule"), (1, "ScheduleAnyway")])
+def test_routers_are_spread_over_zones_as_brokers_are_and_need_no_node_of_their_own(brokers, rule):
+    pod = pod_specs(render(GKE / "standard.yaml", SHARED, f"replicaCount={brokers}"))[
+        "Deployment/kbroker-router"
+    ]
+
+    spread = pod["topologySpreadConstraints"][0]
+    assert (rule, "router") == (
+        spread["whenUnsatisfiable"],
+        spread["labelSelector"]["matchLabels"]["app.kubernetes.io/component"],
     )
+    assert ["preferredDuringSchedulingIgnoredDuringExecution"] == list(pod["affinity"]["podAntiAffinity"])
 
 
 def test_the_hook_knows_the_hash_that_the_new_pods_will_carry():
@@ -323,6 +363,26 @@ def test_managed_prometheus_scrapes_the_brokers_and_its_rules_name_its_job():
     assert {"shop-kbroker"} == set(
         re.findall(r'job="(.*?)"', " ".join(rule["expr"] for rule in group["rules"]))
     )
+
+
+def test_the_values_for_gke_leave_out_the_series_of_partitions_and_no_others():
+    objects = render(GKE / "autopilot.yaml", "metrics.podMonitoring.enabled=true")
+    rows = re.findall(r"^\| `(\w+)` \| \w+ \|(.*?)\|", (ROOT / "docs/metrics.md").read_text(), re.MULTILINE)
+
+    (rule,) = objects["PodMonitoring/kbroker"]["spec"]["endpoints"][0]["metricRelabeling"]
+
+    of_partitions = [name for name, labels in rows if labels.strip() == "`topic`, `partition`"]
+    assert of_partitions == [name for name, _ in rows if re.fullmatch(rule["regex"], name)] != []
+
+
+def test_no_alert_reads_the_value_of_a_counter():
+    """Managed Prometheus subtracts the first value that it has scraped."""
+    (group,) = yaml.safe_load((CHART / "files/alerts.yaml").read_text())["groups"]
+    expressions = " ".join(rule["expr"] for rule in group["rules"])
+
+    uses = re.findall(r"(rate\()?\b\w+_(?:total|sum|count|bucket)\b", expressions)
+
+    assert {"rate("} == set(uses)
 
 
 def test_mapping_rules_reach_the_broker_as_they_were_typed():

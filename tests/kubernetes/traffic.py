@@ -89,7 +89,8 @@ def follow_manual(release):
     typed, properties = re.search(r"(\$ kcat .*?)```\s+```properties\n(.*?)```", manual, re.DOTALL).groups()
     (release.folder / "client.properties").write_text(properties)
     script = 'cd "$0"; KBROKER_BOOTSTRAP=$1; ' + typed.replace("$ ", "")
-    assert "3 brokers" in run(*release.cluster.outside("sh", "-ec", script, release.folder, address))
+    listing = run(*release.cluster.outside("sh", "-ec", script, release.folder, address))
+    assert f"{len(address.split(','))} brokers" in listing
     return address
 
 
@@ -124,8 +125,10 @@ def nothing_lost_and_no_error(release, *restarted, settings=()):
 
 
 def wait_until_in_sync(release):
+    count = min(3, len(release.nodes()))
     eventually(
-        "three replicas in sync", lambda: {3} == {len(each["in_sync"]) for each in release.partitions("load")}
+        f"{count} replicas in sync",
+        lambda: {count} == {len(each["in_sync"]) for each in release.partitions("load")},
     )
 
 

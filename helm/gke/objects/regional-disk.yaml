@@ -1,4 +1,4 @@
-# Disks with a copy in a second zone, so the broker can start there when its zone fails.
+# Disks with a copy in a second zone, so a single broker can start there when its zone fails. The README fills in the region.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
@@ -9,3 +9,7 @@ parameters:
   replication-type: regional-pd
 volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true
+allowedTopologies:
+  - matchLabelExpressions:
+      - key: topology.gke.io/zone
+        values: [REGION-a, REGION-b]

@@ -8,4 +8,4 @@ spec:
   storageClassName: standard-rwo
   accessModes: [ReadWriteOnce]
   resources:
-    requests: {storage: 10Gi}
+    requests: {storage: SIZE}

@@ -1,4 +1,4 @@
-"""The chart's own clients: `client.py provision` applies the values of provisioning, `client.py test` is `helm test`."""
+"""The job that applies the values of provisioning. It needs a controller, and not all brokers."""
 
 import json
 import sys
@@ -11,11 +11,8 @@ from kube import Failure
 RESOURCE_FLAGS = {"topic": "--topic", "group": "--group", "transactionalId": "--transactional-id"}
 
 
-def main(verb: str) -> None:
-    wait_for_brokers()
-    if verb == "test":
-        print(kbroker("doctor"), end="")
-        return
+def main() -> None:
+    absent = wait_for_brokers(joining=False)
     began = time.monotonic()
     # Denials come first, so that a wider permission never stands without its exception.
     for acl in sorted(wanted().get("acls", []), key=lambda acl: not acl.get("deny")):
@@ -23,6 +20,10 @@ def main(verb: str) -> None:
     for quota in wanted().get("quotas", []):
         print(set_quota(quota), end="", flush=True)
     present = present_topics()
+    if "not registered" in absent.values() and any(
+        places_replicas(topic, present.get(topic["name"])) for topic in wanted().get("topics", [])
+    ):
+        wait_for_brokers(joining=True)
     for topic in wanted().get("topics", []):
         now = present.get(topic["name"])
         print(
@@ -41,6 +42,14 @@ def present_topics() -> dict[str, dict[str, Any]]:
     return {name: {"partitions": each["partitions"]} for name, each in topics.items()} | {
         each["name"]: each for each in details
     }
+
+
+def places_replicas(topic: dict[str, Any], now: dict[str, Any] | None) -> bool:
+    return (
+        now is None
+        or topic.get("partitions", 0) > now["partitions"]
+        or topic.get("replicationFactor", 0) > now.get("replication_factor", 0)
+    )
 
 
 def create(topic: dict[str, Any]) -> str:
@@ -100,6 +109,6 @@ def set_quota(quota: dict[str, Any]) -> str:
 
 if __name__ == "__main__":
     try:
-        main(sys.argv[1])
+        main()
     except Failure as failure:
         sys.exit(str(failure))

@@ -10,6 +10,7 @@ import json
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -21,6 +22,9 @@ from kbroker.cli import kafka_tools
 CHART = Path("/mnt/chart")
 # Without --wait, Helm runs hooks while the brokers still start. Helm itself gives up after 300 s.
 BROKER_WAIT_S = 240
+# The wait for a registered broker, by its state. One that is down may be about to serve, and DNS may
+# cache a silent one's former address.
+PATIENCE_S = {"down": 5, "silent": 45}
 
 
 class Outcome(NamedTuple):
@@ -37,9 +41,14 @@ def wanted() -> Any:
     return json.loads((CHART / "wanted.json").read_text())
 
 
-def attempt(program: str, *arguments: str, shows_progress: bool = False) -> Outcome:
-    """Run kbroker or one of Kafka's tools. With `shows_progress` its stderr goes to the pod's log."""
-    words = [*arguments, f"--bootstrap-server={wanted()['bootstrap']}", f"--command-config={_properties()}"]
+def attempt(
+    program: str, *arguments: str, shows_progress: bool = False, login: Sequence[str] = ()
+) -> Outcome:
+    """Run kbroker or one of Kafka's tools. With `shows_progress` its stderr goes to the pod's log.
+
+    `login` has the options for another listener than the client listener.
+    """
+    words = [*arguments, *(login or _client_login())]
     # Some commands write bytes.
     stdout, stderr = io.TextIOWrapper(io.BytesIO(), "utf-8"), io.StringIO()
     with (
@@ -74,36 +83,57 @@ def cluster_status() -> Any:
     return json.loads(outcome.stdout)
 
 
-def wait_for_brokers() -> None:
-    """Wait until all brokers answer at their advertised names.
+def wait_for_brokers(*, joining: bool) -> dict[int, str]:
+    """Wait until the cluster answers, and return the state of each broker that does not serve. Failure without a cluster.
 
-    New replicas are placed on the brokers that are there, and DNS may still cache the address of a former pod.
+    A broker that is down gets only a moment: this change may be the one that mends it. With `joining`, new brokers get
+    the whole time to register, because replicas are placed on those that are there.
     """
-    count, deadline = wanted()["brokers"], time.monotonic() + BROKER_WAIT_S
+    began = time.monotonic()
+    answered_at, said = None, ""
     while True:
+        is_late = time.monotonic() - began > BROKER_WAIT_S
         try:
-            answers = [
-                line for line in run("kafka-broker-api-versions").splitlines() if line.endswith(" -> (")
-            ]
-            missing = [str(id) for id in range(count) if not any(f"(id: {id} " in each for each in answers)]
-            if not missing:
-                return
-            raise Failure(f"broker {', '.join(missing)} does not answer: see `kubectl get pods`")
+            absent = absent_brokers()
         except Failure as failure:
-            if time.monotonic() > deadline:
+            if is_late:
                 raise
-            print(f"waiting for the brokers: {failure}", flush=True)
-            time.sleep(1)
+            why = str(failure)
+        else:
+            answered_at = answered_at or time.monotonic()
+            patience = PATIENCE_S | {"not registered": BROKER_WAIT_S * joining}
+            if is_late or all(time.monotonic() - answered_at >= patience[each] for each in absent.values()):
+                return absent
+            why = described(absent)
+        if why != said:
+            print(f"waiting for the brokers: {(said := why)}", flush=True)
+        time.sleep(1)
+
+
+def absent_brokers() -> dict[int, str]:
+    status = cluster_status()
+    if status["controller"] is None:
+        raise Failure("the cluster has no controller: see `kubectl get pods`")
+    states = dict.fromkeys(range(wanted()["brokers"]), "not registered")
+    states |= {each["id"]: each["state"] for each in status["brokers"] if each["id"] in states}
+    return {id: state for id, state in states.items() if state in (*PATIENCE_S, "not registered")}
+
+
+def described(absent: dict[int, str]) -> str:
+    return ", ".join(f"broker {id} is {state}" for id, state in absent.items())
 
 
 @functools.cache
-def _properties() -> Path:
-    """Join the chart's settings with the password, which a ConfigMap must not hold."""
-    text = (CHART / "client.properties").read_text()
-    if (CHART / "password").exists():
-        password = (CHART / "password").read_text("utf-8-sig").rstrip("\r\n")
+def _client_login() -> list[str]:
+    return login_options(wanted()["bootstrap"], (CHART / "client.properties").read_text(), CHART / "password")
+
+
+def login_options(bootstrap: str, properties: str, password_file: Path) -> list[str]:
+    """Join settings with the password, which a ConfigMap must not hold, and return the options that name them."""
+    if password_file.exists():
+        password = password_file.read_text("utf-8-sig").rstrip("\r\n")
         escaped = "".join(f"\\u{unit}" for unit in password.encode("utf-16-be").hex(" ", 2).split())
-        text += f"sasl.password={escaped}\n"
-    path = Path(tempfile.gettempdir(), "client.properties")
-    path.write_text(text)
-    return path
+        properties += f"sasl.password={escaped}\n"
+    with tempfile.NamedTemporaryFile("w", suffix=".properties", delete=False) as file:
+        file.write(properties)
+    return [f"--bootstrap-server={bootstrap}", f"--command-config={file.name}"]

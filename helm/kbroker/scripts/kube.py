@@ -6,6 +6,7 @@ import os
 import ssl
 from pathlib import Path
 from typing import Any
+from urllib.parse import urljoin
 
 ACCOUNT = Path("/mnt/account")
 API_TIMEOUT_S = 20
@@ -33,7 +34,7 @@ def find(path: str) -> Any:
 
 
 def request(path: str, method: str = "GET", body: Any = None) -> Any:
-    """Send one request about the core API's objects. The body of a PATCH is a JSON merge patch."""
+    """Send one request; a relative path is one of the core API. The body of a PATCH is a JSON merge patch."""
     # Python's default context is strict since 3.13, and refuses the authorities of older clusters.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(ACCOUNT / "ca.crt")
@@ -44,7 +45,7 @@ def request(path: str, method: str = "GET", body: Any = None) -> Any:
         "Content-Type": "application/merge-patch+json" if method == "PATCH" else "application/json",
     }
     try:
-        connection.request(method, f"/api/v1/{path}", body and json.dumps(body), headers)
+        connection.request(method, urljoin("/api/v1/", path), body and json.dumps(body), headers)
         response = connection.getresponse()
         if response.status in (http.HTTPStatus.OK, http.HTTPStatus.CREATED):
             return json.load(response)

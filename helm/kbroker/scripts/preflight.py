@@ -6,6 +6,7 @@ It learns what runs from the API, because Helm renders nothing anew for a rollba
 
 import json
 import re
+import secrets
 import sys
 import time
 from pathlib import Path
@@ -13,20 +14,24 @@ from typing import Any
 from urllib.parse import quote
 
 import credentials
+import notes
 import rollout
 from kube import Failure, find, own, request
 
 WANTED = Path("/mnt/chart/wanted.json")
-# The annotation of the release's ConfigMap that asks balance.py to work.
-RESIZED = "kbroker/resized"
 # Helm gives up earlier, unless its --timeout is raised. The cluster goes on either way.
 EMPTYING_S_MAX = 24 * 3600
+# An emptying is stuck if it has an obstacle and moves nothing for so long.
+STUCK_S = 15
 # A refusal waits for a pod that is just starting. Where all are ready, it outlasts an address that DNS has cached.
 PATIENCE_S, PATIENCE_ALL_READY_S = 8, 45
 WAYS_ON = """\
 To go on nevertheless, set forceUpgrade=true; a rollback takes --no-hooks.
-Helm 3 leaves a refused rollback pending, and takes no upgrade until you run:
+Helm leaves a refused rollback pending, and takes no upgrade until you run:
   kubectl -n {namespace} delete secret -l owner=helm,name={release},status=pending-rollback"""
+
+# That chart wrote no cluster.json.
+FIRST_CHART = {"brokers": 1, "voters": 1, "links": []}
 
 Json = dict[str, Any]
 
@@ -38,10 +43,11 @@ class Refusal(Failure):
 def main() -> None:
     wanted = json.loads(WANTED.read_text())
     config = find(own(f"configmaps/{wanted['name']}"))
-    installed = json.loads(config["data"].get("cluster.json", "{}")) if config else {}
+    installed = FIRST_CHART | json.loads(config["data"].get("cluster.json", "{}")) if config else {}
     steps = [check_name, check_older_volumes]
-    if installed.get("links") and has_formed(wanted):
-        steps += [check_voters, check_links, empty_leaving_brokers, check_rollout]
+    if config:
+        check_maintenance(wanted)
+        steps += [check_links, empty_leaving_brokers, check_rollout]
     for step in steps:
         try:
             step(wanted, installed)
@@ -50,25 +56,47 @@ def main() -> None:
                 raise Failure(f"{refusal}.\n{WAYS_ON.format_map(wanted)}") from None
             print(f"forceUpgrade overrides: {refusal}", flush=True)
     credentials.ensure(wanted["secrets"])
-    if config and installed.get("brokers", 1) != wanted["brokers"]:
-        ask_for_balance(wanted)
+    if config:
+        leave_notes(wanted, installed)
 
 
-def ask_for_balance(wanted: Json) -> None:
-    request(own(f"configmaps/{wanted['name']}"), "PATCH", {"metadata": {"annotations": {RESIZED: "true"}}})
+def leave_notes(wanted: Json, installed: Json) -> None:
+    if installed["brokers"] != wanted["brokers"]:
+        ask_for_balance(wanted, installed)
+    if (installed["brokers"], installed["voters"]) != (wanted["brokers"], wanted["voters"]):
+        notes.write(wanted, notes.RECOUNTED, "true")
+    if not wanted["maintenance"] and is_in_maintenance(wanted):
+        notes.write(wanted, notes.MAINTENANCE_ENDS, f"again-{secrets.token_hex(2)}")
 
 
-def broker_pods(wanted: Json) -> dict[str, Json]:
-    return {
-        pod["metadata"]["name"]: pod
-        for pod in request(own(f"pods?labelSelector={quote(wanted['selector'])}"))["items"]
-    }
+def ask_for_balance(wanted: Json, installed: Json) -> None:
+    if notes.RESIZED not in notes.read(wanted):
+        notes.write(wanted, notes.RESIZED, str(installed["brokers"]))
 
 
-def has_formed(wanted: Json) -> bool:
-    """Tell whether the first broker may be a voter. Until a growth restarts it, it runs alone and can stay so."""
-    first = broker_pods(wanted).get(f"{wanted['name']}-0")
-    return first is None or "kbroker/voters" in first["metadata"].get("annotations", {})
+def broker_pods(wanted: Json, component: str = "broker") -> dict[str, Json]:
+    selector = quote(wanted["selector"].replace("component=broker", f"component={component}"))
+    return {pod["metadata"]["name"]: pod for pod in request(own(f"pods?labelSelector={selector}"))["items"]}
+
+
+def is_in_maintenance(wanted: Json) -> bool:
+    return any(
+        "deletionTimestamp" not in pod["metadata"] for pod in broker_pods(wanted, "maintenance").values()
+    )
+
+
+def check_maintenance(wanted: Json) -> None:
+    """Refuse a maintenance that may come from reused values. forceUpgrade does not override this: it is reused too.
+
+    Helm reuses the values of the last upgrade that succeeded, and a chart cannot tell them from new ones.
+    """
+    word = wanted["maintenance"] and notes.read(wanted).get(notes.MAINTENANCE_ENDS)
+    if word and word != wanted["confirm"] and not is_in_maintenance(wanted):
+        raise Failure(
+            "maintenance.enabled=true would stop all brokers. The upgrade that ended the last maintenance has failed, so "
+            "Helm reuses the values from before it.\nAdd --set maintenance.enabled=false to keep the brokers running, or "
+            f"--set maintenance.confirm={word} to stop them. A rollback takes --no-hooks."
+        )
 
 
 def check_name(wanted: Json, installed: Json) -> None:
@@ -108,17 +136,15 @@ def names_with_volumes(wanted: Json) -> set[str]:
     return names
 
 
-def check_voters(wanted: Json, installed: Json) -> None:
-    if wanted["voters"] != (voters := installed["voters"]):
-        raise Refusal(
-            f"this cluster has {voters} voters, and the chart cannot change that: keep voterCount, and replicaCount at "
-            "least as high"
-        )
-
-
 def check_links(wanted: Json, installed: Json) -> None:
-    new, old = wanted["links"], installed["links"]
-    if new and not (new[0] in old and old[0] in new):
+    new, old = wanted["links"], installed.get("accepts") or installed["links"]
+    if wanted["brokers"] == 1:
+        return
+    if not old:
+        raise Refusal(
+            "a single broker of an earlier chart admits no other: upgrade with replicaCount=1 first, and then raise it"
+        )
+    if not (new[0] in old and old[0] in new):
         raise Refusal(
             "listeners.interbroker.protocol changes in three upgrades: set listeners.interbroker.acceptBoth=true, then "
             "the protocol, then acceptBoth=false"
@@ -133,6 +159,8 @@ def empty_leaving_brokers(wanted: Json, installed: Json) -> None:
     from commands import attempt, cluster_status  # an install does not wait for kbroker's imports
 
     listed = ", ".join(leaving)
+    if not wanted["force"] and (loss := rollout.lost_racks(status_if_known(), wanted["brokers"])):
+        raise Refusal(f"{loss}: keep more brokers, or move one by deleting its pod and its claim")
     remove = ("kbroker", "cluster", "remove", *leaving, "--if-exists")
     if (begun := attempt(*remove, "--no-wait")).failed:
         try:
@@ -147,13 +175,19 @@ def empty_leaving_brokers(wanted: Json, installed: Json) -> None:
                 f"broker {listed} cannot be emptied: {begun.stderr.strip().removeprefix('Error: ')}"
             )
         return
-    ask_for_balance(wanted)  # also if this upgrade is abandoned
+    ask_for_balance(wanted, installed)  # also if this upgrade is abandoned
     print(f"emptying broker {listed}; if Helm's --timeout ends first, repeat the upgrade", flush=True)
-    emptied = attempt(*remove, f"--timeout={EMPTYING_S_MAX}", shows_progress=True)
-    if emptied.failed:
-        raise Failure(
-            f"broker {listed} is not empty yet: see `kbroker cluster status`, and repeat the upgrade"
-        )
+    deadline, before = time.monotonic() + EMPTYING_S_MAX, None
+    while (emptied := attempt(*remove, f"--timeout={STUCK_S}")).failed:
+        why = emptied.stderr.strip().splitlines()[-1].removeprefix("Error: ")
+        print(why, flush=True)
+        plan = (status_if_known() or {}).get("plan") or {}
+        left = plan.get("partitions_left"), plan.get("bytes_left")
+        is_stuck = left == before and (not plan or plan["obstacles"] or not plan["leaving"])
+        if is_stuck or time.monotonic() > deadline:
+            raise Refusal(f"broker {listed} cannot be emptied: {why}")
+        before = left
+        time.sleep(1)
     print(emptied.stdout, end="", flush=True)
 
 
@@ -163,8 +197,15 @@ def check_rollout(wanted: Json, installed: Json) -> None:
         found = broker_pods(wanted)
         staying = range(min(wanted["brokers"], installed["brokers"]))
         pods = [state_of(found.get(f"{wanted['name']}-{id}"), id, wanted) for id in staying]
-        cost = rollout.stopped(pods) and rollout.cost(pods, installed["voters"], status_if_known())
-        if not cost:
+        if len(pods) == 1 or not rollout.stopped(pods):
+            return
+        status = status_if_known()
+        if wanted["separatesFirstThree"] and (sharing := rollout.shared_rack(status)):
+            raise Refusal(
+                f"{sharing}, and zoneSpreadPreset=hard would keep one of them from starting again: set it to soft, "
+                "or move one by deleting its pod and its claim"
+            )
+        if not (cost := rollout.cost(pods, min(installed["voters"], len(pods)), status)):
             return
         patience_s = PATIENCE_ALL_READY_S if all(pod.is_ready for pod in pods) else PATIENCE_S
         if time.monotonic() - began > patience_s:

@@ -20,7 +20,7 @@ OPERATIONS = ("Create", "Read", "Write", "DescribeConfigs")
 def main() -> None:
     # A new topic gets its replicas on the brokers that are there. Later the registry must start without one of them.
     if TOPIC not in topics():
-        wait_for_brokers()
+        wait_for_brokers(joining=True)
     if principal := wanted()["principal"]:
         print(kbroker("acl", "allow", principal, f"--topic={TOPIC}", *OPERATIONS), end="")
     if names := wanted()["names"]:

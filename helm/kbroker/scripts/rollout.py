@@ -4,6 +4,7 @@ Kubernetes replaces outdated pods from the highest number down, and waits for ea
 It does not look at the pods below the one that it stops.
 """
 
+from itertools import combinations
 from typing import Any, NamedTuple
 
 PARTITIONS_NAMED_MAX = 3
@@ -32,7 +33,7 @@ def cost(pods: list[Pod], founders: int, status: dict[str, Any] | None) -> str |
         mended = {other for other in range(id + 1, len(pods)) if other in unready or pods[other].is_replaced}
         down = (unready | absent) - mended - {id}
         while_down = f" while broker {_listed(sorted(down))} is down" if down else ""
-        if id in voters and 2 * len(voters - down - {id}) <= len(voters):
+        if id in voters and len(voters) > 1 and 2 * len(voters - down - {id}) <= len(voters):
             return f"stopping broker {id}{while_down} would leave the voters without a majority"
         if status is None and down:
             return f"stopping broker {id}{while_down} may leave partitions without enough replicas"
@@ -41,6 +42,28 @@ def cost(pods: list[Pod], founders: int, status: dict[str, Any] | None) -> str |
             named = _listed(names[:PARTITIONS_NAMED_MAX]) + f" and {more} more" * (more > 0)
             return f"stopping broker {id}{while_down} would leave {named} without enough replicas in sync"
     return None
+
+
+def lost_racks(status: dict[str, Any] | None, staying: int) -> str | None:
+    """Return the harm if the first `staying` brokers stand in fewer than three racks, and in fewer than all do."""
+    racks = _racks(status)
+    left = {rack for id, rack in racks.items() if id < staying}
+    if staying > 1 and 0 < len(left) < min(len(set(racks.values())), 3):
+        return f"the brokers that stay are all in {_listed(sorted(left))}, and would not survive the loss of a zone"
+    return None
+
+
+def shared_rack(status: dict[str, Any] | None) -> str | None:
+    """Return two of the first three brokers that share a rack, in words."""
+    racks = _racks(status)
+    for one, other in combinations(range(3), 2):
+        if one in racks and racks[one] == racks.get(other):
+            return f"brokers {one} and {other} are both in {racks[one]}"
+    return None
+
+
+def _racks(status: dict[str, Any] | None) -> dict[int, str]:
+    return {each["id"]: each["rack"] for each in (status or {}).get("brokers", []) if each.get("rack")}
 
 
 def _needs(partition: dict[str, Any], id: int, down: set[int], mended: set[int]) -> bool:

@@ -2,8 +2,9 @@
 set -eu
 
 export KAFKA_NODE_ID="${POD_NAME##*-}"
-if [ "$KAFKA_NODE_ID" != 0 ] && [ -z "${KAFKA_KBROKER_CLUSTER_SEED:-}" ]; then
-    # A second broker behind the same service would have topics of its own.
+. /mnt/shared/config/founding.sh
+if [ "$KAFKA_NODE_ID" != 0 ] && [ "$KAFKA_KBROKER_CLUSTER_FOUNDING_BROKERS" = 1 ]; then
+    # It would get replicas and a vote, and nothing would take them back before the next upgrade removes its pod.
     echo "kbroker cannot start: this release has one broker; scale the StatefulSet to 1, and grow it with helm upgrade --set replicaCount=3" >&2
     exit 1
 fi

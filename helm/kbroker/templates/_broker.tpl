@@ -1,4 +1,7 @@
-{{/* The template of a broker's pod. Its metadata comes last, so that the StatefulSet can add the template's own hash. */}}
+{{/*
+The template of a broker's pod. Its metadata comes last, so that the StatefulSet can add the template's own hash.
+Nothing in it may follow the number of brokers or of voters: a change restarts every broker.
+*/}}
 {{- define "kbroker.brokerPod" -}}
 {{- $name := include "kbroker.fullname" . }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
@@ -30,6 +33,12 @@ spec:
         {{- end }}
         {{- if $plan.signer }}
         - {name: authority, mountPath: /mnt/authority, readOnly: true}
+        {{- end }}
+        {{- with $plan.listeners.external }}
+        - {name: data, mountPath: /var/lib/kafka/data, readOnly: true}
+        {{- if .secret }}
+        - {name: {{ .volume }}, mountPath: /mnt/external, readOnly: true}
+        {{- end }}
         {{- end }}
   {{- end }}
   containers:
@@ -124,9 +133,8 @@ metadata:
   annotations:
     checksum/files: {{ include "kbroker.filesChecksum" . | quote }}
     kubectl.kubernetes.io/default-container: kbroker
-    {{- if $plan.links }}
-    kbroker/voters: {{ quote $plan.voters }}
-    {{- end }}
+    {{- /* The hook of an older revision checks a rollback only where pods have this annotation. */}}
+    kbroker/voters: automatic
     {{- with .Values.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end }}
 

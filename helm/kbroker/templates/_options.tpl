@@ -21,16 +21,16 @@ kbroker.admin.port: "9404"
 
 {{- define "kbroker.clusterOptions" -}}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
-{{- if $plan.links }}
 {{- $listener := include "kbroker.linkListener" (first $plan.links) }}
 inter.broker.listener.name: {{ upper $listener }}
 kbroker.cluster.seed: {{ include "kbroker.podDomain" . }}:{{ (get $plan.ports $listener).port }}
-kbroker.cluster.voter.count: {{ quote $plan.voters }}
+kbroker.cluster.open: "true"
 {{- range rest $plan.links }}
 kbroker.cluster.listeners: {{ include "kbroker.linkListener" . | upper }}
 {{- end }}
-{{- else }}
-inter.broker.listener.name: CLIENT
+{{- $ownFactor := pick (.Values.overrideConfiguration | default dict) "default.replication.factor" "kbroker.default.replication.factor.max" }}
+{{- if not (or $ownFactor (toJson .Values.extraEnvVars | contains "DEFAULT_REPLICATION_FACTOR")) }}
+kbroker.default.replication.factor.max: "3"
 {{- end }}
 {{- end }}
 
@@ -101,36 +101,36 @@ super.users: {{ uniq $users | join ";" | quote }}
 {{- end }}
 {{- end }}
 
-{{/* The files that a broker's pod reads at its start. */}}
+{{/*
+The files that a broker's pod reads at its start. All that follows the number of brokers stands here, and not in the pod's template.
+Images before 0.7.1 leave unknown variables out, and need default.replication.factor.
+*/}}
 {{- define "kbroker.files" -}}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
-{{- $options := dict }}
-{{- if $plan.links }}{{ $options = dict "default.replication.factor" 3 }}{{ end -}}
+{{- $options := eq (int $plan.brokers) 1 | ternary dict (dict "default.replication.factor" 3) -}}
 server.properties: |
   # overrideConfiguration
   {{- range $name, $value := mergeOverwrite $options (.Values.overrideConfiguration | default dict) }}
   {{ $name }}={{ include "kbroker.text" $value | trim | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
   {{- end }}
+founding.sh: |
+  export KAFKA_KBROKER_CLUSTER_VOTER_COUNT={{ $plan.founders }} KAFKA_KBROKER_CLUSTER_FOUNDING_BROKERS={{ $plan.brokers }}
 prepare.json: {{ dict
   "rackLabel" (and .Values.brokerRackAwareness.enabled .Values.brokerRackAwareness.topologyKey)
-  "external" (and $plan.external (dict "type" $plan.external "pods" $plan.pods))
+  "external" (and $plan.external (dict "type" $plan.external "pods" $plan.pods "waitSeconds" (dig "waitSeconds" 240 .Values.externalAccess)))
   "names" $plan.names
   | toJson | quote }}
-{{ include "kbroker.scripts" (list . "start.sh" "prepare.py" "signing.py" "kube.py") }}
+{{ include "kbroker.scripts" (list . "start.sh" "prepare.py" "outside.py" "signing.py" "kube.py") }}
 {{- end }}
 
-{{/*
-A change of these files restarts the pods. The addresses of brokers beyond the voters are left out, so that those can come and go
-without a restart of the others.
-*/}}
+{{/* A change of this hash restarts the brokers. It has all of their files but for what follows the number of brokers. */}}
 {{- define "kbroker.filesChecksum" -}}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
 {{- $files := include "kbroker.files" . | fromYaml }}
-{{- $prepare := get $files "prepare.json" | fromJson }}
-{{- range $id := untilStep (int $plan.voters) (len $plan.pods) 1 }}
-  {{- $_ := unset $prepare.external.pods (printf "%s-%d" (include "kbroker.fullname" $) $id) }}
-{{- end }}
-{{- set $files "prepare.json" $prepare | toJson | sha256sum }}
+{{- $prepare := omit (get $files "prepare.json" | fromJson) "external" }}
+{{- $address := list $plan.external (get $plan.pods (print (include "kbroker.fullname" .) "-0")) $plan.readdressed }}
+{{- $options := .Values.overrideConfiguration | default dict }}
+{{- list (omit $files "server.properties" "founding.sh" "prepare.json") $options $prepare $address | toJson | sha256sum }}
 {{- end }}
 
 {{/* Takes (list ROOT FILE...): files of the folder scripts as entries of a ConfigMap. */}}

@@ -2,14 +2,15 @@
 The decisions that follow from the values, made once. Read them with `include "kbroker.plan" . | fromYaml`.
 
 brokers           their number
-voters            how many of them vote; 1: the broker runs alone
-links             the protocols that brokers accept from each other, first the one that they speak; empty for one broker
-installed         brokers, voters, links and pods of the release that runs; empty for a new one, and under `helm template`
-grows             whether this upgrade makes a cluster of a broker that runs alone
+voters            the number of voters that the cluster is to keep; 1 for a single broker
+founders          the number of brokers that found a new cluster, and vote at first
+links             the protocols that brokers accept from each other, first the one that they speak
+installed         cluster.json and the `pods` of the release that runs; empty for a new one, and under `helm template`
+readdressed       a hash that changes, and so restarts the brokers, when a running one gets another external address
 external          the type of external access, or ""
 pods              the external host and port of each pod; "" and 0 where scripts/prepare.py looks them up
 readsNode         whether prepare.py reads the pod's node
-readsService      whether prepare.py reads the pod's external service
+readsService      whether prepare.py reads the external services
 listeners         the listeners for clients, by name: their values, and the flags `tls`, `sasl` and `authenticates`. With TLS also
                   the `volume` and the `secret` of the certificate ("" where prepare.py signs it), and `authority`: secret and key of its signer
 keystores         those secrets, by volume
@@ -25,7 +26,7 @@ usersSecret       the secret with the passwords, or ""
 secrets           the names of those that the chart creates, each or "": authority, client and users; and userNames
 registry          the values of schemaRegistry, its `host` and `url`, whether it has `logins`, and then its own `user`
 maintenance       whether pods without a broker hold the volumes
-unbalanced        whether an earlier upgrade has changed the number of brokers and not begun the balance
+unsettled         whether scripts/balance.py may have work after this upgrade
 */}}
 {{- define "kbroker.plan" -}}
 {{- /* All templates share the values, so the release is looked up once. */}}
@@ -58,23 +59,18 @@ schemaRegistry:
 {{- $external := $values.externalAccess.enabled | ternary $service.type "" }}
 
 {{- $installed := dict }}
-{{- $unbalanced := false }}
+{{- $unsettled := false }}
 {{- with lookup "v1" "ConfigMap" .Release.Namespace $name }}
   {{- $installed = dig "data" "cluster.json" `{"brokers": 1, "voters": 1, "links": []}` . | fromJson }}
   {{- $_ := set $installed "pods" ((dig "data" "prepare.json" "{}" . | fromJson).external | default dict).pods }}
-  {{- $unbalanced = dig "metadata" "annotations" "kbroker/resized" "" . | empty | not }}
+  {{- $notes := pick (dig "metadata" "annotations" dict .) "kbroker/resized" "kbroker/recounted" "kbroker/maintenance-ends" }}
+  {{- $unsettled = or $notes (lookup "apps/v1" "Deployment" $.Release.Namespace (print $name "-maintenance-0")) | empty | not }}
 {{- end }}
 {{- $brokers := coalesce $values.replicaCount $installed.brokers 3 | int }}
 {{- $voters := eq $brokers 1 | ternary 1 (int $values.voterCount) }}
-{{- $links := list }}
-{{- $grows := false }}
-{{- if gt $voters 1 }}
-  {{- with and $installed (lookup "v1" "Pod" .Release.Namespace (print $name "-0")) }}
-    {{- $grows = not (dig "metadata" "annotations" "kbroker/voters" "" .) }}
-  {{- end }}
-  {{- $links = list $values.listeners.interbroker.protocol }}
-  {{- if $values.listeners.interbroker.acceptBoth }}{{ $links = concat $links (list "SSL" "PLAINTEXT") | uniq }}{{ end }}
-{{- end }}
+{{- $unsettled = or $unsettled (ne $brokers (int $installed.brokers)) (ne $voters (int $installed.voters)) }}
+{{- $links := list $values.listeners.interbroker.protocol }}
+{{- if $values.listeners.interbroker.acceptBoth }}{{ $links = concat $links (list "SSL" "PLAINTEXT") | uniq }}{{ end }}
 
 {{- $listeners := pick $values.listeners "client" (and $external "external") }}
 {{- $ports := dict }}
@@ -112,6 +108,14 @@ schemaRegistry:
   {{- end }}
   {{- $_ := set $pods (printf "%s-%d" $name $id) (dict "host" $host "port" $port) }}
   {{- $_ := set $namesOf "external" (concat $namesOf.external (list $host $service.domain)) }}
+{{- end }}
+{{- $readdressed := $installed.readdressed | default "" }}
+{{- range $pod, $before := $installed.pods }}
+  {{- if and (hasKey $pods $pod) (ne (toJson $before) (get $pods $pod | toJson)) }}
+    {{- if eq "Running" (lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "phase" "") }}
+      {{- $readdressed = toJson $pods | sha256sum }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 {{- if $listeners.client.tls }}
   {{- $short := printf "%s.%s" $name .Release.Namespace }}
@@ -169,13 +173,15 @@ schemaRegistry:
 {{- dict
   "brokers" $brokers
   "voters" $voters
+  "founders" (min $voters (sub $brokers (mod (add1 $brokers) 2)))
   "links" $links
   "installed" $installed
-  "grows" $grows
+  "readdressed" $readdressed
   "external" $external
   "pods" $pods
   "readsNode" (or $values.brokerRackAwareness.enabled (and (eq $external "NodePort") (not $service.domain)))
   "readsService" (or
+    (and $values.externalAccess.enabled $values.rbac.create)
     (and (eq $external "NodePort") (not $service.nodePorts))
     (and (eq $external "LoadBalancer") (not $service.domain) (not $service.loadBalancerIPs)))
   "listeners" $listeners
@@ -197,7 +203,7 @@ schemaRegistry:
     "userNames" (append (prepend $values.sasl.client.users $values.sasl.adminUser) $registry.user | compact | uniq))
   "registry" $registry
   "maintenance" $values.maintenance.enabled
-  "unbalanced" $unbalanced
+  "unsettled" $unsettled
   | toYaml }}
 {{- end }}
 

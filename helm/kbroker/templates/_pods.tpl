@@ -66,31 +66,50 @@ command: {{ concat (list "python3" "-m") . | toJson }}
 {{/* Takes (list ROOT COMPONENT): the spread of that component's pods over nodes and zones. */}}
 {{- define "kbroker.placement" -}}
 {{- $selector := include "kbroker.selector" . | fromYaml }}
+{{- $component := last . }}
 {{- with first . }}
 {{- $affinity := deepCopy (.Values.affinity | default dict) }}
-{{- if and .Values.podAntiAffinityPreset (not $affinity.podAntiAffinity) }}
+{{- $nodes := .Values.podAntiAffinityPreset }}
+{{- $zones := toString .Values.zoneSpreadPreset }}
+{{- $constraints := .Values.topologySpreadConstraints }}
+{{- if eq $component "router" }}
+  {{- /* The user's own rules select brokers. A router needs no node of its own, and beside one broker no second zone. */}}
+  {{- $affinity = pick $affinity "nodeAffinity" }}
+  {{- $constraints = list }}
+  {{- $nodes = and $nodes "soft" }}
+  {{- if eq 1 (int (include "kbroker.plan" . | fromYaml).brokers) }}{{ $zones = "soft" }}{{ end }}
+{{- end }}
+{{- if and $nodes (not $affinity.podAntiAffinity) }}
   {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
   {{- $hard := dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) }}
   {{- $soft := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) }}
-  {{- $_ := set $affinity "podAntiAffinity" (eq .Values.podAntiAffinityPreset "hard" | ternary $hard $soft) }}
+  {{- $_ := set $affinity "podAntiAffinity" (eq $nodes "hard" | ternary $hard $soft) }}
+{{- end }}
+{{- if not $constraints }}
+  {{- $spread := dict "maxSkew" 1 "topologyKey" .Values.brokerRackAwareness.topologyKey "labelSelector" (dict "matchLabels" $selector) }}
+  {{- /* Without minDomains, zones that have no node yet would not count, and an autoscaler would add none there. */}}
+  {{- $hard := merge (dict "whenUnsatisfiable" "DoNotSchedule" "minDomains" 3) (deepCopy $spread) }}
+  {{- $soft := merge (dict "whenUnsatisfiable" "ScheduleAnyway") $spread }}
+  {{- if has $component (list "broker" "maintenance") }}
+    {{- /*
+    A volume pins its pod to a zone. Under a hard rule for all, a pod that shares its zone could not return there while any
+    zone is empty: a fourth one, or one that has failed. So the hard rule counts the first three pods only.
+    */}}
+    {{- $name := include "kbroker.fullname" . }}
+    {{- $first := dict "key" "kbroker/broker" "operator" "In" "values" (list "0" "1" "2") }}
+    {{- if eq $component "broker" }}
+      {{- $_ := set $first "key" "statefulset.kubernetes.io/pod-name" }}
+      {{- $_ := set $first "values" (list (print $name "-0") (print $name "-1") (print $name "-2")) }}
+    {{- end }}
+    {{- $_ := set $hard.labelSelector "matchExpressions" (list $first) }}
+  {{- else }}
+    {{- /* The pods that a rollout replaces do not count. */}}
+    {{- range list $hard $soft }}{{ $_ := set . "matchLabelKeys" (list "pod-template-hash") }}{{ end }}
+  {{- end }}
+  {{- $constraints = eq $zones "hard" | ternary (list $hard $soft) (list $soft) }}
 {{- end }}
 affinity: {{- toYaml $affinity | nindent 2 }}
-topologySpreadConstraints:
-  {{- with .Values.topologySpreadConstraints }}
-  {{- toYaml . | nindent 2 }}
-  {{- else }}
-  - maxSkew: 1
-    topologyKey: {{ quote .Values.brokerRackAwareness.topologyKey }}
-    {{- if eq (toString .Values.zoneSpreadPreset) "hard" }}
-    whenUnsatisfiable: DoNotSchedule
-    {{- /* Else zones that have no node yet would not count, and an autoscaler would add none there. */}}
-    minDomains: 3
-    {{- else }}
-    whenUnsatisfiable: ScheduleAnyway
-    {{- end }}
-    labelSelector:
-      matchLabels: {{- toYaml $selector | nindent 8 }}
-  {{- end }}
+topologySpreadConstraints: {{- toYaml $constraints | nindent 2 }}
 {{- end }}
 {{- end }}
 
@@ -126,7 +145,8 @@ client.properties: |
 
 {{/*
 The spec of a pod that is a client of the brokers. Takes a dict: `root`, the container's `name`, its `command` in the ConfigMap
-`files`, and for a hook of hooks.yaml its service `account`. Such a hook starts without the secrets, since it may have to create them.
+`files`, and optionally its service `account` and the sources of a volume `external`. An `early` pod starts without the
+secrets, since it may have to create them.
 */}}
 {{- define "kbroker.clientPod" -}}
 {{- $root := .root }}
@@ -147,11 +167,17 @@ containers:
       {{- if .account }}
       - {name: account, mountPath: /mnt/account, readOnly: true}
       {{- end }}
+      {{- if .external }}
+      - {name: external, mountPath: /mnt/external, readOnly: true}
+      {{- end }}
 volumes:
+  {{- with .external }}
+  - {name: external, projected: {sources: {{ toJson . }}}}
+  {{- end }}
   {{- if .account }}
   {{- include "kbroker.accountVolume" $root | nindent 2 }}
   {{- end }}
-  {{- include "kbroker.clientVolume" (list $root .files (not (empty .account))) | nindent 2 }}
+  {{- include "kbroker.clientVolume" (list $root .files (not (empty .early))) | nindent 2 }}
 {{- end }}
 
 {{/* Takes (list ROOT CONFIGMAP OPTIONAL): the volume with the files and the secrets of scripts/commands.py. */}}

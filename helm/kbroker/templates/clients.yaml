@@ -1,4 +1,4 @@
-{{- /* The chart's own clients: the job that provisions topics, ACLs and quotas, and the pod of `helm test`. */}}
+{{- /* The job that provisions topics, ACLs and quotas, and the files that it shares with the pod of `helm test`. */}}
 {{- define "kbroker.provisioningFiles" -}}
 {{ include "kbroker.clientFiles" . }}
 {{- include "kbroker.scripts" (list . "client.py") }}
@@ -10,7 +10,7 @@ wanted.json: {{ dict "brokers" (include "kbroker.plan" . | fromYaml).brokers "bo
 metadata:
   {{- include "kbroker.jobMetadata" (list . "client") | nindent 2 }}
 spec:
-  {{- include "kbroker.clientPod" (dict "root" . "name" "provision" "command" "client provision" "files" (print (include "kbroker.fullname" .) "-client")) | nindent 2 }}
+  {{- include "kbroker.clientPod" (dict "root" . "name" "provision" "command" "client" "files" (print (include "kbroker.fullname" .) "-client")) | nindent 2 }}
 {{- end }}
 
 {{- $plan := include "kbroker.plan" . | fromYaml }}
@@ -22,18 +22,7 @@ metadata:
   {{- include "kbroker.metadata" (list . "-client") | nindent 2 }}
 data:
   {{- $files | nindent 2 }}
----
-apiVersion: v1
-kind: Pod
-metadata:
-  {{- include "kbroker.metadata" (list . "-test" (include "kbroker.podLabels" (list . "client") | fromYaml)) | nindent 2 }}
-  annotations:
-    helm.sh/hook: test
-    {{- /* The pod stays, because `helm test --logs` reads it after its end. */}}
-    helm.sh/hook-delete-policy: before-hook-creation
-    {{- with $provisioning.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
-spec:
-  {{- include "kbroker.clientPod" (dict "root" . "name" "test" "command" "client test" "files" (print (include "kbroker.fullname" .) "-client")) | nindent 2 }}
+  {{- include "kbroker.testFiles" . | nindent 2 }}
 {{- if and $provisioning.enabled (not $plan.maintenance) (or $provisioning.topics $provisioning.acls $provisioning.quotas) }}
 {{- $pod := include "kbroker.provisioningPod" . }}
 ---

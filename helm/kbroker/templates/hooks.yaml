@@ -16,10 +16,8 @@ annotations:
 {{- $olderName := .Values.persistence.enabled | ternary (include "kbroker.olderFullname" .) "" }}
 
 {{- $jobs := dict "preflight" (list "pre-upgrade" "pre-rollback" (and (or $secrets $olderName) "pre-install") | compact) }}
-{{- if and $plan.links (not $plan.maintenance) }}
-  {{- /* Where Helm sees that the number stays, the upgrade needs no second job. */}}
-  {{- $stays := and (eq (int $plan.installed.brokers) (int $plan.brokers)) (not $plan.unbalanced) }}
-  {{- $_ := set $jobs "balance" (list (and (not $stays) "post-upgrade") "post-rollback" | compact) }}
+{{- if not $plan.maintenance }}
+  {{- $_ := set $jobs "balance" (list (and $plan.unsettled "post-upgrade") "post-rollback" | compact) }}
 {{- end }}
 {{- $events := concat $jobs.preflight ($jobs.balance | default list) }}
 
@@ -28,6 +26,10 @@ annotations:
   {{- $selector = append $selector (print $label "=" $value) }}
 {{- end }}
 {{- $strategy := include "kbroker.updateStrategy" . | fromYaml }}
+{{- $fixedTopics := list }}
+{{- range .Values.provisioning.topics }}
+  {{- if .replicationFactor }}{{ $fixedTopics = append $fixedTopics .name }}{{ end }}
+{{- end }}
 {{- $resizing := .Values.resizing | default dict }}
 {{- /* With these, Helm takes a secret over in an upgrade that renders it. */}}
 {{- $owner := dict "meta.helm.sh/release-name" .Release.Name "meta.helm.sh/release-namespace" .Release.Namespace }}
@@ -37,7 +39,7 @@ metadata:
   {{- include "kbroker.hookMetadata" (list . "-hooks" $events -2) | nindent 2 }}
 data:
   {{- include "kbroker.clientFiles" . | nindent 2 }}
-  {{- include "kbroker.scripts" (list . "preflight.py" "rollout.py" "credentials.py" "signing.py" "balance.py") | nindent 2 }}
+  {{- include "kbroker.scripts" (list . "preflight.py" "notes.py" "rollout.py" "credentials.py" "signing.py" "balance.py") | nindent 2 }}
   wanted.json: {{ dict
     "name" $name
     "olderName" $olderName
@@ -47,7 +49,13 @@ data:
     "selector" (join "," $selector)
     "brokers" $plan.brokers
     "voters" $plan.voters
+    "founders" $plan.founders
     "links" $plan.links
+    "replicas" (dig "default.replication.factor" 3 (.Values.overrideConfiguration | default dict) | int)
+    "fixedTopics" $fixedTopics
+    "separatesFirstThree" (and (eq (toString .Values.zoneSpreadPreset) "hard") (empty .Values.topologySpreadConstraints))
+    "maintenance" $plan.maintenance
+    "confirm" ((.Values.maintenance).confirm | default "")
     "template" (include "kbroker.brokerPod" . | sha256sum)
     "replacesFrom" (or $plan.maintenance (eq $strategy.type "OnDelete") | ternary $plan.brokers ($strategy.rollingUpdate).partition)
     "force" (.Values.forceUpgrade | default false)
@@ -99,6 +107,6 @@ spec:
       {{- $noSidecar := dict "annotations" (dict "sidecar.istio.io/inject" "false" "linkerd.io/inject" "disabled") }}
       {{- merge (include "kbroker.jobMetadata" (list $ "client") | fromYaml) $noSidecar | toYaml | nindent 6 }}
     spec:
-      {{- include "kbroker.clientPod" (dict "root" $ "name" $job "command" $job "files" $own "account" $own) | nindent 6 }}
+      {{- include "kbroker.clientPod" (dict "root" $ "name" $job "command" $job "files" $own "account" $own "early" true) | nindent 6 }}
 {{- end }}
 {{- end }}

@@ -36,7 +36,13 @@ spec:
   selector:
     matchLabels: {{- include "kbroker.selector" (list $ "broker") | nindent 6 }}
   endpoints:
-    - {port: admin, path: /metrics, interval: {{ .interval | default "30s" }}}
+    - port: admin
+      path: /metrics
+      interval: {{ .interval | default "30s" }}
+      {{- if not (dig "partitions" true .) }}
+      metricRelabeling:
+        - {action: drop, sourceLabels: [__name__], regex: "kbroker_partition_(size_bytes|log_start_offset|log_end_offset|high_watermark)"}
+      {{- end }}
 {{- if .rules }}
 ---
 apiVersion: monitoring.googleapis.com/v1

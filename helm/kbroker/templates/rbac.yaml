@@ -27,6 +27,9 @@ rules:
       {{- range $pod, $_ := $plan.pods }}
       - {{ $pod }}-external
       {{- end }}
+      {{- if eq $plan.external "SharedLoadBalancer" }}
+      - {{ $name }}-external
+      {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

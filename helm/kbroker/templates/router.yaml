@@ -70,6 +70,7 @@ spec:
         checksum/files: {{ include "kbroker.routerConfig" . | sha256sum | quote }}
     spec:
       {{- include "kbroker.pod" . | nindent 6 }}
+      {{- include "kbroker.placement" (list . "router") | nindent 6 }}
       containers:
         - name: haproxy
           {{- $registry := (.Values.global).imageRegistry | default "docker.io" }}

@@ -4,20 +4,21 @@
 {{- $tls := .Values.tls }}
 {{- $brokers := int $plan.brokers }}
 
-{{- if lt $brokers (int $plan.voters) }}
-  {{- fail (printf "replicaCount must be 1, or at least voterCount, %d: a cluster forms only with all its voters" (int $plan.voters)) }}
+{{- if eq $brokers 2 }}
+  {{- fail "replicaCount must be 1, or at least 3: two brokers survive the loss of neither" }}
 {{- end }}
-{{- with and (not .Values.forceUpgrade) $plan.installed.links }}
-  {{- /* scripts/preflight.py repeats the first two for rollbacks and for Argo CD. */}}
-  {{- if ne (int $plan.voters) (int $plan.installed.voters) }}
-    {{- fail (printf "this cluster has %d voters, and the chart cannot change that: keep voterCount, and replicaCount at least as high" (int $plan.installed.voters)) }}
+{{- with and (not .Values.forceUpgrade) (gt $brokers 1) $plan.installed }}
+  {{- /* scripts/preflight.py repeats these two for rollbacks and for Argo CD. */}}
+  {{- $accepts := .accepts | default .links }}
+  {{- if not $accepts }}
+    {{- fail "a single broker of an earlier chart admits no other: upgrade with replicaCount=1 first, and then raise it" }}
   {{- end }}
-  {{- if not (and (has (first $plan.links) .) (has (first .) $plan.links)) }}
+  {{- if not (and (has (first $plan.links) $accepts) (has (first $accepts) $plan.links)) }}
     {{- fail "listeners.interbroker.protocol changes in three upgrades: set listeners.interbroker.acceptBoth=true, then the protocol, then acceptBoth=false" }}
   {{- end }}
-  {{- if and (lt $brokers (int $plan.installed.brokers)) (not $.Values.rbac.create) }}
-    {{- fail "with rbac.create=false no job empties the brokers that leave: run `kbroker cluster remove` for them, and set forceUpgrade=true" }}
-  {{- end }}
+{{- end }}
+{{- if and (lt $brokers (int $plan.installed.brokers)) (not .Values.rbac.create) (not .Values.forceUpgrade) }}
+  {{- fail "with rbac.create=false no job empties the brokers that leave: run `kbroker cluster remove` for them, and set forceUpgrade=true" }}
 {{- end }}
 {{- if and $plan.maintenance (not .Values.persistence.enabled) }}
   {{- fail "maintenance.enabled would delete the records with the pods: it needs persistence.enabled=true" }}
@@ -121,14 +122,14 @@
   {{- fail "auth.superUsers and provisioning.acls restrict nobody without auth.authorization=true" }}
 {{- end }}
 
-{{- $owned := concat (include "kbroker.options" . | fromYaml | keys) (list "node.id" "broker.id" "log.dir" "advertised.listeners" "ssl.client.auth" "kbroker.cluster.voters" "kbroker.cluster.seed") }}
+{{- $owned := concat (omit (include "kbroker.options" . | fromYaml) "kbroker.cluster.open" | keys) (list "node.id" "broker.id" "log.dir" "advertised.listeners" "ssl.client.auth" "kbroker.cluster.voters" "kbroker.cluster.voter.count" "kbroker.cluster.founding.brokers") }}
 {{- if .Values.brokerRackAwareness.enabled }}{{ $owned = append $owned "broker.rack" }}{{ end }}
 {{- range $option, $_ := .Values.overrideConfiguration }}
   {{- if regexMatch `(password|ssl\.keystore\.key|jaas\.config|sasl\.users)$` $option }}
     {{- fail (printf "overrideConfiguration.%s would put a secret into a ConfigMap: give it in extraEnvVars as KAFKA_%s, with a secretKeyRef" $option (upper $option | replace "_" "__" | replace "-" "___" | replace "." "_")) }}
   {{- end }}
   {{- if has $option $owned }}
-    {{- fail (printf "overrideConfiguration.%s is set by the chart: remove it, and see the values listeners, externalAccess, tls, sasl, auth and persistence" $option) }}
+    {{- fail (printf "overrideConfiguration.%s is set by the chart: remove it, and see the values voterCount, listeners, externalAccess, tls, sasl, auth and persistence" $option) }}
   {{- end }}
 {{- end }}
 

@@ -1,0 +1,194 @@
+"""The chart's scripts as Helm renders them, with brokers of this machine and fixed answers of the Kubernetes API."""
+
+from __future__ import annotations
+
+import importlib
+import json
+import os
+import sys
+import time
+
+import pytest
+import trustme
+
+from kbroker.testing import Cluster
+from tests.kubernetes.chart import EXTERNAL, render
+from tests.kubernetes.cluster import LIMIT_S, eventually
+
+pytestmark = pytest.mark.timeout(LIMIT_S)
+
+DOMAIN = "externalAccess.service.domain=kafka.test"
+MADE = "2026-01-01T00:00:00Z"
+
+
+@pytest.fixture
+def load(tmp_path, monkeypatch):
+    """Import a script of a rendered ConfigMap. /mnt is `tmp_path`, and `api` has the objects by a part of their path."""
+    folder = tmp_path / "chart"
+    folder.mkdir()
+    monkeypatch.setenv("POD_NAMESPACE", "shop")
+    monkeypatch.syspath_prepend(folder)
+
+    def loaded(script, config_map, *values, api=None, brokers=None):
+        for name, text in render(*values)[f"ConfigMap/{config_map}"]["data"].items():
+            if name == "wanted.json" and brokers:
+                text = json.dumps(json.loads(text) | {"bootstrap": brokers.bootstrap_servers})
+            (folder / name).write_text(
+                text.replace('"/mnt/', f'"{tmp_path}/').replace('"/var/lib/', f'"{tmp_path}/')
+            )
+        importlib.invalidate_caches()
+        kube = importlib.import_module("kube")
+        kube.request = lambda path, *_: next((body for part, body in api.items() if part in path), {})
+        return importlib.import_module(script)
+
+    yield loaded
+    for script in folder.glob("*.py"):
+        sys.modules.pop(script.stem, None)
+
+
+def service(*addresses, reserved=None):
+    return {
+        "metadata": {"creationTimestamp": MADE},
+        "spec": {"loadBalancerIP": reserved},
+        "status": {"loadBalancer": {"ingress": [{"ip": each} for each in addresses]}},
+    }
+
+
+def with_dns(module, tmp_path, records):
+    (tmp_path / "account").mkdir()
+    module.outside.resolve = lambda *hosts: {
+        records.get(each, each) for each in hosts if each in records or module.outside.is_ip(each)
+    }
+
+
+FIRST = {"broker-0.kafka.test": "192.0.2.10"}
+
+
+@pytest.mark.parametrize(
+    "own, records, named, missing",
+    [
+        (service(), {}, True, "service kbroker-1-external has no address"),
+        (service("192.0.2.9", reserved="192.0.2.11"), {}, True, "has the address 192.0.2.9, not 192.0.2.11"),
+        (service("192.0.2.11"), FIRST, True, "has no address: point its DNS record at 192.0.2.11"),
+        (service("192.0.2.11"), FIRST | {"broker-1.kafka.test": "192.0.2.9"}, True, "leads to 192.0.2.9"),
+        (service("192.0.2.11"), {}, False, "does not name broker-1.kafka.test"),
+        (service("192.0.2.11"), FIRST | {"broker-1.kafka.test": "192.0.2.11"}, True, None),
+        (service("192.0.2.11"), {}, True, None),  # pods see none of the clients' names
+    ],
+)
+def test_a_new_broker_waits_for_its_address_its_name_and_its_certificate(
+    load, tmp_path, own, records, named, missing
+):
+    api = {"kbroker-0": service("192.0.2.10"), "kbroker-1": own}
+    prepare = load("prepare", "kbroker", EXTERNAL, DOMAIN, "externalAccess.waitSeconds=1", api=api)
+    with_dns(prepare, tmp_path, records)
+    prepare.CERTIFICATE.parent.mkdir()
+    issued = trustme.CA().issue_cert("*.kafka.test" if named else "broker-0.kafka.test")
+    issued.cert_chain_pems[0].write_to_path(prepare.CERTIFICATE)
+
+    if missing:
+        with pytest.raises(prepare.Failure, match=f"after 1 s, .*{missing}"):
+            prepare.wait_until_reachable("kbroker-1")
+    else:
+        assert ("broker-1.kafka.test", 9094) == prepare.wait_until_reachable("kbroker-1")
+
+
+def test_a_broker_is_new_until_it_has_run_behind_its_present_service(load, tmp_path):
+    prepare = load("prepare", "kbroker", EXTERNAL, DOMAIN, api={"services": service()})
+    with_dns(prepare, tmp_path, {})
+    prepare.DATA.mkdir(parents=True)
+
+    os.utime(prepare.DATA, (0, 0))
+    assert prepare.is_new("kbroker-1")
+    os.utime(prepare.DATA, (0, time.mktime((2026, 6, 1, 0, 0, 0, 0, 0, 0))))
+    assert ("broker-1.kafka.test", 9094) == prepare.wait_until_reachable("kbroker-1")
+
+
+@pytest.mark.parametrize(
+    "values, records, is_alone, expected",
+    [
+        (DOMAIN, FIRST, False, "warning"),  # right, and kept from pods, as by loadBalancerSourceRanges
+        (DOMAIN, FIRST, True, "failed"),
+        (DOMAIN, {}, False, "failed"),
+        (DOMAIN, {"broker-0.kafka.test": "192.0.2.9"}, False, "failed"),
+        (f"{DOMAIN},externalAccess.reachableFromPods=false", {}, False, "warning"),
+        (
+            "externalAccess.reachableFromPods=false",
+            {},
+            False,
+            "failed",
+        ),  # the service has another address by now
+    ],
+)
+def test_helm_test_tells_a_wrong_address_from_one_that_only_pods_do_not_reach(
+    load, tmp_path, values, records, is_alone, expected
+):
+    verify = load("verify", "kbroker-client", EXTERNAL, values, api={"services": service("192.0.2.10")})
+    with_dns(verify, tmp_path, records)
+
+    finding = verify.unreached(0, "broker-0.kafka.test:9094", "timed out", is_alone=is_alone)
+
+    assert (expected, True) == (finding.status, bool(finding.cure))
+
+
+@pytest.mark.parametrize(
+    "zones, has_racks, insists, expected, cure",
+    [
+        ("abc", False, True, "ok", ""),
+        ("abcabc", True, True, "ok", ""),
+        ("aab", True, True, "failed", "add nodes in three zones"),
+        ("aaa", False, False, "warning", "add nodes in three zones"),
+        ("abcabc", False, True, "failed", "brokerRackAwareness"),
+        ("abcab", True, True, "warning", "a multiple of 3"),
+        ("abcaab", True, True, "warning", "move a broker"),
+    ],
+)
+def test_helm_test_judges_the_spread_over_zones(load, zones, has_racks, insists, expected, cure):
+    status = {"brokers": [{"rack": has_racks and zone} for zone in zones]}
+
+    verdict = load("spread", "kbroker-client").judge(dict(enumerate(zones)), status, insists=insists)
+
+    assert (expected, True) == (verdict[0], cure in (verdict[2] or ""))
+
+
+def test_provisioning_creates_a_topic_with_all_its_replicas_while_a_broker_is_down(load):
+    with Cluster(3) as brokers:
+        brokers.stop(2)
+        client = load("client", "kbroker-client", "provisioning.topics[0].name=orders", brokers=brokers)
+
+        client.main()
+
+        assert 3 == client.present_topics()["orders"]["replication_factor"]
+        brokers.kill()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_stuck_emptying_is_refused_with_its_obstacle_unless_the_upgrade_is_forced(load, is_forced):
+    installed = {"data": {"cluster.json": json.dumps({"brokers": 4, "voters": 3, "links": ["SSL"]})}}
+    api = {
+        "pods": {"items": []},
+        "configmaps": installed,
+        "secrets": {"metadata": {}, "data": {"tls.crt": "-"}},
+    }
+    slowly = {"kbroker.move.bytes.per.second": 1024, "kbroker.move.disk.percent.max": 100}
+    with Cluster(4, slowly) as brokers:
+        preflight = load(
+            "preflight", "kbroker-hooks", f"forceUpgrade={json.dumps(is_forced)}", api=api, brokers=brokers
+        )
+        commands = importlib.import_module("commands")
+        brokers.create_topic("single", 4, replication_factor=1)
+        for partition in range(4):
+            for _ in range(8):
+                brokers.produce("single", os.urandom(900_000), partition=partition)
+        commands.kbroker("cluster", "remove", "3", "--no-wait")
+        brokers.kill(3)
+        eventually("an obstacle", lambda: commands.cluster_status()["plan"]["obstacles"])
+        preflight.STUCK_S = 1
+
+        if is_forced:
+            preflight.main()
+        else:
+            with pytest.raises(preflight.Failure, match=r"broker 3 cannot be emptied: .*single-"):
+                preflight.main()
+        brokers.kill()
