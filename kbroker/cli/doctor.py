@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -14,6 +14,7 @@ from kbroker.cli.output import on_terminal, printable, styled
 
 if TYPE_CHECKING:
     from kbroker.cli.diagnosis.findings import Finding
+    from kbroker.client.connection import Address
 
 SIGNS = {"ok": ("✓", "green"), "warning": ("!", "yellow"), "failed": ("✗", "red")}
 CHECK_WIDTH = 24
@@ -27,13 +28,22 @@ CHECK_WIDTH = 24
     shell_complete=complete_topics,
     help="Send the test record to this topic, instead of a temporary one.",
 )
+@click.option("--each-broker", is_flag=True, help="Send a test record through each broker.")
+@click.option(
+    "--connect-to",
+    multiple=True,
+    metavar="HOST:PORT=HOST:PORT",
+    help="Connect to the second address in place of the first, which the certificate must still name. Repeatable.",
+)
 @click.option(
     "--bucket",
     metavar="URL",
     help="Probe this bucket instead of a cluster, with the keys of this machine: create, read, list and delete an object.",
 )
 @remote
-async def doctor(session: Session, topic: str | None, bucket: str | None) -> None:
+async def doctor(
+    session: Session, topic: str | None, each_broker: bool, connect_to: Sequence[str], bucket: str | None
+) -> None:
     """Diagnose the connection to a cluster.
 
     Names, connections, TLS, versions, every advertised address, then a record there and back, in a topic that is deleted
@@ -41,11 +51,14 @@ async def doctor(session: Session, topic: str | None, bucket: str | None) -> Non
     """
     import secrets
 
-    from kbroker.cli.diagnosis.walk import examine
+    from kbroker.cli.diagnosis.walk import Trip, examine
 
     found: list[Finding] = []
-    token = secrets.token_hex(6)
-    async for finding in examine(session.reach, topic, token) if bucket is None else _probe(bucket, token):
+    trip = Trip(topic, secrets.token_hex(6), each_broker)
+    routes = dict(map(_route, connect_to))
+    async for finding in (
+        examine(session.reach, trip, routes) if bucket is None else _probe(bucket, trip.token)
+    ):
         found.append(finding)
         if not session.json:
             show(finding)
@@ -65,6 +78,17 @@ async def _probe(url: str, token: str) -> AsyncIterator[Finding]:
     findings = probe(bucket_at(url), token)
     while (finding := await asyncio.to_thread(next, findings, None)) is not None:
         yield finding
+
+
+def _route(text: str) -> tuple[Address, Address]:
+    from kbroker.bootstrap import parse_servers
+    from kbroker.client.connection import Address
+
+    try:
+        (told,), (target,) = (parse_servers(each).addresses for each in text.split("="))
+    except ValueError:
+        raise click.BadParameter(f"{text!r} is not HOST:PORT=HOST:PORT", param_hint="--connect-to") from None
+    return Address(*told), Address(*target)
 
 
 def show(finding: Finding) -> None:
