@@ -31,6 +31,8 @@ TICK_SECONDS = 1.0
 LOOKS_PER_INTERVAL = 6
 # A round without a whole point is repeated after this time. The time doubles, up to the interval.
 RETRY_SECONDS = 2.0
+# A round that lasts so long is shown in the status, and logged again and again.
+LONG_ROUND_SECONDS = 30.0
 # A sweep that has failed is repeated after this share of the time between sweeps.
 SWEEP_RETRY_SHARE = 0.1
 
@@ -173,6 +175,7 @@ class _Term:
         self._has_changes = True  # that no whole point holds, as far as the last look has shown
         self._problem = self._sweep_problem = ""
         self._has_logged = False
+        self._reported_at = float("-inf")  # the progress of a long round
         # All changes before this time are in a whole point.
         self._saved_until = started_at
         whole, whole_ms = _whole(cluster, bucket.url)
@@ -183,10 +186,27 @@ class _Term:
     def status(self) -> BackupStatus:
         unsaved = self._clock.monotonic() - self._saved_until
         whole = _whole(self._cluster, self._bucket.url)
-        return BackupStatus(unsaved, *whole, True, self._problem, self._sweep_problem)
+        return BackupStatus(unsaved, *whole, True, self._long_round or self._problem, self._sweep_problem)
+
+    @property
+    def _long_round(self) -> str:
+        """The progress of the round under way, if that is a long one."""
+        if (
+            self._work is None
+            or self._work.ended
+            or self._clock.monotonic() < self._looked_at + LONG_ROUND_SECONDS
+        ):
+            return ""
+        uploads = [
+            f"broker {id} has uploaded {size >> 20:,} MiB" for id, size in self._rounds.stored_bytes.items()
+        ]
+        return f"a round is under way: {', '.join(uploads) or 'the controller waits for the bucket or for a broker'}"
 
     def tick(self) -> None:
         if self._work is not None and not self._work.ended:
+            if self._long_round and self._clock.monotonic() >= self._reported_at + LONG_ROUND_SECONDS:
+                self._reported_at = self._clock.monotonic()
+                logger.info("backup takes long", url=self._bucket.url, progress=self._long_round)
             return
         now, interval = self._clock.monotonic(), self._settings.kbroker_bucket_interval_ms * 0.001
         is_round_due = now >= self._round_at + min(interval, self._retry_seconds or interval)
@@ -274,7 +294,7 @@ class _Term:
 
     def _begin_sweep(self) -> Steps[None]:
         points = self._points
-        yield from points.catch_up()  # rule B6: the round may have taken long enough for a twin to sweep
+        yield from points.catch_up()  # rule B6b: the round may have taken long enough for a twin to sweep
         if points.newest is not None:
             sweep = Sweep(
                 self._bucket,

@@ -1,4 +1,4 @@
-"""`Cutter`: asks all leaders for their watermarks, in the order that makes them one consistent cut (rule B2).
+"""`Cutter`: asks all leaders for their watermarks, in the order that makes them one consistent cut (rules B2).
 
 While the watermarks of `__transaction_state` are held, no transaction begins, grows or is decided. Offsets of groups
 and share states are marked before the records that they refer to. Knows no bucket.
@@ -33,7 +33,6 @@ class Cut:
     began: float
     marks: dict[Key, tuple[BrokerId, Mark]] = field(default_factory=dict)
     lacks: dict[Key, str] = field(default_factory=dict)
-    left_out: list[Key] = field(default_factory=list)  # without a mark, of topics that have opted out
     refusals: dict[BrokerId, str] = field(default_factory=dict)
     brokers: list[BrokerId] = field(default_factory=list)  # those that were asked
     flaw: str = ""  # why the marks may not fit together
@@ -94,7 +93,7 @@ class Cutter:
         for broker in sorted(holders):
             if (refusal := _refusal(released[broker])) is not None:
                 cut.flaw = f"broker {broker} {refusal}"
-        yield self._cluster.barrier  # a leader that was replaced may have named an old watermark
+        yield self._cluster.barrier  # rule B2e: a leader that was replaced may have named an old watermark
         now = self._state.topics_by_id
         if before.keys() - now.keys() or any(
             each.name in STAGES for id, each in now.items() if id not in before
@@ -143,8 +142,6 @@ class Cutter:
                     and found[1].is_left_out == (topic.id in left_out)
                 ):
                     cut.marks[key] = found
-                elif topic.id in left_out:
-                    cut.left_out.append(key)
                 elif leader == NO_BROKER:
                     cut.lacks[key] = "it has no leader"
                 else:

@@ -107,9 +107,8 @@ class Summary(Struct, frozen=True, array_like=True):
     number: int
     token: bytes  # random; the writer's cluster has committed it before
     cluster_id: str
-    time_ms: (
-        int  # the controller's clock when the cut began: all that was committed before is in a whole point
-    )
+    # The controller's clock when the cut began. A whole point has all that was committed before.
+    time_ms: int
     flaw: str  # why the point is partial; empty if it is whole
     topics: int
     partitions: int

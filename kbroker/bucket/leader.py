@@ -1,6 +1,6 @@
 """`Leader`: a broker's part in the rounds of the controller. Marks the partitions that it leads, and uploads them.
 
-Remembers one cut and nothing else: rows come with each call, so any broker can go on where another has stopped.
+Remembers one cut. Rows come with each call, so any broker can go on where another has stopped.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from kbroker.bucket.methods import (
     Upload,
     Uploaded,
 )
-from kbroker.bucket.sender import REQUESTS_MAX, Sender
+from kbroker.bucket.sender import Requests, Sender
 from kbroker.bucket.store import Bucket
-from kbroker.bucket.uploads import Uploading
+from kbroker.bucket.uploads import Unfinished, Uploading
 from kbroker.bucket.waits import pause
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.state import ClusterState, Topic
@@ -66,6 +66,7 @@ class _Cut:
         self.held: list[Partition] = []
         self.hold: Timer | None = None  # while the hold lasts
         self.upload: Job | None = None
+        self.sender: Sender | None = None
         self.uploaded: Uploaded | None = None
         self.asked: tuple[Timer, Callable[[Uploaded], None]] | None = None
         self.forsaken: Timer | None = None
@@ -82,7 +83,9 @@ class _Cut:
         asked, self.asked = self.asked, None
         if asked is not None:
             asked[0].cancel()
-            asked[1](self.uploaded or Uploaded(""))
+            asked[1](
+                self.uploaded or Uploaded("", stored_bytes=self.sender.stored_bytes if self.sender else 0)
+            )
 
     def end(self) -> None:
         self.end_hold()
@@ -115,7 +118,8 @@ class Leader:
         self._partitions = partitions
         self._clock = clock
         self._readers = threads.pool("bucket-read", 1, low_priority=True)
-        self._senders = threads.pool("bucket-send", REQUESTS_MAX, low_priority=True)
+        self._requests = Requests(bucket, threads)
+        self._unfinished: Unfinished = {}
         self._random = random
         self._is_serving = False  # before that a log that is not open may have records
         self._cut: _Cut | None = None
@@ -133,11 +137,16 @@ class Leader:
         self._is_serving = False
         self._end_cut()
 
-    def when_free(self, partition: Partition, go_on: Callable[[], None]) -> None:
-        """Call `go_on` once compaction may change a partition's log."""
+    def when_free(self, partition: Partition, seconds: float, go_on: Callable[[], None]) -> None:
+        """Call `go_on` once compaction may change a partition's log, or after `seconds`."""
+
+        def compacts() -> None:
+            self._unfinished.pop((partition.topic_id, partition.tp.partition), None)
+            go_on()
+
         if self._cut is None:
-            return go_on()
-        self._cut.marked.when_free(partition, go_on)
+            return compacts()
+        self._cut.marked.when_free(partition, seconds, compacts)
 
     def _end_cut(self) -> None:
         cut, self._cut = self._cut, None
@@ -170,7 +179,10 @@ class Leader:
         if cut is None and request.stage is not Stage.LOOK:
             return answer(Marks(_OTHER_CUT))
         marks: list[Mark] = []
-        Job(self._mark_all(request.stage, cut, marks), lambda error: answer(Marks("", marks))).start()
+        Job(
+            self._mark_all(request.stage, cut, marks),
+            lambda error: answer(Marks(f"has failed: {error!r}" if error else "", marks)),
+        ).start()
 
     def _mark_all(self, stage: Stage, cut: _Cut | None, marks: list[Mark]) -> Steps[None]:
         pace, node_id = Pace(), self._settings.node_id
@@ -187,7 +199,7 @@ class Leader:
                     marks.append(mark)
 
     def _mark(self, topic: Topic, index: int, cut: _Cut | None, *, left_out: bool) -> Mark | None:
-        """Return a partition's mark, or None if its leader cannot tell what is committed (rule B2)."""
+        """Return a partition's mark, or None if its leader cannot tell what is committed (rule B2d)."""
         partitions, epoch = self._partitions, topic.partitions[index].leader_epoch
         is_held = cut is not None and topic.name == TRANSACTIONS_TOPIC
         if (
@@ -240,12 +252,17 @@ class Leader:
 
     def _upload_rows(self, cut: _Cut, request: Upload, before: list[Row]) -> Steps[None]:
         cut.marked.keep_only({row.key for row in before})
-        sender = Sender(self._bucket, request.number, threads=self._senders, random=self._random)
+        sender = cut.sender = Sender(self._requests, request.number, self._random)
         uploading = Uploading(
-            cut.marked, sender, tidies=request.tidies, clock=self._clock, threads=self._readers
+            cut.marked,
+            sender,
+            self._unfinished,
+            tidies=request.tidies,
+            clock=self._clock,
+            threads=self._readers,
         )
         rows = yield from uploading.run(before)
-        cut.uploaded = Uploaded("", rows, sender.witness)
+        cut.uploaded = Uploaded("", rows, sender.witness, sender.stored_bytes)
 
     def _uploaded(self, cut: _Cut, error: BaseException | None) -> None:
         cut.marked.keep_only(set())

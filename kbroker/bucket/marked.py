@@ -10,9 +10,6 @@ from kbroker.bucket.methods import Mark
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Timer
 
-# Compaction waits so long for an upload. It then goes on, and the partition lacks records in this point.
-COMPACTION_WAIT_SECONDS = 300.0
-
 
 class MarkedLogs:
     """A log is marked from `add` until `release`, or until compaction has waited long enough."""
@@ -30,12 +27,12 @@ class MarkedLogs:
         """Return a partition with its mark; None if compaction may have changed it since the cut."""
         return self._marked.get(key)
 
-    def when_free(self, partition: Partition, go_on: Callable[[], None]) -> None:
-        """Call `go_on` once a log is not marked."""
+    def when_free(self, partition: Partition, seconds: float, go_on: Callable[[], None]) -> None:
+        """Call `go_on` once a log is not marked. Release it after `seconds`."""
         key = partition.topic_id, partition.tp.partition
         if key not in self._marked or self._marked[key][0] is not partition:
             return go_on()
-        due = self._clock.monotonic() + COMPACTION_WAIT_SECONDS
+        due = self._clock.monotonic() + seconds
         self._waiting[key] = self._clock.call_at(due, partial(self.release, key)), go_on
 
     def release(self, key: Key) -> None:

@@ -16,7 +16,7 @@ from kbroker.coordination.calls import BACKUP_METHODS, Method
 
 
 class Stage(IntEnum):
-    """The partitions that a call marks. A cut asks all brokers for one stage after the other (rule B2)."""
+    """The partitions that a call marks. A cut asks all brokers for one stage after the other (rule B2c)."""
 
     LOOK = 0  # all, without a cut: has anything changed?
     TRANSACTIONS = 1  # `__transaction_state`, whose watermarks are held from then on
@@ -42,7 +42,7 @@ class Mark(Struct, frozen=True, array_like=True, gc=False):
 
 
 class TakeMarks(Struct, array_like=True):
-    """Mark the partitions of a stage that you lead."""
+    """A request for the marks of those partitions of a stage that the broker leads."""
 
     url: str
     cut: bytes  # random: tells the calls of one cut from those of another
@@ -83,6 +83,7 @@ class Uploaded(Struct, array_like=True):
     refusal: str
     rows: list[Row] | None = None  # None: not done yet
     witness: str = ""  # one of the new objects
+    stored_bytes: int = 0  # so far
 
 
 TAKE_MARKS = Method(BACKUP_METHODS[0], TakeMarks, Marks)

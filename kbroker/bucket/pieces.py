@@ -41,7 +41,7 @@ class Piece(NamedTuple):
     is_dense: bool
 
 
-class Source:
+class LogReader:
     """A partition's log up to its mark. The methods raise Unreadable."""
 
     def __init__(self, marked: MarkedLogs, key: Key, threads: Threads) -> None:
@@ -83,9 +83,8 @@ class Source:
                 if not self._log.may_have_gaps:
                     raise Unreadable(f"offsets {offset} to {end - 1} are missing in its log")
                 return piece._replace(end=end, is_dense=False)
-            if (
-                buffer is None
-            ):  # only the pages that are written count, and they go back to the system at once
+            # Only the pages that are written count, and they go back to the system at once.
+            if buffer is None:
                 buffer = memoryview(mmap(-1, max(room, region.size)))
             piece = yield from self._add(piece, region, buffer)
             if len(piece.data) >= room:

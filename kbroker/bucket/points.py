@@ -1,6 +1,6 @@
 """`OwnPoints`: the series of restore points that this cluster writes, in the bucket and in the cluster's log.
 
-A point is the cluster's own if the cluster has committed its token before (rule B6). Knows nothing of cuts and uploads.
+A point is the cluster's own if the cluster has committed its token before (rule B6a). Knows nothing of cuts and uploads.
 """
 
 from __future__ import annotations
@@ -71,6 +71,9 @@ class OwnPoints:
     def create(self, point: Point) -> Steps[None]:
         """Store a point unless its number is taken, and adopt it (rule B7a)."""
         self._in_doubt = point.summary
+        # The first number need not be 1, so another cluster may have taken the empty prefix during a long upload.
+        if not self.numbers and (yield in_thread(self._threads, _point_numbers, self._bucket)):
+            raise _overtaken()
         if not (yield in_thread(self._threads, _create, self._bucket, point)):
             raise _overtaken()
         yield from self._adopt(point)

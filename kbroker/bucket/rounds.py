@@ -25,6 +25,8 @@ from kbroker.seams import Clock, Threads
 # Calls in a row that a broker may leave unanswered during its upload, and the pause after each.
 UNANSWERED_MAX = 3
 RETRY_SECONDS = 0.5
+# An upload that has stored nothing for so long is given up. The point is partial then.
+STALL_SECONDS = 300.0
 # The texts of a summary are cut to so many bytes: it has a fixed room.
 FLAW_BYTES_MAX = 600
 CLUSTER_ID_BYTES_MAX = 200
@@ -55,6 +57,7 @@ class Rounds:
         self._threads = threads
         # The rows of a round whose point was not stored, with its command: their objects need no second upload.
         self._unfinished: tuple[BeginPoint | None, list[Row]] = None, []
+        self.stored_bytes: dict[BrokerId, int] = {}  # in the present round, by the brokers that still upload
         self._broken: set[Key] = set()
         self._seen: dict[BrokerId, int] = {}  # brokers whose objects this broker has found, with their epochs
 
@@ -95,11 +98,7 @@ class Rounds:
             begun, cut, [row for key in cut.names if (row := after.get(key, Row(*key))) != Row(*key)]
         )
         self._unfinished, self._broken = (begun, point.rows), self._broken - broken
-        if newest is None or (newest.state, newest.rows, newest.summary.flaw) != (
-            point.state,
-            point.rows,
-            point.summary.flaw,
-        ):
+        if newest is None or _content(newest) != _content(point):
             yield from self._points.create(point)
         self._unfinished = None, []
         return cut
@@ -114,12 +113,13 @@ class Rounds:
         if not before:
             return self._calls.call(broker, UPLOAD, request, lambda answer: None)
         answer = yield from self._await_rows(broker, request)
+        self.stored_bytes.pop(broker, None)
         refusal = answer.refusal or (yield from self._check_witness(broker, answer.witness))
         lacking = [replace(row, lack=f"broker {broker} {refusal}") for row in before] if refusal else None
         after |= {row.key: row for row in lacking or answer.rows or ()}
 
     def _await_rows(self, broker: BrokerId, request: Upload) -> Steps[Uploaded]:
-        unanswered = 0
+        unanswered, self.stored_bytes[broker], moved_at = 0, 0, self._clock.monotonic()
         while unanswered < UNANSWERED_MAX and self._cluster.leader == self._node_id:
             answer: Uploaded | None = (yield answers(self._calls, UPLOAD, {broker: request}))[broker]
             if answer is None:
@@ -129,6 +129,12 @@ class Rounds:
                 return answer
             else:
                 unanswered, request = 0, replace(request, rows=None)
+                if answer.stored_bytes != self.stored_bytes[broker]:
+                    self.stored_bytes[broker], moved_at = answer.stored_bytes, self._clock.monotonic()
+                elif self._clock.monotonic() > moved_at + STALL_SECONDS:
+                    return Uploaded(
+                        f"has stored nothing for {STALL_SECONDS:.0f} s: its bucket or its disk hangs"
+                    )
         return Uploaded("does not answer")
 
     def _check_witness(self, broker: BrokerId, name: str) -> Steps[str]:
@@ -173,9 +179,6 @@ def _divided(
 ) -> tuple[dict[Key, Row], dict[BrokerId, list[Row]]]:
     """Return the rows that are complete without an upload, and the others by their leader."""
     after = {key: replace(before.get(key) or Row(*key), lack=why) for key, why in cut.lacks.items()}
-    for key in cut.left_out:
-        end = before[key].end if key in before else 0
-        after[key] = Row(*key, end, end, is_left_out=True)
     work: dict[BrokerId, list[Row]] = defaultdict(list)
     for key, (broker, mark) in cut.marks.items():
         row = before.get(key)
@@ -186,6 +189,10 @@ def _divided(
         else:
             work[broker].append(Row(*key) if row is None or row.is_left_out else row)
     return after, work
+
+
+def _content(point: Point) -> tuple[bytes, list[Row], str]:
+    return point.state, point.rows, point.summary.flaw
 
 
 def _shortened(text: str, bytes_max: int) -> str:

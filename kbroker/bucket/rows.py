@@ -23,6 +23,8 @@ PACKED_MAX = 8
 INDEX_EXTENTS = 32
 # A row up to this size is uploaded anew to get rid of records below its start. A larger one keeps its first chunk.
 REWRITE_BYTES_MAX = 32 << 20
+# That limit for records that compaction has removed. A larger row stays until it is twice the log.
+COMPACTED_REWRITE_BYTES_MAX = 1 << 30
 
 
 class Local(NamedTuple):
@@ -81,9 +83,12 @@ def kept(row: Row, mark: Mark, local: Local, *, tidies: bool) -> Row:
 def _holds_deleted_records(row: Row, local: Local, *, tidies: bool) -> bool:
     """Tell whether the records that the log has lost are worth a new upload."""
     size = row.data_bytes
-    if local.may_have_gaps and size > (
-        local.bytes_below if tidies else 2 * local.bytes_below + CHUNK_BYTES_MIN
-    ):
+    allowed = (
+        local.bytes_below
+        if tidies and size <= COMPACTED_REWRITE_BYTES_MAX
+        else 2 * local.bytes_below + CHUNK_BYTES_MIN
+    )
+    if local.may_have_gaps and size > allowed:
         return True
     first = row.indexes[0].base if row.indexes else row.extents[0].base if row.extents else row.start
     return tidies and first < row.start and size <= REWRITE_BYTES_MAX

@@ -9,7 +9,7 @@ from kbroker.bucket import layout, rows
 from kbroker.bucket.layout import Extent, Index
 from kbroker.bucket.pieces import Piece
 from kbroker.bucket.store import Bucket
-from kbroker.cooperative import Resume, Steps
+from kbroker.cooperative import Done, Resume, Steps
 from kbroker.seams import Buffer, Random, Threads
 
 REQUESTS_MAX = 8
@@ -18,20 +18,50 @@ SENDING_BYTES_MAX = 16 << 20
 PACK_BYTES_MAX = 4 << 20
 
 
+class Requests:
+    """A broker's requests that store data. Those of an upload that was given up count until they have ended."""
+
+    def __init__(self, bucket: Bucket, threads: Threads) -> None:
+        self._bucket = bucket
+        self._threads = threads.pool("bucket-send", REQUESTS_MAX, low_priority=True)
+        self._sizes: dict[str, int] = {}  # by name
+        self._waiting: Resume | None = None
+
+    def has_room(self, size: int) -> bool:
+        """Tell whether another request may begin."""
+        sizes = self._sizes.values()
+        return not sizes or (len(sizes) < REQUESTS_MAX and sum(sizes) + size <= SENDING_BYTES_MAX)
+
+    def put(self, name: str, data: Buffer, done: Done) -> None:
+        """Store an object."""
+        self._sizes[name] = len(data)
+        self._threads.run(partial(self._bucket.put, name, data), partial(self._ended, name, done))
+
+    def next_end(self, resume: Resume) -> None:
+        """Wait for the end of any request. Only the newest upload waits."""
+        self._waiting = resume
+
+    def _ended(self, name: str, done: Done, result: None, error: BaseException | None) -> None:
+        del self._sizes[name]
+        done(error)
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None:
+            waiting(None, None)
+
+
 class Sender:
     """Names each object at once, and stores it later. After a failed request the methods raise its error."""
 
-    def __init__(self, bucket: Bucket, number: int, *, threads: Threads, random: Random) -> None:
-        self._bucket = bucket
+    def __init__(self, requests: Requests, number: int, random: Random) -> None:
+        self._requests = requests
         self._number = number
-        self._threads = threads
         self._random = random
-        self._sending: dict[str, int] = {}  # sizes by name
+        self._sending = 0  # requests
         self._error: BaseException | None = None
-        self._waiting: Resume | None = None  # for the end of a request
         self._pack: tuple[str, mmap] | None = None
         self.unstored: set[str] = set()  # named, and not known to be in the bucket
         self.witness = ""  # an object that is stored
+        self.stored_bytes = 0
 
     def chunk(self, piece: Piece) -> Steps[Extent]:
         """Send a piece as an object of its own."""
@@ -70,7 +100,7 @@ class Sender:
     def drain(self) -> Steps[None]:
         """Wait until no request is under way. Raises no error."""
         while self._sending:
-            yield self._next_end
+            yield self._requests.next_end
 
     def _send_pack(self) -> Steps[None]:
         if self._pack is not None:
@@ -78,28 +108,20 @@ class Sender:
             yield from self._send(name, memoryview(buffer)[: buffer.tell()])
 
     def _send(self, name: str, data: Buffer) -> Steps[None]:
-        sending = self._sending
-        while sending and (
-            len(sending) >= REQUESTS_MAX or sum(sending.values()) + len(data) > SENDING_BYTES_MAX
-        ):
-            yield self._next_end
+        while not self._requests.has_room(len(data)):
+            yield self._requests.next_end
         self._check()
-        sending[name] = len(data)
+        self._sending += 1
         self.unstored.add(name)
-        self._threads.run(partial(self._bucket.put, name, data), partial(self._sent, name))
+        self._requests.put(name, data, partial(self._sent, name, len(data)))
 
-    def _next_end(self, resume: Resume) -> None:
-        self._waiting = resume
-
-    def _sent(self, name: str, result: None, error: BaseException | None) -> None:
-        del self._sending[name]
+    def _sent(self, name: str, size: int, error: BaseException | None) -> None:
+        self._sending -= 1
+        self._error = self._error or error
         if error is None:
             self.unstored.discard(name)
             self.witness = name
-        self._error = self._error or error
-        waiting, self._waiting = self._waiting, None
-        if waiting is not None:
-            waiting(None, None)
+            self.stored_bytes += size
 
     def _check(self) -> None:
         if self._error is not None:

@@ -1,7 +1,7 @@
 """`Sweep`: deletes old points and the objects that no kept point needs, and finds objects that the newest point lacks.
 
-Later points reach only what the oldest kept point reaches, and objects with higher numbers (rule B7). So two points
-decide: that one, and the newest whole one if it is older. Objects of other names are never touched.
+Later points reach only what the oldest kept point reaches, and objects with higher numbers (rule B7b). So two points
+decide: that one, and the newest whole one up to it. Objects of other names are never touched.
 """
 
 from __future__ import annotations
@@ -50,23 +50,22 @@ class Sweep:
 
     def run(self, now_ms: int, keep_ms: int) -> Steps[None]:
         """Keep all points that a restore to the last `keep_ms` needs. Raise BucketError or KafkaError."""
-        floor = yield from self._floor(now_ms, keep_ms)
-        if not (yield partial(self._cluster.propose_as_leader, SweepPoints(self._bucket.url, floor, now_ms))):
+        command = SweepPoints(self._bucket.url, *(yield from self._old_enough(now_ms, keep_ms)), now_ms)
+        if not (yield partial(self._cluster.propose_as_leader, command)):  # rule B8a
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "the cluster has changed its bucket")
-        floor, whole = self._cluster.state.backup.floor, self._cluster.state.backup.whole  # rule B8
+        floor, kept = self._cluster.state.backup.floor, self._cluster.state.backup.oldest_kept
         needed: set[str] = set()
         try:
-            for number in {floor, min(floor, whole)} - {0}:
+            for number in sorted(kept.intersection([floor, *self._numbers])):
                 point = yield in_thread(self._threads, read_point, self._bucket, number)
                 for row in point.rows:
                     needed.update((yield from self._objects_of(row)))
         except (ObjectDamaged, ObjectMissing):  # nothing is deleted; a later sweep has another floor
             yield from self._sweep_data(0, needed)
             raise
-        old = [layout.point_name(each) for each in self._numbers if each < floor and each != whole]
-        for at in range(
-            0, len(old), OBJECTS_PER_STEP
-        ):  # before their objects: a point that is listed is usable
+        # Points go before their objects: one that is listed is usable.
+        old = [layout.point_name(each) for each in self._numbers if each < floor and each not in kept]
+        for at in range(0, len(old), OBJECTS_PER_STEP):
             yield in_thread(self._threads, self._bucket.delete, old[at : at + OBJECTS_PER_STEP])
         yield from self._sweep_data(floor, needed)
         if old or self._objects:
@@ -74,16 +73,16 @@ class Sweep:
                 "bucket swept", points=len(old), objects=self._objects, bytes=self._bytes, oldest_point=floor
             )
 
-    def _floor(self, now_ms: int, keep_ms: int) -> Steps[int]:
-        """Return the newest point that is old enough. Points of a clock that was ahead count for nothing."""
-        floor = self._cluster.state.backup.floor
+    def _old_enough(self, now_ms: int, keep_ms: int) -> Steps[tuple[int, int]]:
+        """Return the newest point that is old enough, and the newest whole one."""
+        floor, spared = self._cluster.state.backup.floor, self._cluster.state.backup.spared
         for number in (each for each in self._numbers if each > floor):
             summary: Summary | None = yield in_thread(self._threads, _summary_of, self._bucket, number)
-            if summary is not None and summary.time_ms <= now_ms:
+            if summary is not None and summary.time_ms <= now_ms:  # else its clock was ahead
                 if summary.time_ms > now_ms - keep_ms:
                     break
-                floor = number
-        return floor
+                floor, spared = number, number if summary.is_whole else spared
+        return floor, spared
 
     def _objects_of(self, row: Row) -> Steps[dict[str, int]]:
         """Return the least size of each object that a row needs."""
@@ -147,7 +146,7 @@ def _sizes(bucket: Bucket, row: Row) -> dict[str, int]:
 
 
 def _listing(bucket: Bucket) -> Iterator[Listed]:
-    """Yield the data objects. The first request is made by whoever takes the first one."""
+    """Yield the data objects. The thread that takes the first one makes the first request."""
     yield from bucket.list(layout.DATA)
 
 

@@ -10,7 +10,7 @@ from kbroker.bucket import rows
 from kbroker.bucket.layout import Key, Row, is_chunk
 from kbroker.bucket.marked import MarkedLogs
 from kbroker.bucket.methods import Mark
-from kbroker.bucket.pieces import Deleted, Piece, Source, Unreadable
+from kbroker.bucket.pieces import Deleted, LogReader, Piece, Unreadable
 from kbroker.bucket.sender import Sender
 from kbroker.bucket.store import BucketError
 from kbroker.bucket.waits import pause
@@ -22,20 +22,32 @@ INSTALLATION_SECONDS = 0.02
 # A partition without new batches takes as long as so many usual items of a step.
 PARTITION_WEIGHT = 20
 
+# The uploads from a log's start that have not ended, and whose log compaction has not changed since they began.
+# Each has its leader epoch, and the last object that was stored. Only these may go on across gaps (rule B4).
+Unfinished = dict[Key, tuple[int, str]]
+
 
 class Uploading:
     """One upload. A row that does not reach its mark says why, and has the batches that are stored."""
 
     def __init__(
-        self, marked: MarkedLogs, sender: Sender, *, tidies: bool, clock: Clock, threads: Threads
+        self,
+        marked: MarkedLogs,
+        sender: Sender,
+        unfinished: Unfinished,
+        *,
+        tidies: bool,
+        clock: Clock,
+        threads: Threads,
     ) -> None:
         self._marked = marked
         self._sender = sender
+        self._unfinished = unfinished
         self._tidies = tidies
         self._clock = clock
         self._threads = threads  # for the disk
         self._reached: dict[Key, Row] = {}  # with objects that may still be on their way
-        self._sources: dict[Key, Source] = {}
+        self._readers: dict[Key, LogReader] = {}
 
     def run(self, before: list[Row]) -> Steps[list[Row]]:
         """Return the new rows, in the same order."""
@@ -61,15 +73,15 @@ class Uploading:
     def _partition(self, before: Row) -> Steps[None]:
         key = before.key
         try:
-            source = self._sources[key] = Source(self._marked, key, self._threads)
-            partition, mark = source.partition, source.mark
+            reader = self._readers[key] = LogReader(self._marked, key, self._threads)
+            partition, mark = reader.partition, reader.mark
             while partition.log.installation is not None and partition.gone is None:
                 yield pause(self._clock, INSTALLATION_SECONDS)
             lack, row = "", None
             while True:
                 try:
-                    row = row or (yield from self._kept(before, mark, source))
-                    yield from self._extend(row, mark, source)
+                    row = row or (yield from self._kept(before, mark, reader))
+                    yield from self._extend(before, row, mark, reader)
                     break
                 except Deleted as error:
                     lack, row = str(error), rows.anew(mark, min(partition.log.start, mark.end))
@@ -77,21 +89,29 @@ class Uploading:
         except Unreadable as error:
             self._reached[key] = replace(self._reached.get(key, before), lack=str(error))
 
-    def _kept(self, before: Row, mark: Mark, source: Source) -> Steps[Row]:
+    def _kept(self, before: Row, mark: Mark, reader: LogReader) -> Steps[Row]:
         if not rows.may_go_on(before, mark):
             return rows.anew(mark, mark.start)
-        return rows.kept(before, mark, (yield from source.seen_from(before.end)), tidies=self._tidies)
+        return rows.kept(before, mark, (yield from reader.seen_from(before.end)), tidies=self._tidies)
 
-    def _extend(self, row: Row, mark: Mark, source: Source) -> Steps[None]:
-        """Upload the log from a row's end to its mark."""
-        is_anew = row.start == row.end
+    def _extend(self, before: Row, row: Row, mark: Mark, reader: LogReader) -> Steps[None]:
+        """Upload the log from the end of `row`, the part of `before` that stays, to its mark."""
+        is_anew = row.start == row.end or self._unfinished.get(row.key) == (
+            mark.leader_epoch,
+            _last_name(before),
+        )
+        if row.start == row.end:
+            self._unfinished[row.key] = mark.leader_epoch, ""
+        elif not is_anew:
+            self._unfinished.pop(row.key, None)
         self._reach(row)
         while row.end < mark.end:
-            piece = yield from source.read(row.end)
+            piece = yield from reader.read(row.end)
             if piece.is_dense or is_anew:
                 row = yield from self._with_piece(row, piece, is_last=piece.end == mark.end)
             else:  # rule B4: the tombstone of an uploaded value may be gone
                 row, is_anew = rows.anew(mark, row.start), True
+                self._unfinished[row.key] = mark.leader_epoch, ""
             del piece
             self._reach(row)
 
@@ -111,14 +131,23 @@ class Uploading:
 
     def _stored(self, before: Row, failure: str) -> Row:
         """Return the row of the objects that are in the bucket."""
-        row, source = self._reached.get(before.key), self._sources.get(before.key)
-        if row is None or source is None:
+        row, reader = self._reached.get(before.key), self._readers.get(before.key)
+        if row is None or reader is None:
             return row or replace(before, lack=failure)
         extents = tuple(takewhile(lambda each: each.name not in self._sender.unstored, row.extents))
         if len(extents) < len(row.extents):
             row = replace(row, extents=extents, end=row.extents[len(extents)].base, lack=failure)
-        if row.lack and row.end <= before.end:
+        goes_on = bool(row.lack and failure and row.extents and row.key in self._unfinished)
+        if goes_on:
+            self._unfinished[row.key] = reader.mark.leader_epoch, row.extents[-1].name
+        else:
+            self._unfinished.pop(row.key, None)
+        if row.lack and row.end <= before.end and not goes_on:
             return replace(before, lack=failure or row.lack)
         return replace(
-            row, last_epoch=source.epochs.epoch_at(row.end - 1), lack=row.lack and (failure or row.lack)
+            row, last_epoch=reader.epochs.epoch_at(row.end - 1), lack=row.lack and (failure or row.lack)
         )
+
+
+def _last_name(row: Row) -> str | None:
+    return row.extents[-1].name if row.extents else None

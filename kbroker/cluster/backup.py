@@ -21,7 +21,13 @@ class BackupProgress(Struct, frozen=True, array_like=True):
     whole: int = 0  # the newest whole point
     whole_ms: int = -1  # its time
     floor: int = 0  # no sweep has deleted a point from this one on
+    spared: int = 0  # the newest whole point up to `floor`: a restore to that time takes it
     swept_ms: int = -1  # when the last sweep began; before the first, the time of the first point
+
+    @property
+    def oldest_kept(self) -> set[int]:
+        """The points up to `floor` that are kept (rule B8c)."""
+        return {self.floor, self.spared, min(self.floor, self.whole)} - {0}
 
     def is_own(self, number: int, token: bytes) -> bool:
         """Tell whether a point is the newest one that was adopted, or the next one."""
@@ -34,7 +40,8 @@ class BackupProgress(Struct, frozen=True, array_like=True):
         if isinstance(command, c.SweepPoints):
             if command.url != self.url or command.floor > self.newest:
                 return None
-            return replace(self, floor=max(self.floor, command.floor), swept_ms=command.time_ms)
+            floor, spared = max(self.floor, command.floor), max(self.spared, command.spared)
+            return replace(self, floor=floor, spared=spared, swept_ms=command.time_ms)
         if command.number != self.newest + 1:
             return None
         return self._begun(command) if isinstance(command, c.BeginPoint) else self._adopted(command)

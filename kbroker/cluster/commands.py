@@ -469,10 +469,11 @@ class AdoptPoint(msgspec.Struct, frozen=True, array_like=True, tag="adopt point"
 
 
 class SweepPoints(msgspec.Struct, frozen=True, array_like=True, tag="sweep points"):
-    """Give up the points below `floor`, but for the newest whole one. Result: whether they may be deleted."""
+    """Give up the points below `floor`, but for `spared` and the newest whole one. Result: whether they may be deleted."""
 
     url: str
     floor: int
+    spared: int
     time_ms: int
 
 

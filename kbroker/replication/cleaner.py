@@ -39,8 +39,11 @@ BACKOFF_MS_MIN = 50
 # not wait for a whole backoff. If the checkpoint takes longer, the next regular check finds it.
 CHECKPOINT_S = 1.0
 
-# Calls its second argument, at once or later, when a compacted segment may be put into the partition's log.
-WhenFree = Callable[[Partition, Callable[[], None]], None]
+# A round waits so long in all for the uploads of a backup. It then goes on, and those uploads fail.
+UPLOAD_WAIT_SECONDS = 300.0
+
+# Calls its last argument when a compacted segment may be put into the partition's log, or after so many seconds.
+WhenFree = Callable[[Partition, float, Callable[[], None]], None]
 
 
 class DirtyLog(NamedTuple):
@@ -81,7 +84,7 @@ class Cleaner:
         in_process: bool,
         when_free: WhenFree | None = None,  # of a backup
     ) -> None:
-        self._when_free = when_free or (lambda partition, go_on: go_on())
+        self._when_free = when_free or (lambda partition, seconds, go_on: go_on())
         self._partitions = partitions
         self._directory = directory
         self._settings = settings
@@ -307,6 +310,7 @@ class _Cleaning:
         self._clock = clock
         self._tombstone_limit = tombstone_limit
         self._when_free = when_free
+        self._waited_seconds = 0.0
         self._round_ended = ended
         self._truncations = partition.log.truncations
         self._end: int | None = None  # the log is clean up to here, once the round is complete
@@ -336,7 +340,7 @@ class _Cleaning:
         before = after = 0  # bytes of the replaced segments, and of those in their place
         while isinstance(outcome := (yield in_thread(self._threads, self._round.next)), Cleaned):
             yield from self._list_gap(outcome)
-            yield lambda resume: self._when_free(self.partition, partial(resume, None, None))
+            yield from self._wait_for_upload()
             if not self.wanted or not (yield partial(self._swap, outcome)):
                 return
             before += sum(size for _, size in outcome.replaced)
@@ -365,6 +369,11 @@ class _Cleaning:
             listing = log.context.gaps.list_work(log.tp, log.folder, bases, (cleaned.base, next_base))
             if listing is not None:
                 yield in_thread(self._threads, listing)
+
+    def _wait_for_upload(self) -> Steps[None]:
+        began, seconds = self._clock.monotonic(), UPLOAD_WAIT_SECONDS - self._waited_seconds
+        yield lambda resume: self._when_free(self.partition, seconds, partial(resume, None, None))
+        self._waited_seconds += self._clock.monotonic() - began
 
     def _swap(self, cleaned: Cleaned, resume: Resume) -> None:
         self.partition.log.swap(cleaned, self._truncations, lambda replaced: resume(replaced, None))

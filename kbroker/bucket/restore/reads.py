@@ -62,10 +62,10 @@ def fetch(bucket: Bucket, read: Read) -> list[memoryview]:
 
 def batches_of(extent: Extent, data: memoryview) -> Iterator[RecordBatch]:
     """Yield an extent's batches. Raise ObjectDamaged unless they follow each other within its offsets."""
-    end = extent.base
+    end = 0  # the first batch holds the log's start, and may begin below the extent
     try:
         for batch in split_batches(data):
-            if not end <= batch.base_offset < batch.next_offset <= extent.end:
+            if batch.base_offset < end or not extent.base < batch.next_offset <= extent.end:
                 raise ProtocolError(f"the batch after offset {end} has the offset {batch.base_offset}")
             end = batch.next_offset
             yield batch
