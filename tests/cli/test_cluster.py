@@ -6,7 +6,7 @@ import time
 import pytest
 
 from kbroker.client import cluster as client
-from kbroker.testing import Cluster
+from kbroker.testing import Broker, Cluster
 from tests.cli.conftest import LIMIT_S, on_terminal
 from tests.support.long import long_except
 
@@ -29,6 +29,22 @@ def test_a_single_broker_has_a_status_for_people_and_for_scripts(cli, process, t
     assert ("cluster", "0", "0") == (whole[0], whole[2], whole[3])
     assert ["broker", "0", "serving", "yes"] == [broker[at] for at in (0, 1, 4, 5)]
     assert b"reason: the voters" in on_terminal(process, "cluster", "status")
+
+
+def test_status_shows_how_far_the_backup_is_behind_and_why(cli, monkeypatch, tmp_path):
+    url = f"file://{tmp_path}/bucket"
+    with Broker({"kbroker.bucket.url": url, "kbroker.bucket.interval.ms": 100}) as broker:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", broker.bootstrap_servers)
+        backup = status_when(cli, lambda found: found["backup"]["point"])["backup"]
+        assert (url, 1, None) == (backup["url"], backup["point"], backup["problem"])
+
+        (tmp_path / "bucket/points/000000000009.point").write_bytes(b"of somebody else")
+        broker.create_topic("a-change")
+        status_when(cli, lambda found: "000000000009.point" in (found["backup"]["problem"] or ""))
+
+        kind, shown_url, point, _, reason = cli("cluster", "status").rows[-1]
+        assert ("backup", url, "1") == (kind, shown_url, point)
+        assert reason.endswith("or use an empty prefix")
 
 
 def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli, monkeypatch):

@@ -2,7 +2,7 @@
 
 import re
 
-from kbroker.testing import Cluster
+from kbroker.testing import Broker, Cluster
 from tests.support.console import Visitor, console
 from tests.support.prometheus import eventually
 
@@ -43,6 +43,20 @@ def test_a_broker_that_is_down_shows_its_partitions_and_why_it_has_no_configs():
             configs = visitor.get(f"/brokers/{down}/configs")
 
     assert (503, True) == (configs.status, f"Only broker {down} knows its configs" in configs.text)
+
+
+def test_the_overview_says_what_keeps_the_backup_from_a_whole_point(tmp_path):
+    (tmp_path / "<b>/points").mkdir(parents=True)
+    (tmp_path / "<b>/points/000000000009.point").write_bytes(b"of somebody else")
+    options = {"kbroker.bucket.url": f"file://{tmp_path}/<b>", "kbroker.bucket.interval.ms": 100}
+    with Broker(options) as broker, console(broker.bootstrap_servers) as running:
+        visitor = Visitor.with_link(running.link)
+
+        eventually(lambda: b"000000000009.point is damaged" in visitor.get("/").body, "the cause")
+
+        body = visitor.get("/").body
+        assert b"there is no whole restore point yet" in body
+        assert (True, False) == (b"&lt;b&gt;</code>" in body, b"<b>" in body)
 
 
 def test_the_overview_names_a_rack_that_the_cluster_cannot_lose():

@@ -13,7 +13,8 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
 from tests.sim.faults.damage import FILE_WEIGHTS, MOMENTS
-from tests.sim.faults.kinds import ALL, GROUPS, KINDS, STAYING, kinds_named
+from tests.sim.faults.kinds import ALL, BUCKET, GROUPS, KINDS, STAYING, kinds_named
+from tests.sim.runs import backup
 from tests.sim.runs.run import FAULT_SECONDS, STAYING_SHARE, WORK, Outcome, run_seed
 
 # Fewer seeds may miss a kind of fault or work by chance.
@@ -26,7 +27,11 @@ PROGRESS_SEEDS = 50
 def main() -> int:
     given = _arguments()
     began = time.monotonic()
-    run = partial(run_seed, kinds=given.faults, fault_seconds=given.seconds, staying_share=given.staying)
+    kinds, staying = (backup.with_bucket(given.faults), 0) if given.backup else (given.faults, given.staying)
+    seconds = given.seconds or (backup.FAULT_SECONDS if given.backup else FAULT_SECONDS)
+    run = partial(
+        run_seed, kinds=kinds, fault_seconds=seconds, staying_share=staying, with_backup=given.backup
+    )
     outcomes = []
     if given.seed is not None:
         outcomes.append(run(given.seed, show_log=True))
@@ -41,7 +46,7 @@ def main() -> int:
                     print(f"seed {outcome.seed}: {outcome.failure}", flush=True)
                 if not len(outcomes) % PROGRESS_SEEDS:
                     print(f"{len(outcomes):,} of {given.seeds:,} seeds run", flush=True)
-    passed = report(outcomes, given.faults, staying=given.staying > 0)
+    passed = report(outcomes, tuple(dict.fromkeys(kinds)), staying=staying > 0)
     print(f"{'passed' if passed else 'FAILED'} in {time.monotonic() - began:.0f} s")
     return 0 if passed else 1
 
@@ -59,6 +64,7 @@ def report(outcomes: Sequence[Outcome], kinds: Sequence[str], *, staying: bool =
         ("Faults that stayed while liveness was checked", stayed, DETAILED_SEEDS_MIN),
         ("Damage, by the broker's state and by file", damaged, DETAILED_SEEDS_MIN),
         ("Work done", WORK if tuple(kinds) == ALL else (), COVERING_SEEDS_MIN),
+        ("Work of the backup", backup.WORK if BUCKET.keys() <= set(kinds) else (), COVERING_SEEDS_MIN),
     ):
         missing += [name for name in names if not counts[name] and len(outcomes) >= seeds_min]
         _print_counts(title, {name: counts.pop(name, 0) for name in names})
@@ -79,7 +85,7 @@ def _arguments() -> argparse.Namespace:
     add("--seeds", type=int, default=200, help="number of runs (default: 200)")
     add("--first", type=int, default=0, help="the first seed (default: 0)")
     add("--seed", type=int, help="run only this seed, and print its log")
-    add("--seconds", type=float, default=FAULT_SECONDS, help="simulated time of faults in each run")
+    add("--seconds", type=float, help="simulated time of faults in each run")
     add(
         "--faults",
         type=_kinds,
@@ -92,6 +98,7 @@ def _arguments() -> argparse.Namespace:
         default=STAYING_SHARE,
         help="share of the runs of three brokers that check liveness (default: %(default)s)",
     )
+    add("--backup", action="store_true", help="add a faulty bucket, and end each run with a restore")
     add("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
     given = parser.parse_args()
     if min(given.seeds, given.jobs) < 1:

@@ -48,6 +48,7 @@ class SimCluster:
         self.random = self.scheduler.random
         self.network = Network(self.scheduler)
         self.log = SimLog(self.scheduler)
+        self.log_failures = True
         self.store = SimStore(self.scheduler)
         self.voters = size if voters is None else voters
         self._named = named
@@ -77,7 +78,7 @@ class SimCluster:
         logs._outlet = self._outlet_before
         if self._collected_before:
             gc.enable()
-        if error is not None:
+        if error is not None and self.log_failures:
             print(self.log)
 
     def __getitem__(self, id: int) -> SimBroker:

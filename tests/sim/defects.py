@@ -1,6 +1,6 @@
 """Defects that tests plant in the broker, to show that the simulation finds them. The broker has no switch for them.
 
-A defect has a name, or the number of the rule of replication that it breaks. It wraps functions and copies none, so
+A defect has a name, or the number of the rule that it breaks. It wraps functions and copies none, so
 their bodies may change. Where a second guard would hide the harm, the defect takes that out too.
 """
 
@@ -14,7 +14,12 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
+from kbroker.bucket import pieces, rows
+from kbroker.bucket.leader import Leader
+from kbroker.bucket.marked import MarkedLogs
+from kbroker.bucket.methods import Released
 from kbroker.cluster import condition
+from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.commands import RegisterBroker
 from kbroker.cluster.leadership import Leadership
 from kbroker.cluster.raft import messages
@@ -275,6 +280,28 @@ def _compact_first_batches_away(job, *arguments, **named):
     return job(*arguments, **named | {"keeps_epochs": False})
 
 
+@_wraps("B2b", Leader, "_release")
+def _claim_that_the_hold_has_lasted(release, leader, request, answer):
+    release(leader, request, lambda _: answer(Released("")))
+
+
+@_wraps("B3", MarkedLogs, "when_free")
+def _compact_during_uploads(_, marked, partition, seconds, go_on):
+    go_on()
+
+
+@_wraps("B4", pieces.LogReader, "read")
+def _overlook_gaps(read, source, offset):
+    return (yield from read(source, offset))._replace(is_dense=True)
+
+
+@_wraps("B5", rows, "kept")
+def _overlook_other_epochs(kept, row, mark, local, **named):
+    return kept(row, mark, local._replace(last_epoch=row.last_epoch), **named)
+
+
+_returns("B2a", Partition, "hold", None)
+_returns("B6a", BackupProgress, "is_own", True)
 _returns("4a", ClusterState, "in_sync_floor", 1)
 _returns("7a", inspection, "reports", [])
 _returns("7b", Leadership, "_may_join", True)

@@ -2,17 +2,25 @@
 
 from collections import Counter
 from contextlib import contextmanager
+from functools import partial
 from unittest.mock import patch
 
 import pytest
 
-from kbroker.bucket import layout, leader, marked, rows, sender
+from kbroker.bucket import layout, leader, rounds, rows, sender
+from kbroker.bucket.methods import Stage
 from kbroker.cluster import features
 from kbroker.cluster.commands import ElectUncleanly
 from kbroker.protocol.messages.own import DescribeBackupRequest
+from kbroker.protocol.records import build_batch, record
+from kbroker.replication import cleaner
 from tests.sim.checks.points import Saved, garbage_in, point_in, point_numbers
 from tests.sim.cluster import SimCluster
-from tests.sim.runs.run import COMPACTED
+from tests.sim.defects import planted
+from tests.sim.faults.kinds import ALL
+from tests.sim.runs.backup import FAULT_SECONDS, with_bucket
+from tests.sim.runs.restore import check_restore
+from tests.sim.runs.run import COMPACTED, run_seed
 from tests.sim.transactional import Scene
 from tests.sim.world.bucket import REQUEST_SECONDS, URL
 
@@ -138,6 +146,60 @@ def test_an_open_transaction_is_in_no_partition_of_a_point_and_a_committed_one_i
         assert [b"both"] == committed.values("t") == committed.values("u")
 
 
+@contextmanager
+def late_marks(stage, seconds):
+    """Let broker 2 wait before it marks a stage, once the yielded list has an item. Takes that item out."""
+    take_marks, armed = leader.Leader._take_marks, []
+
+    def late(own, request, answer):
+        if not (armed and request.stage is stage and own._settings.node_id == 2):
+            return take_marks(own, request, answer)
+        armed.clear()
+        own._clock.call_at(own._clock.monotonic() + seconds, partial(take_marks, own, request, answer))
+
+    with patch.object(leader.Leader, "_take_marks", late):
+        yield armed
+
+
+@pytest.mark.parametrize("version, seconds", [(1, 0.5), (2, 0.5), (2, 1.5)])
+def test_a_transaction_that_commits_between_the_marks_of_its_partitions_is_not_torn(version, seconds):
+    with late_marks(Stage.RECORDS, seconds) as armed, backed_up(3) as sim:
+        sim.wait(sim.client.create_topic("u", replicas=[[0]]))
+        producer = Scene(sim).producer(version=version)
+        for topic in ("t", "u"):
+            sim.wait(producer.send(topic, 0, b"both"))
+        saved(sim)
+        armed.append(True)
+        write(sim, b"a change", topic="u")
+        sim.until(lambda: not armed)
+        sim.spawn(producer.end(commit=True))
+
+        point = next_point(sim)
+
+        assert point.point.summary.is_whole
+        assert [seconds > leader.HOLD_SECONDS] * 2 == [b"both" in point.values(topic) for topic in ("t", "u")]
+
+
+def test_a_group_that_commits_during_a_cut_is_not_ahead_of_its_log():
+    options = {"offsets.topic.num.partitions": "3"}
+    with late_marks(Stage.GROUPS, 0.5) as armed, backed_up(3, options, replicas=[[0]]) as sim:
+        group = next(
+            each
+            for each in "abcdefgh"
+            if sim.wait(sim.client.retry(partial(sim.client.coordinator, each))) is sim[2]
+        )
+        saved(sim)
+        armed.append(True)
+        write(sim, b"one")
+        sim.until(lambda: not armed)
+        write(sim, b"two")
+        sim.wait(sim.client.commit(group, "t", 0, 2))
+
+        point = next_point(sim)
+
+        assert ({(group, "t", 0): 2}, [b"one", b"two"]) == (point.offsets(), point.values("t"))
+
+
 def test_a_topic_that_opts_out_keeps_only_its_offsets_and_can_opt_in_again():
     with backed_up(config={"remote.log.copy.disable": "true"}) as sim:
         write(sim, b"private")
@@ -175,6 +237,28 @@ def test_a_batch_that_is_larger_than_a_chunk_is_one_by_itself():
         write(sim, b"small", bytes(5000), b"last")
 
         assert [b"small", bytes(5000), b"last"] == saved(sim).values("t")
+
+
+def test_a_log_that_starts_inside_a_batch_is_restored():
+    with backed_up() as sim:
+        sim.store.faults["down"] = 1
+        batch = build_batch([record(b"%d" % number, timestamp=sim.client.now_ms) for number in range(4)])
+        sim.wait(sim.client.produce_batch("t", 0, batch))
+        sim.wait(sim.client.delete_records("t", 0, 2))
+        sim.store.faults.clear()
+        point = saved(sim)
+
+    assert [b"2", b"3"] == point.values("t")
+    check_restore(sim.store.objects, point.point.summary.number, OPTIONS, 0, show_log=True)
+
+
+def test_no_whole_point_has_an_old_end_of_a_topic_that_has_opted_out():
+    with backed_up(3, replicas=[[2]], config={"remote.log.copy.disable": "true"}) as sim:
+        saved(sim)
+        write(sim, b"read by a group")
+        sim[2].kill()
+
+        assert "t-0 lacks records" in next_point(sim).point.summary.flaw
 
 
 # -- requests
@@ -262,6 +346,52 @@ def test_a_backlog_is_read_no_faster_than_the_bucket_takes_it():
         assert 20 == len(saved(sim).values("t"))
 
 
+def test_an_upload_that_hangs_is_shown_and_given_up_and_the_next_takes_no_more_memory():
+    with (
+        patch.object(rounds, "STALL_SECONDS", 40),
+        patch.multiple(rows, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500),
+        patch.object(sender, "SENDING_BYTES_MAX", 2500),
+        backed_up() as sim,
+    ):
+        saved(sim)
+        gate = sim[0].threads.pools["bucket-send"].work
+        gate.hold()
+        write(sim, *[bytes(1000)] * 9)
+        sim.run(35)
+        assert "a round is under way: broker 0 has uploaded 0 MiB" == status(sim).problem
+
+        assert "broker 0 has stored nothing for 40 s" in next_point(sim).point.summary.flaw
+        sim.run(5)
+        assert 2 == len(gate.waiting)
+        gate.release()
+        assert 9 == len(saved(sim).values("t"))
+
+
+@pytest.mark.parametrize("compacts_meanwhile", [False, True])
+def test_the_upload_of_a_compacted_log_goes_on_after_an_outage_unless_compaction_has(compacts_meanwhile):
+    with (
+        patch.multiple(rows, CHUNK_BYTES_MAX=100, CHUNK_BYTES_MIN=50),
+        patch.object(sender, "SENDING_BYTES_MAX", 1),
+        backed_up(config=COMPACTED) as sim,
+    ):
+        sim.store.faults["down"] = 1
+        for number in range(20):
+            write(sim, b"replaced", b"kept", key=b"key %02d" % number)
+        compact_away(sim, b"replaced")
+        sim.run(5)
+        sim.store.faults.clear()
+        sim.until(lambda: sum(b"kept" in each for each in sim.store.objects.values()) == 10)
+        sim.store.faults["down"] = 1
+        sim.run(3)
+        if compacts_meanwhile:
+            write(sim, None, key=b"key 00")
+            compact_away(sim, b"key 00")
+        sim.store.faults.clear()
+
+        assert 20 - compacts_meanwhile == saved(sim).values("t").count(b"kept")
+        assert compacts_meanwhile == bool(garbage_in(sim.store.objects))
+
+
 def test_chunks_that_were_stored_before_an_outage_are_not_uploaded_again():
     with patch.multiple(rows, CHUNK_BYTES_MAX=1100, CHUNK_BYTES_MIN=500), backed_up() as sim:
         sim.store.faults["down"] = 1
@@ -310,6 +440,7 @@ def test_an_object_that_the_bucket_has_lost_is_replaced(kind):
 
 def test_a_key_that_was_deleted_and_compacted_during_an_outage_does_not_come_back():
     with patch.object(rows, "CHUNK_BYTES_MIN", 1), backed_up(config=COMPACTED) as sim:
+        write(sim, bytes(200), key=b"filler that stays")
         write(sim, b"deleted", key=b"key")
         saved(sim)
         sim.store.faults["down"] = 1
@@ -317,7 +448,7 @@ def test_a_key_that_was_deleted_and_compacted_during_an_outage_does_not_come_bac
         compact_away(sim, b"key")
         sim.store.faults.clear()
 
-        assert {b"filler"} == {each.key for each in saved(sim).committed("t")}
+        assert {b"filler", b"filler that stays"} == {each.key for each in saved(sim).committed("t")}
 
 
 def test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_cut():
@@ -337,7 +468,7 @@ def test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_cu
 
 
 def test_compaction_that_has_waited_too_long_goes_on_and_the_point_is_partial():
-    with patch.object(marked, "COMPACTION_WAIT_SECONDS", 2), backed_up(config=COMPACTED) as sim:
+    with patch.object(cleaner, "UPLOAD_WAIT_SECONDS", 2), backed_up(config=COMPACTED) as sim:
         saved(sim)
         gate = hold_uploads(sim)
         write(sim, b"at the cut", key=b"key")
@@ -535,7 +666,49 @@ def test_an_older_copy_of_the_cluster_leaves_the_prefix_alone_and_goes_on_below_
         assert [b"old"] == saved(sim, sim.store.places["s3://simulated/other"]).values("t")
 
 
+def test_a_cluster_leaves_an_empty_prefix_to_another_that_has_taken_it_during_its_first_upload():
+    with SimCluster(2, voters=0, options=OPTIONS) as sim:
+        sim[0].options["kbroker.bucket.url"] = "s3://simulated/former"
+        sim.start(sim[0])
+        for topic in "abc":
+            sim.wait(sim.client.create_topic(topic))
+            write(sim, b"one", topic=topic)
+            sim.run(2)
+        sim.stop(sim[0])
+        sim[0].options["kbroker.bucket.url"] = URL
+        sim[0].start()
+        sim.until(lambda: "bucket-read" in sim[0].threads.pools)
+        gate = hold_uploads(sim)
+        sim.until(lambda: gate.waiting)
+        sim.start(sim[1])
+        sim.run(2)
+
+        gate.release()
+        sim.run(5)
+
+        assert [1] == point_numbers(sim.store.objects)
+        assert sim[0].lines("is used by cluster")
+
+
 # -- sweeps
+
+
+def test_a_sweep_keeps_the_whole_point_before_an_outage_while_the_kept_time_reaches_into_that():
+    with backed_up(3, SWEEPING | {"kbroker.bucket.keep.ms": "12000"}, replicas=[[2], [0]]) as sim:
+        write(sim, b"before")
+        saved(sim)
+        sim[2].kill()
+        for _ in range(8):
+            write(sim, b"meanwhile", partition=1)
+            sim.run(2)
+        before = sim.newest.state.backup.whole
+        sim.start(sim[2])
+        saved(sim)
+
+        swept(sim)
+
+        assert before == point_numbers(sim.store.objects)[0] < sim.newest.state.backup.floor
+        assert [b"before"] == Saved(sim.store.objects, before).values("t")
 
 
 def test_a_sweep_keeps_the_points_that_a_restore_to_the_kept_time_needs():
@@ -592,3 +765,47 @@ def test_a_sweep_that_cannot_read_the_oldest_point_deletes_nothing_and_says_so()
         sim.store.faults.clear()
         swept(sim)
         assert ("", set()) == (status(sim).sweep_problem, garbage_in(sim.store.objects))
+
+
+# -- the checks themselves
+
+
+@pytest.mark.parametrize(
+    "rule, test",
+    [
+        (
+            "B2a",
+            partial(test_a_transaction_that_commits_between_the_marks_of_its_partitions_is_not_torn, 2, 0.5),
+        ),
+        (
+            "B2b",
+            partial(test_a_transaction_that_commits_between_the_marks_of_its_partitions_is_not_torn, 2, 1.5),
+        ),
+        ("B3", test_compaction_waits_for_an_upload_and_so_the_point_has_the_value_of_its_cut),
+        ("B4", test_a_key_that_was_deleted_and_compacted_during_an_outage_does_not_come_back),
+        ("B5", test_after_an_unclean_election_the_log_is_uploaded_anew_and_earlier_points_keep_theirs),
+        ("B6a", test_a_second_cluster_neither_writes_nor_deletes_below_the_prefix),
+    ],
+)
+def test_without_a_rule_its_test_fails(rule, test):
+    with planted(rule), pytest.raises(AssertionError):
+        test()
+
+
+def run_with_backup(seed):
+    return run_seed(
+        seed, kinds=with_bucket(ALL), fault_seconds=FAULT_SECONDS, staying_share=0, with_backup=True
+    )
+
+
+def test_a_random_run_with_a_faulty_bucket_ends_in_a_restore():
+    outcome = run_with_backup(0)
+
+    assert (None, 1) == (outcome.failure, outcome.counts["restores"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule, harm", [("B2a", "transaction"), ("B4", "a key has the wrong value")])
+def test_random_runs_find_a_missing_rule_within_100_seeds(rule, harm):
+    with planted(rule):
+        assert any(harm in (run_with_backup(seed).failure or "") for seed in range(100))

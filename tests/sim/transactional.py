@@ -151,10 +151,12 @@ async def stable_offset(client: SimClient, group: str, topic: str, *, at: At = N
     return found.committed_offset
 
 
-async def read_committed(client: SimClient, topic: str, partition: int = 0, *, at: At = None) -> list[Record]:
-    """Return what a read_committed consumer gets from offset 0 on, from the leader or from any in-sync replica."""
+async def read_committed(
+    client: SimClient, topic: str, partition: int = 0, *, at: At = None, start: int = 0
+) -> list[Record]:
+    """Return what a read_committed consumer gets from offset `start` on, from the leader or from any in-sync replica."""
     found: list[Record] = []
-    offset = 0
+    offset = start
     while True:
         wanted = fetch.FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=1 << 20)
         request = fetch.FetchRequest(

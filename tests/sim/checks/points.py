@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from kbroker.bucket import layout
 from kbroker.bucket.layout import Point, Row
+from kbroker.bucket.restore.reads import batches_of
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.state import ClusterState
 from kbroker.groups.records import OffsetEntry, read_record
 from kbroker.protocol.markers import ABORT, marker_in
-from kbroker.protocol.records import Record, RecordBatch, decode_records, split_batches
+from kbroker.protocol.records import Record, RecordBatch, decode_records
 from kbroker.transactions.machine import OPEN, Status
 from kbroker.transactions.records import read_state
 from tests.sim.checks.history import History
@@ -32,8 +33,8 @@ class SavedLog(NamedTuple):
         ]
 
 
-def point_numbers(objects: Mapping[str, bytes]) -> list[int]:
-    return sorted(filter(None, map(layout.point_number, objects)))
+def point_numbers(names: Iterable[str]) -> list[int]:
+    return sorted(filter(None, map(layout.point_number, names)))
 
 
 def point_in(objects: Mapping[str, bytes], number: int | None = None) -> Point:
@@ -118,7 +119,7 @@ def _batches(objects: Mapping[str, bytes], row: Row) -> Iterator[RecordBatch]:
         require(extent.name in objects, f"a point lacks an object: {extent.name}")
         data = objects[extent.name][extent.at : extent.at + extent.size]
         layout.check(extent, data)
-        for batch in split_batches(memoryview(data)):
+        for batch in batches_of(extent, memoryview(data)):
             require(batch.crc_ok and end <= batch.base_offset, f"a wrong batch was uploaded: in {extent}")
             end = batch.next_offset
             require(end <= row.end, f"a batch lies beyond its row's end: in {extent}")

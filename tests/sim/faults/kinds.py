@@ -6,7 +6,7 @@ import errno
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 
-from tests.sim.faults import damage, disks, losses, network, processes, sequences, voters
+from tests.sim.faults import bucket, damage, disks, losses, network, processes, sequences, voters
 from tests.sim.faults.strike import Strike
 
 GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
@@ -61,6 +61,17 @@ GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
         "missing file": partial(damage.damage_file, damage=damage.remove),
         "older file": partial(damage.damage_file, damage=damage.set_back),
     },
+}
+# Only runs with a backup have these.
+BUCKET: dict[str, Callable[[Strike], Awaitable[bool]]] = {
+    "bucket down": partial(bucket.fail, fault="down"),
+    "bucket full": partial(bucket.fail, fault="full"),
+    "slow bucket": bucket.slow,
+    "object stored but failed": partial(bucket.fail, fault="stored but failed"),
+    "object stored later": partial(bucket.fail, fault="stored later"),
+    "short read of an object": partial(bucket.fail, fault="short read"),
+    "flipped bit in a read object": partial(bucket.fail, fault="flipped bit"),
+    "lost object": bucket.lose_object,
 }
 KINDS = {name: fault for group in GROUPS.values() for name, fault in group.items()}
 # The kinds that can stay on one broker, and how often each is chosen for that.

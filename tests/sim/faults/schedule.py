@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from tests.sim.broker import DISK_SECONDS, SimBroker
-from tests.sim.faults.kinds import AIMED, GROUPS, KINDS, STAYING
+from tests.sim.faults.kinds import AIMED, BUCKET, GROUPS, KINDS, STAYING
 from tests.sim.faults.strike import Strike
 from tests.sim.runs.liveness import Liveness
 from tests.sim.runs.stage import Stage
@@ -80,7 +80,7 @@ async def _strike(stage: Stage, kind: str, staying: Callable[[], Awaitable[None]
     victim = stage.sim.random.choice(free + [controller] * (controller in free))
     under_way = stage.requests_under_way
     stage.struck.append(victim)
-    took_effect = await KINDS[kind](Strike(stage, victim, staying))
+    took_effect = await (KINDS | BUCKET)[kind](Strike(stage, victim, staying))
     stage.struck.remove(victim)
     stage.counts[kind] += took_effect and under_way
     return took_effect

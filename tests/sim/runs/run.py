@@ -6,7 +6,7 @@ import asyncio
 import traceback
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from itertools import product
 from random import Random
@@ -25,12 +25,13 @@ from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL, STAYING
 from tests.sim.faults.schedule import overlapping_faults, staying_fault
 from tests.sim.faults.voters import give_only_a_seed
-from tests.sim.runs import consumers, sharers
+from tests.sim.runs import backup, consumers, sharers
 from tests.sim.runs.admin import Balances, Moves, Quotas, Topics
 from tests.sim.runs.groups import Commits, Member
 from tests.sim.runs.liveness import SESSION_SECONDS
 from tests.sim.runs.records import CarelessProducer, IdempotentProducer, Reader
 from tests.sim.runs.repairs import is_complete
+from tests.sim.runs.restore import check_restore
 from tests.sim.runs.stage import REPLICATED, Stage, Workload
 from tests.sim.runs.transactions import ACCOUNTS, LEDGER, Transactions
 from tests.sim.world.scheduler import Violation, require
@@ -135,21 +136,25 @@ def run_seed(
     fault_seconds: float = FAULT_SECONDS,
     staying_share: float = STAYING_SHARE,
     show_log: bool = False,
+    with_backup: bool = False,
 ) -> Outcome:
     random = Random(f"shape {seed}")
-    size, voters = random.choice(SHAPES)
+    size, voters = random.choice(SHAPES[:5] if with_backup else SHAPES)
     stays = random.random() < staying_share and size == 3 and any(kind in STAYING for kind in kinds)
     options = OPTIONS | {"kbroker.replica.absence.max.ms": random.choice(("500", "86400000"))}
     options["kbroker.journal.bytes"] = str(random.choice((24, 64, 256)) << 10)
     if stays:
         options["broker.session.timeout.ms"] = f"{SESSION_SECONDS * 1000:.0f}"
-    failure = details = None
+    if with_backup:
+        options |= backup.options(random)
+    failure = details = to_restore = None
     with (
         SimCluster(size, seed=seed, voters=voters, options=options, named=True) as sim,
         checking_raft_messages(sim),
         patch.object(raft_log, "JOURNAL_BYTES_MAX", random.choice((0, 0, 4096))),
         patch.object(state_shard, "PRUNE_RECORDS", 10),
         patch.object(voter_keeper, "AWAY_SECONDS", random.choice((0.5, 2))),
+        backup.small_objects(random) if with_backup else nullcontext(),
     ):
         for broker in sim.brokers[voters:]:
             if random.random() < 0.7:
@@ -158,7 +163,12 @@ def run_seed(
         sim.network.window_bytes = random.choice((300, 1 << 20, 1 << 20))
         stage = Stage(sim)
         try:
-            _play(stage, kinds, fault_seconds, stays=stays)
+            if with_backup:
+                check = backup.BackupCheck(stage)
+                _play(stage, check.workloads(), kinds, fault_seconds, stays=stays)
+                to_restore = check.finish()
+            else:
+                _verify(stage, _play(stage, _workloads(stage), kinds, fault_seconds, stays=stays))
         except Exception as error:
             failure, details = f"{type(error).__name__}: {error}", traceback.format_exc()
         if show_log:
@@ -166,13 +176,20 @@ def run_seed(
         stage.counts["controllers replaced"] = max(0, len(stage.states.controllers) - 1)
         for name, event in LOGGED.items():
             stage.counts[name] = sum(line.text.startswith(event) for line in sim.log.lines)
-        return Outcome(
-            seed, sim.now, sim.scheduler.steps, stage.counts, sim.network.digest.hexdigest(), failure
-        )
+    if to_restore is not None:
+        try:
+            check_restore(*to_restore, options, seed, show_log=show_log)
+            stage.counts["restores"] += 1
+        except Exception as error:
+            failure = f"{type(error).__name__}: {error}"
+    return Outcome(seed, sim.now, sim.scheduler.steps, stage.counts, sim.network.digest.hexdigest(), failure)
 
 
-def _play(stage: Stage, kinds: Sequence[str], fault_seconds: float, *, stays: bool) -> None:
-    sim, workloads = stage.sim, _workloads(stage)
+def _play(
+    stage: Stage, workloads: list[Workload], kinds: Sequence[str], fault_seconds: float, *, stays: bool
+) -> list[Workload]:
+    """Run the workloads under faults, and let the cluster heal."""
+    sim = stage.sim
     for broker in sim.brokers:
         broker.start()
     working = stage.spawn(_work(stage, workloads))
@@ -188,6 +205,11 @@ def _play(stage: Stage, kinds: Sequence[str], fault_seconds: float, *, stays: bo
     sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
     sim.wait(working, HEAL_SECONDS_MAX)
     sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
+    return workloads
+
+
+def _verify(stage: Stage, workloads: list[Workload]) -> None:
+    sim = stage.sim
     for verifying in [stage.spawn(each.verify()) for each in workloads]:
         sim.wait(verifying, HEAL_SECONDS_MAX)
     sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)

@@ -30,7 +30,7 @@ class Transactions(Workload):
         self._key = name.encode()
         self._producer = SimProducer(self.client, name, version=version, timeout_ms=TIMEOUT_MS)
         self._numbers = itertools.count()
-        self._committed: list[int] = []
+        self.committed: list[int] = []
         self._committed_at_index = 0  # of the cluster's log
         self._needs_init = True
 
@@ -76,7 +76,7 @@ class Transactions(Workload):
             end = "time out"
         self._needs_init = end in ("die", "time out")
         if end == "commit":
-            self._committed.append(number)
+            self.committed.append(number)
             self._committed_at_index = self.stage.states.index
         self.stage.counts[f"transactions that {end}"] += 1
 
@@ -95,12 +95,12 @@ class Transactions(Workload):
 
     def _check(self, tp: tuple[str, int], replica: SimBroker, records: list[Record]) -> bool:
         seen = [int(each.value) for each in records if each.key == self._key]
-        details = f"{replica} shows {seen} of {tp}, and {self._key} has committed {self._committed}"
-        require(set(seen) <= set(self._committed), f"aborted record read: {details}")
+        details = f"{replica} shows {seen} of {tp}, and {self._key} has committed {self.committed}"
+        require(set(seen) <= set(self.committed), f"aborted record read: {details}")
         if tp == ACCOUNTS:
             require(seen == sorted(set(seen)), f"transaction doubled or reordered: {details}")
-            return seen[-1:] == self._committed[-1:]
-        expected = sorted(2 * self._committed)
+            return seen[-1:] == self.committed[-1:]
+        expected = sorted(2 * self.committed)
         require(seen == expected[: len(seen)], f"transaction torn, doubled or lost: {details}")
         return seen == expected
 
@@ -110,8 +110,8 @@ class Transactions(Workload):
         # A coordinator may answer until it learns that it was replaced, or until its lease ends.
         informed = coordinator.opened and coordinator.node.cluster.status.index >= self._committed_at_index
         found = await stable_offset(self.client, group, LEDGER[0], at=coordinator)
-        expected = self._committed[-1] if self._committed else -1
+        expected = self.committed[-1] if self.committed else -1
         require(
-            found == expected or (not informed and found in (-1, *self._committed)),
+            found == expected or (not informed and found in (-1, *self.committed)),
             f"offset of a transaction is wrong: {coordinator} has {found} for {group}, not {expected}",
         )

@@ -32,7 +32,7 @@ POINT_RULES = {
     "B7b": "Point n names only objects that point n-1 reaches, and objects with the number n.",
     "B8a": "The oldest kept point is committed before anything is deleted, and never goes back.",
     "B8b": "A sweep deletes no object with a higher number than the oldest kept point.",
-    "B8c": "The newest whole point is kept, however old.",
+    "B8c": "The newest whole point up to the oldest kept one stays too, however old.",
 }
 RULES = {
     "B1": "Objects hold only committed batches, whose CRCs, offsets and leader epochs were checked.",

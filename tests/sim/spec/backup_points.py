@@ -41,7 +41,6 @@ class Cluster:
     newest: int = 0
     token: int = 0
     begun: tuple[int, ...] = ()
-    whole: int = 0
     floor: int = 0
     adopted: dict[int, Point] = field(default_factory=dict)  # for the checks only
 
@@ -104,7 +103,7 @@ class Walk:
                 each.floor for each in self._clusters if each.adopted.items() <= cluster.adopted.items()
             )
             for number, point in cluster.adopted.items():
-                if number >= floor or number == cluster.whole:
+                if number >= floor or number == _spared(cluster, floor):
                     require(self._points.get(number) == point, "a kept point is lost")
                     require(point.reach <= self._data, "a kept point has lost an object")
                     own = (
@@ -185,7 +184,7 @@ class Walk:
             return
         cluster.floor = max(cluster.floor, floor)
         floor = floor if "B8a" in without else cluster.floor
-        kept = {floor} if "B8c" in without else {floor, min(floor, cluster.whole)} - {0}
+        kept = {floor} if "B8c" in without else {floor, _spared(cluster, floor)} - {0}
         needed: set[Data] = set()
         for number in sorted(kept):
             yield
@@ -202,7 +201,12 @@ class Walk:
                 self.counts["objects deleted"] += 1
 
 
+def _spared(cluster: Cluster, floor: int) -> int:
+    return max(
+        (number for number, each in cluster.adopted.items() if number <= floor and each.is_whole), default=0
+    )
+
+
 def _adopt(cluster: Cluster, point: Point) -> None:
     cluster.newest, cluster.token, cluster.begun = point.number, point.token, ()
     cluster.adopted[point.number] = point
-    cluster.whole = point.number if point.is_whole else cluster.whole

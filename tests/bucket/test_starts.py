@@ -1,0 +1,31 @@
+"""A start with and without `kbroker.bucket.url`."""
+
+import subprocess
+import sys
+
+import pytest
+
+from kbroker.errors import StartError
+from kbroker.testing import Broker
+
+LISTS_MODULES = """
+import sys
+from tests.support.inside import Broker
+with Broker():
+    print("kbroker.node.node" in sys.modules, [name for name in sys.modules if "bucket" in name or "obstore" in name])
+"""
+
+
+def test_a_broker_without_a_bucket_imports_nothing_of_the_backup():
+    found = subprocess.run(
+        [sys.executable, "-c", LISTS_MODULES], capture_output=True, text=True, timeout=60, check=False
+    )
+
+    assert "True []\n" == found.stdout, found.stderr
+
+
+def test_a_url_with_a_key_ends_the_start_and_is_not_repeated():
+    with pytest.raises(StartError, match=r"kbroker\.bucket\.url: the URL takes no keys") as refusal:
+        Broker({"kbroker.bucket.url": "s3://id:hunter2@backups/prod"}).start()
+
+    assert "hunter2" not in str(refusal.value)

@@ -1,0 +1,211 @@
+"""The additions to a random run with a backup: its clients, the checks of each point, and the last sweep."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import ExitStack
+from random import Random
+from unittest.mock import patch
+
+from kbroker.bucket import layout, rows, sender
+from kbroker.cluster.commands import AlterConfigs, ConfigChange
+from kbroker.cluster.names import SHARE_STATE_TOPIC
+from kbroker.config import ResourceType
+from kbroker.config.alter import SET, ConfigOp
+from kbroker.replication import cleaner
+from tests.sim.checks.points import Saved, check_log, garbage_in, point_in, point_numbers, reach_of
+from tests.sim.faults.kinds import BUCKET
+from tests.sim.runs import sharers
+from tests.sim.runs.admin import Moves, Topics
+from tests.sim.runs.records import KEYS, CarelessProducer, IdempotentProducer
+from tests.sim.runs.stage import REPLICATED, TABLE, PartitionWorkload, Stage, Workload
+from tests.sim.runs.transactions import ACCOUNTS, LEDGER, Transactions
+from tests.sim.world.bucket import URL
+from tests.sim.world.scheduler import require
+
+FAULT_SECONDS = 6.0
+FOLLOWING = "following"
+SWEEP_SECONDS_MAX = 60.0
+WORK = [
+    "whole points",
+    "partial points",
+    "points with open transactions",
+    "objects swept",
+    "indexes",
+    "restores",
+]
+
+
+def with_bucket(kinds: Sequence[str] = ()) -> tuple[str, ...]:
+    """Return these kinds of faults and those of the bucket, which then make about half of all."""
+    return (*kinds, *tuple(BUCKET) * max(1, len(kinds) // len(BUCKET)))
+
+
+def options(random: Random) -> dict[str, str]:
+    return {
+        "kbroker.bucket.url": URL,
+        "kbroker.bucket.interval.ms": random.choice(("400", "1000", "3000")),
+        "kbroker.bucket.keep.ms": random.choice(("0", "2000", "8000")),
+        "kbroker.bucket.sweep.interval.ms": random.choice(("1500", "4000")),
+    }
+
+
+def small_objects(random: Random) -> ExitStack:
+    """Shrink the sizes, so that a few records make chunks, merges and indexes."""
+    stack = ExitStack()
+    for module, name, value in (
+        (rows, "CHUNK_BYTES_MAX", 600),
+        (rows, "CHUNK_BYTES_MIN", random.choice((150, 500))),
+        (rows, "PACKED_MAX", 2),
+        (rows, "INDEX_EXTENTS", 2),
+        (rows, "REWRITE_BYTES_MAX", random.choice((0, 1 << 20))),
+        (sender, "PACK_BYTES_MAX", 800),
+        (cleaner, "UPLOAD_WAIT_SECONDS", random.choice((0.1, 5))),
+    ):
+        stack.enter_context(patch.object(module, name, value))
+    return stack
+
+
+class Following(PartitionWorkload):
+    """A group that commits the end of its partition, and so is as close to being ahead of it as can be."""
+
+    rest_seconds_max = 1.0
+
+    async def step(self) -> None:
+        leader = await self.client.leader(*self.tp)
+        end = await self.client.produce(*self.tp, b"followed", key=KEYS[0], at=leader) + 1
+        await self.client.commit(FOLLOWING, *self.tp, end, at=await self.client.coordinator(FOLLOWING))
+
+
+class Tombstones(PartitionWorkload):
+    async def step(self) -> None:
+        await self.client.produce(
+            *self.tp, None, key=self.random.choice(KEYS), at=await self.client.leader(*self.tp)
+        )
+
+
+class BackupCheck:
+    """Checks each point when it is stored, and each object when it is deleted."""
+
+    def __init__(self, stage: Stage) -> None:
+        self._stage = stage
+        self._store = stage.sim.store
+        self._transactions = [Transactions(stage, version=version) for version in (1, 2)]
+        self._ends: dict[str, dict[tuple[str, int], int]] = {}  # by broker, before its last cut
+        self._ends_of_points: dict[tuple[str, str], dict[tuple[str, int], int]] = {}
+        self._reaches: dict[int, set[str]] = {}  # of the first point of each number
+        self._saved_transactions: list[tuple[Transactions, list[int]]] = []
+        self._store.on_request.append(self._requested)
+        self._store.on_stored.append(self._stored)
+
+    def workloads(self) -> list[Workload]:
+        stage, random = self._stage, self._stage.sim.random
+        random.choice(self._transactions).rest_seconds_max = 1.0
+        return [
+            IdempotentProducer(stage, "events", 1, deletes=True),
+            IdempotentProducer(stage, *TABLE),
+            CarelessProducer(stage, *random.choice(REPLICATED)),
+            Following(stage, "events", 0),
+            Tombstones(stage, *TABLE),
+            *self._transactions,
+            Topics(stage),
+            Moves(stage, [*REPLICATED, LEDGER, ACCOUNTS]),
+            *(sharers.sharers_of(stage) if random.random() < 0.25 else ()),
+        ]
+
+    def finish(self) -> tuple[dict[str, bytes], int]:
+        """Let the healed cluster sweep all but its last point. Return the objects from before, and a whole point."""
+        sim, store = self._stage.sim, self._store
+        for workload, numbers in self._saved_transactions:
+            require(
+                numbers == workload.committed[: len(numbers)],
+                f"a point has the wrong transactions: {numbers}",
+            )
+        before, floor = store.objects | store.lost, self._stage.states.state.backup.floor
+        kept = [
+            each
+            for each in point_numbers(before)
+            if each >= floor and point_in(before, each).summary.is_whole
+        ]
+        keep_nothing = ConfigChange(ResourceType.BROKER, "", [ConfigOp("kbroker.bucket.keep.ms", SET, "0")])
+        sim.propose(sim.controller(), AlterConfigs([keep_nothing]))
+        end = sim.now + SWEEP_SECONDS_MAX
+        while (left := self._left_to_do()) is not None:
+            require(sim.now < end, f"no progress: {left}")
+            sim.run(1)
+        return (
+            (before, sim.random.choice(kept))
+            if kept
+            else (dict(store.objects), point_numbers(store.objects)[0])
+        )
+
+    def _left_to_do(self) -> str | None:
+        objects, histories = self._store.objects, self._stage.replicas.histories
+        numbers = point_numbers(objects)
+        if self._store.late or len(numbers) != 1 or not point_in(objects).summary.is_whole:
+            return f"the bucket has the points {numbers}, and should have one whole one"
+        if lost := self._reaches[numbers[0]] - objects.keys():
+            return f"lost objects are not replaced: {lost}"
+        if garbage := garbage_in(objects):
+            return f"garbage is left: {garbage}"
+        behind = [
+            tp
+            for tp, log in Saved(objects).logs.items()
+            if tp in histories and log.row.end < histories[tp].end
+        ]
+        behind = [tp for tp in behind if not histories[tp].forfeited]
+        return f"the last point is behind in {behind}" if behind else None
+
+    def _requested(self, broker: str, operation: str, name: str) -> None:
+        if (operation, name) == ("list", layout.POINTS):
+            self._ends[broker] = {tp: each.end for tp, each in self._stage.replicas.histories.items()}
+        elif operation == "create":
+            self._ends_of_points.setdefault((broker, name), self._ends[broker])
+        elif operation == "delete":
+            progress = self._stage.states.state.backup
+            for number, reach in self._reaches.items():
+                is_kept = number >= progress.floor or number in progress.oldest_kept
+                require(
+                    not (is_kept and name in reach), f"a kept point has lost an object: {number} needs {name}"
+                )
+            self._stage.counts["objects swept"] += 1
+
+    def _stored(self, broker: str, name: str) -> None:
+        number, counts = layout.point_number(name), self._stage.counts
+        counts["indexes"] += name.endswith(".index")
+        if number is None or number in self._reaches:  # stored late, after its number was swept
+            return
+        objects = self._store.objects | self._store.lost
+        saved = Saved(objects, number)
+        summary, self._reaches[number] = saved.point.summary, reach_of(objects, saved.point)
+        self._stage.sim.log.note("bucket", f"point {number} of {broker}: {summary.flaw or 'whole'}")
+        counts["whole points" if summary.is_whole else "partial points"] += 1
+        for tp, log in saved.logs.items():
+            history = self._stage.replicas.histories.get(tp)
+            if history is not None and not log.row.lack:
+                check_log(log, history, f"point {number}", is_pruned=tp[0] == SHARE_STATE_TOPIC)
+                end = self._ends_of_points[broker, name].get(tp, 0)
+                history.require(
+                    log.row.end >= end, "record lost", f"point {number} ends at {log.row.end}, not {end}"
+                )
+        if summary.is_whole and {LEDGER, ACCOUNTS} <= saved.logs.keys():
+            self._check_cut(saved)
+
+    def _check_cut(self, saved: Saved) -> None:
+        offsets, point = saved.offsets(), f"point {saved.point.summary.number}"
+        followed, end = offsets.get((FOLLOWING, "events", 0), 0), saved.logs["events", 0].row.end
+        require(followed <= end, f"a group is ahead of its log: at {followed} of {end} in {point}")
+        self._stage.counts["points with open transactions"] += saved.has_open_transactions
+        for workload in self._transactions:
+            name = workload.client.name
+            ledger, accounts = (
+                [int(each.value) for each in saved.committed(*tp) if each.key == name.encode()]
+                for tp in (LEDGER, ACCOUNTS)
+            )
+            offset = offsets.get((name, LEDGER[0], 0))
+            require(
+                ledger[::2] == ledger[1::2]
+                and ledger[-1:] == accounts[-1:] == ([] if offset is None else [offset]),
+                f"transaction torn: {point} has {ledger}, {accounts} and offset {offset} of {name}",
+            )
+            self._saved_transactions.append((workload, ledger[::2]))
