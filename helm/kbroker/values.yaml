@@ -32,6 +32,14 @@ commonLabels: {}
 # Broker options of docs/configuration.md, such as `log.retention.hours: 24`. Quote numbers above 2^53.
 overrideConfiguration: {}
 
+# The continuous backup of docs/backup.md. With gs://, s3:// or az:// the brokers run the image `full`: the image's tag with
+# -full behind it, or image.digest, which must then name that one. For an identity of the cloud see serviceAccount.annotations.
+bucket:
+  url: ""  # such as gs://BUCKET/PREFIX; a prefix that no other cluster has used
+  restoreFrom: ""  # a new release on empty volumes begins with the backup at this URL; it may stay set
+  restoreAt: ""  # the newest whole point up to this time, such as "2027-01-15T08:00:00Z"; default: the newest
+  existingSecret: ""  # its keys become variables of the brokers: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION...
+
 logging:
   format: json  # or text
   level: info  # debug, info, warning, error

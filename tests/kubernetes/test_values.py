@@ -24,6 +24,7 @@ from tests.kubernetes.chart import (
     SASL,
     SHARED,
     containers,
+    example,
     examples,
     pod_specs,
     render,
@@ -51,6 +52,10 @@ def test_the_chart_passes_lint_and_names_this_version_of_kbroker():
     [
         ("replicaCount=2", "replicaCount must be 1, or at least 3"),
         ("voterCount=4", "voterCount"),
+        ("bucket.url=backups/prod", "bucket.url must be gs://"),
+        ("bucket.restoreFrom=s3://id:key@backups", "bucket.restoreFrom must be .* bucket.existingSecret"),
+        ("bucket.restoreAt=2h", "needs bucket.restoreFrom"),
+        ("bucket.url=gs://backups/prod/2,bucket.restoreFrom=gs://backups/prod/", "never writes to its source"),
         (r"overrideConfiguration.kbroker\.cluster\.voter\.count=5", "see the values voterCount"),
         ("auth.clientProtocol=sasl", "clientProtocol.*not allowed"),
         ("auth.authorization=true", "would deny every client"),
@@ -465,6 +470,27 @@ def test_the_api_server_accepts_the_manuals_examples_and_rare_values_under_the_l
     for text in [*examples(), RARE_VALUES]:
         objects = render(text=text, release="r" * 53, namespace=release.namespace)
         assert len(objects) == len(release.validate(objects.values()))
+
+
+def test_a_bucket_gives_the_brokers_its_options_its_keys_and_the_image_full():
+    objects = render("image.tag=7", "bucket.restoreAt=@1800000000,bucket.existingSecret=keys", text=example("restoreFrom"))
+    [broker] = broker_pod(objects)["containers"]
+    variables = {each["name"]: each.get("value") for each in broker["env"]}
+
+    assert "kbroker:7-full" == broker["image"]
+    assert ["gs://backups/prod-2", "gs://backups/prod", "@1800000000"] == [
+        variables[f"KAFKA_KBROKER_{each}"] for each in ("BUCKET_URL", "RESTORE_URL", "RESTORE_AT")
+    ]
+    assert [{"secretRef": {"name": "keys"}}] == broker["envFrom"]
+    assert ["/livez", "/readyz"] == [broker[each]["httpGet"]["path"] for each in ("startupProbe", "readinessProbe")]
+    assert "iam.gke.io/gcp-service-account" in objects["ServiceAccount/kbroker"]["metadata"]["annotations"]
+
+
+@pytest.mark.parametrize("values", ["bucket=null", "bucket.url=file:///mnt/backups/prod"])
+def test_without_a_clouds_bucket_the_brokers_keep_the_small_image(values):
+    [broker] = broker_pod(render("image.tag=7", values))["containers"]
+
+    assert ("kbroker:7", "/readyz") == (broker["image"], broker["startupProbe"]["httpGet"]["path"])
 
 
 def test_global_values_are_the_defaults_of_the_image_and_the_volume():

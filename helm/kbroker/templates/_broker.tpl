@@ -43,8 +43,11 @@ spec:
   {{- end }}
   containers:
     - name: kbroker
-      {{- include "kbroker.container" . | nindent 6 }}
+      {{- include "kbroker.brokerContainer" . | nindent 6 }}
       command: [sh, /mnt/shared/config/start.sh]
+      {{- with (.Values.bucket).existingSecret }}
+      envFrom: [{secretRef: {name: {{ quote . }}}}]
+      {{- end }}
       env:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: POD_DOMAIN, value: {{ include "kbroker.podDomain" . }}}
@@ -60,7 +63,9 @@ spec:
         - {name: {{ $listener }}, containerPort: {{ .port }}}
         {{- end }}
         - {name: admin, containerPort: 9404}
-      {{- range $probe, $path := dict "startupProbe" "/readyz" "readinessProbe" "/readyz" "livenessProbe" "/livez" }}
+      {{- /* A restore takes as long as its data needs. */}}
+      {{- $started := empty (.Values.bucket).restoreFrom | ternary "/readyz" "/livez" }}
+      {{- range $probe, $path := dict "startupProbe" $started "readinessProbe" "/readyz" "livenessProbe" "/livez" }}
       {{- with get $.Values $probe }}
       {{ $probe }}:
         httpGet: {path: {{ $path }}, port: admin}

@@ -14,7 +14,7 @@ log.dirs: /var/lib/kafka/data/logs
 # No host means every address of IPv4 and IPv6.
 kbroker.admin.host: ""
 kbroker.admin.port: "9404"
-{{- range list "cluster" "tls" "sasl" "auth" }}
+{{- range list "cluster" "tls" "sasl" "auth" "bucket" }}
 {{ include (printf "kbroker.%sOptions" .) $ }}
 {{- end }}
 {{- end }}
@@ -31,6 +31,15 @@ kbroker.cluster.listeners: {{ include "kbroker.linkListener" . | upper }}
 {{- $ownFactor := pick (.Values.overrideConfiguration | default dict) "default.replication.factor" "kbroker.default.replication.factor.max" }}
 {{- if not (or $ownFactor (toJson .Values.extraEnvVars | contains "DEFAULT_REPLICATION_FACTOR")) }}
 kbroker.default.replication.factor.max: "3"
+{{- end }}
+{{- end }}
+
+{{- define "kbroker.bucketOptions" -}}
+{{- $bucket := .Values.bucket | default dict }}
+{{- range $option, $value := dict "bucket.url" $bucket.url "restore.url" $bucket.restoreFrom "restore.at" $bucket.restoreAt }}
+{{- with $value }}
+kbroker.{{ $option }}: {{ quote . }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -33,6 +33,16 @@ imagePullSecrets:
 {{- include "kbroker.containerOf" (list . $image) }}
 {{- end }}
 
+{{/* The start of the broker's container. Only the image `full` has the library for a cloud's bucket. */}}
+{{- define "kbroker.brokerContainer" -}}
+{{- $image := deepCopy .Values.image }}
+{{- if print (.Values.bucket).url " " (.Values.bucket).restoreFrom | regexMatch "(^| )(gs|s3|az)://" }}
+  {{- $tag := include "kbroker.text" ($image.tag | default .Chart.AppVersion) | trimSuffix "-full" }}
+  {{- $_ := set $image "tag" (print $tag "-full") }}
+{{- end }}
+{{- include "kbroker.containerOf" (list . $image) }}
+{{- end }}
+
 {{/* Takes (list ROOT IMAGE). */}}
 {{- define "kbroker.containerOf" -}}
 {{- $image := last . }}

@@ -101,6 +101,24 @@
   {{- fail "schemaRegistry.image.digest is missing: image.digest does not name the image of the Dockerfile's target `full`" }}
 {{- end }}
 
+{{- with .Values.bucket }}
+  {{- range $name, $url := pick . "url" "restoreFrom" }}
+    {{- if and $url (not (regexMatch "^((gs|s3|az)://[^/@:?][^@:?]*|file:///.+)$" $url)) }}
+      {{- fail (printf "bucket.%s must be gs://BUCKET/PREFIX, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER; keys and endpoints go into bucket.existingSecret" $name) }}
+    {{- end }}
+  {{- end }}
+  {{- if and .restoreAt (not .restoreFrom) }}
+    {{- fail "bucket.restoreAt needs bucket.restoreFrom" }}
+  {{- end }}
+  {{- if and .url .restoreFrom }}
+    {{- $target := print (trimSuffix "/" .url) "/" }}
+    {{- $source := print (trimSuffix "/" .restoreFrom) "/" }}
+    {{- if or (hasPrefix $target $source) (hasPrefix $source $target) }}
+      {{- fail "a restore never writes to its source: give bucket.url another prefix, beside bucket.restoreFrom" }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{- $oauth := $plan.sasl.oauthbearer }}
 {{- if and (not $plan.mechanisms) (or $plan.sasl.client.users $plan.sasl.existingSecret) }}
   {{- fail "sasl names users that no listener asks for: set listeners.client.protocol or listeners.external.protocol to SASL_SSL" }}
