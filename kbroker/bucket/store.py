@@ -20,7 +20,7 @@ class BucketUnavailable(BucketError):
 
 
 class BucketRefused(BucketError):
-    """The bucket does not exist, or the keys or their rights are wrong: somebody has to act."""
+    """The bucket does not exist, or the keys or their rights are wrong: the same request will fail again."""
 
 
 class ObjectMissing(BucketError):

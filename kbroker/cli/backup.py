@@ -7,30 +7,30 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar
 
 import click
-import msgspec
+from msgspec.structs import replace
 
-from kbroker.bucket.layout import Point, Summary
+from kbroker.bucket.layout import Point, Row, Summary, extents_of
 from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.points import read_point
 from kbroker.bucket.restore import points, reads
 from kbroker.bucket.restore.reads import Read
-from kbroker.bucket.store import Bucket, BucketError, ObjectDamaged, ObjectMissing
+from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
 from kbroker.cli.common import Failure, stdout_written
 from kbroker.cli.output import json_text, printable, size_cell, table
 from kbroker.cli.progress import Progress
 from kbroker.client.position_text import parse_time
 from kbroker.client.sizes import size_text
-from kbroker.cluster import snapshot
 from kbroker.config.bucket_url import parse_bucket_url
 
 T = TypeVar("T")
 R = TypeVar("R")
 
+TRIES = 3  # of one read
 SUMMARIES_AT_ONCE = 16
 READS_AT_ONCE = 6  # of up to 8 MiB each
 
@@ -156,20 +156,26 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
 
 def _check(bucket: Bucket, point: Point) -> tuple[int, list[dict[str, Any]]]:
     """Return the number of a point's records, and its faults."""
-    try:
-        names = {topic_id: name for name, topic_id, _ in snapshot.decode(point.state).topics}
-    except msgspec.DecodeError:
-        raise Failure(
-            printable(f"this point needs kbroker {point.summary.kbroker_version} or later")
-        ) from None
+    names = {topic_id: name for name, topic_id, _ in points.state_of(point).topics}
     faults: dict[str, dict[str, None]] = {}
-    records = done = 0
+
+    def note(fault: str, rows: Iterable[Row]) -> None:
+        faults.setdefault(fault, {}).update(
+            {f"{names.get(row.topic_id)}-{row.partition}": None for row in rows}
+        )
+
+    records, done, rows = 0, 0, []
     with Progress("verifying", total_bytes=point.summary.data_bytes) as progress:
-        planned = reads.plan(bucket, [(row, row.start) for row in point.rows])
-        for read, found in _side_by_side(partial(_records_in, bucket), planned, READS_AT_ONCE):
+        for row, plain in _side_by_side(
+            partial(_or_fault, _without_indexes, bucket), point.rows, READS_AT_ONCE
+        ):
+            if isinstance(plain, str):
+                note(plain, [row])
+            rows.append(replace(row, indexes=()) if isinstance(plain, str) else plain)
+        planned = reads.plan(bucket, [(row, row.start) for row in rows])
+        for read, found in _side_by_side(partial(_or_fault, _records_in, bucket), planned, READS_AT_ONCE):
             if isinstance(found, str):
-                partitions = (f"{names.get(row.topic_id)}-{row.partition}" for row, _ in read.parts)
-                faults.setdefault(found, {}).update(dict.fromkeys(partitions))
+                note(found, (row for row, _ in read.parts))
             else:
                 records += found
             done += sum(extent.size for _, extent in read.parts)
@@ -177,17 +183,31 @@ def _check(bucket: Bucket, point: Point) -> tuple[int, list[dict[str, Any]]]:
     return records, [{"fault": fault, "partitions": list(of)} for fault, of in faults.items()]
 
 
-def _records_in(bucket: Bucket, read: Read) -> int | str:
-    """Return the number of records in the batches of a read that reach into their logs, or what is wrong with it."""
-    count = 0
+def _or_fault(work: Callable[[Bucket, T], R], bucket: Bucket, item: T) -> R | str:
+    """Return the result of `work`, or the fault of an object. An outage and damage on the way get further tries."""
+    for _ in range(TRIES - 1):
+        with suppress(BucketUnavailable, ObjectDamaged, ObjectMissing):
+            return work(bucket, item)
     try:
-        for (row, extent), view in zip(read.parts, reads.fetch(bucket, read), strict=True):
-            for batch in reads.batches_of(extent, view):
-                if not batch.crc_ok:
-                    return f"{read.name} is damaged: the batch at offset {batch.base_offset} has a wrong CRC"
-                count += batch.count if batch.next_offset > row.start and not batch.is_control else 0
-    except (ObjectMissing, ObjectDamaged) as error:
-        return str(error)
+        return work(bucket, item)
+    except (ObjectDamaged, ObjectMissing) as fault:
+        return str(fault)
+
+
+def _without_indexes(bucket: Bucket, row: Row) -> Row:
+    return replace(row, indexes=(), extents=tuple(extents_of(row, bucket.get)))
+
+
+def _records_in(bucket: Bucket, read: Read) -> int:
+    """Return the number of records in those batches of a read that reach into their logs."""
+    count = 0
+    for (row, extent), view in zip(read.parts, reads.fetch(bucket, read), strict=True):
+        for batch in reads.batches_of(extent, view):
+            if not batch.crc_ok:
+                raise ObjectDamaged(
+                    f"{read.name} is damaged: the batch at offset {batch.base_offset} has a wrong CRC"
+                )
+            count += batch.count if batch.next_offset > row.start and not batch.is_control else 0
     return count
 
 

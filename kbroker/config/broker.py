@@ -109,7 +109,8 @@ class BrokerOptions:
     kbroker_cluster_founding_brokers: int = option(
         "kbroker.cluster.founding.brokers", INT, 0, at_least=0, at_most=1000,
         doc="Number of brokers, by node.id from 0, that must answer before a new cluster is founded. Founders that have "
-        "lost their disks then wait for the others, which may hold the cluster's log.",
+        "lost their disks then wait for the others, which may hold the cluster's log. A restore from a bucket "
+        "waits for so many brokers, too.",
     )  # fmt: skip
     kbroker_cluster_voter_auto_enable: bool = option(
         "kbroker.cluster.voter.auto.enable", BOOLEAN, True, dynamic=CLUSTER_WIDE,
@@ -932,10 +933,6 @@ class BrokerOptions:
     kbroker_restore_at: str | None = option(
         "kbroker.restore.at", STRING, None,
         doc="Time of the restore point (--at): the newest whole one up to then is taken. Default: the newest of all.",
-    )  # fmt: skip
-    kbroker_restore_brokers: int | None = option(
-        "kbroker.restore.brokers", INT, None, at_least=1,
-        doc="Number of brokers that a restore waits for, and spreads the replicas over. Default: the number of voters.",
     )  # fmt: skip
     kbroker_restore_partial_enable: bool = option(
         "kbroker.restore.partial.enable", BOOLEAN, False,

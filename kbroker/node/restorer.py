@@ -11,8 +11,6 @@ from contextlib import aclosing
 from functools import partial
 from uuid import UUID
 
-import msgspec
-
 from kbroker.bucket import opening
 from kbroker.bucket.layout import Point, Row
 from kbroker.bucket.points import read_point
@@ -40,6 +38,10 @@ logger = logs.get_logger("bucket")
 
 LINE_SECONDS = 5.0  # between two log lines of progress
 POLL_SECONDS = 0.05  # while other brokers are waited for
+# Longest wait for as many brokers as the lost cluster had, where no option says how many the new one has.
+FORMER_BROKERS_SECONDS = 30
+# The state is one command of the cluster's log, which takes none of 15 MiB.
+STATE_BYTES_MAX = 14 << 20
 NAMES_LOGGED_MAX = 10
 _ON_EMPTY = "start all brokers on empty data directories"
 
@@ -96,9 +98,7 @@ class Restorer:
             assert url is not None
             source = Source(self._open_bucket(url), clock=self._clock, threads=self._threads)
             if state.restored is None:
-                await self._begin(
-                    services, source, propose, self._settings.kbroker_restore_brokers or founders
-                )
+                await self._begin(services, source, propose, founders)
                 self.check(services, opened)  # another broker's proposal may have come first
             fillings = await self._fill(services, source) if state.is_restoring else []
         except (ObjectMissing, ObjectDamaged) as error:
@@ -122,22 +122,14 @@ class Restorer:
         services: Services,
         source: Source,
         propose: Callable[[c.Command], Awaitable[object]],
-        count: int,
+        founders: int,
     ) -> None:
         state, settings = services.cluster.state, self._settings
         allow_partial = settings.kbroker_restore_partial_enable
         choice = await source.call(partial(points.choose, at_ms=self._at_ms, allow_partial=allow_partial))
         point = await source.call(partial(read_point, number=choice.summary.number))
-        saved = _state_of(point)
-        brokers: dict[int, Broker]
-        if settings.cluster is None:
-            brokers = {settings.node_id: Broker(settings.node_id, 0, UUID(int=0), UUID(int=0), ())}
-        else:
-            await self._until(
-                lambda: len(state.brokers) >= count or state.is_used or state.restored is not None,
-                lambda: f"{len(state.brokers)} of {count} have started",
-            )
-            brokers = dict(state.brokers)
+        saved = points.state_of(point)
+        brokers = await self._brokers(services, founders, point.summary.brokers)
         if state.restored is not None:
             return
         fitted, summary = restored_state.fit(saved, brokers), point.summary
@@ -151,6 +143,11 @@ class Restorer:
             awaited=dict.fromkeys(brokers, c.NOT_RESTORED),
         )
         command = c.BeginRestore(restore, snapshot.encode(fitted.state))
+        if settings.cluster is not None and len(command.state) > STATE_BYTES_MAX:
+            raise StartError(
+                f"the topics, users and ACLs of point {summary.number} take more than {STATE_BYTES_MAX >> 20} MiB: "
+                "restore it on a broker that runs alone, and let the others join that one"
+            )
         try:
             features.check(command, state.brokers.values())
             await propose(command)
@@ -160,6 +157,31 @@ class Restorer:
             raise StartError(f"the restore cannot begin: {error.message}") from None
         if state.restored is not None and state.restored.point == summary.number:
             _warn_of(choice, fitted)
+
+    async def _brokers(self, services: Services, founders: int, former: int) -> dict[int, Broker]:
+        """Return the brokers that get the replicas, once they have registered. The lost cluster had `former` ones."""
+        state, settings = services.cluster.state, self._settings
+        if settings.cluster is None:
+            return {settings.node_id: Broker(settings.node_id, 0, UUID(int=0), UUID(int=0), ())}
+
+        def have_started(count: int) -> bool:
+            return len(state.brokers) >= count or state.is_used or state.restored is not None
+
+        least = max(founders, settings.kbroker_cluster_founding_brokers)
+        await self._until(
+            lambda: have_started(least), lambda: f"{len(state.brokers)} of {least} have started"
+        )
+        if not (settings.kbroker_cluster_founding_brokers or have_started(former)):
+            logger.warning(
+                "the lost cluster had more brokers: those that start in time get the replicas",
+                brokers=former,
+                seconds=FORMER_BROKERS_SECONDS,
+                cure="set kbroker.cluster.founding.brokers to the number of the new ones",
+            )
+            await waiting.until(
+                self._clock, lambda: have_started(former), FORMER_BROKERS_SECONDS, poll_seconds=POLL_SECONDS
+            )
+        return dict(state.brokers)
 
     # -- this broker's logs
 
@@ -312,19 +334,6 @@ def _time_of(settings: Settings, clock: Clock) -> int | None:
         return position_text.parse_time(text, clock.wall_ms())
     except ValueError as error:
         raise StartError(f"--at (kbroker.restore.at): {error}") from None
-
-
-def _state_of(point: Point) -> snapshot.Snapshot:
-    version = point.summary.kbroker_version
-    try:
-        saved = snapshot.decode(point.state)
-    except msgspec.DecodeError:
-        saved = None
-    if saved is None or saved.level_in_use > features.LEVEL:
-        raise StartError(
-            f"point {point.summary.number} needs a later kbroker: restore it with version {version}"
-        )
-    return saved
 
 
 def _warn_of(choice: points.Choice, fitted: restored_state.Fitted) -> None:

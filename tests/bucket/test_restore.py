@@ -142,6 +142,14 @@ def test_a_point_of_a_later_feature_level_is_refused(backup, restored):
     assert "point 1 needs a later kbroker" in refusal(restored())
 
 
+def test_a_topic_name_that_leads_out_of_the_directory_is_refused(backup, restored, tmp_path):
+    backup.scene.state.topics["t"].name = "../outside"
+    backup.point(backup.row(batch_at(0)))
+
+    assert "was not written by kbroker (Topic name is invalid" in refusal(restored())
+    assert ["backup", "data"] == sorted(each.name for each in tmp_path.iterdir())
+
+
 def test_a_point_larger_than_the_disk_is_refused_before_it_is_read(backup, restored):
     extent = layout.Extent(layout.data_name(1, 1, "chunk"), 0, 1 << 60, 0, 0, 1, True)
     backup.point(Row(TOPIC_ID, 0, end=1, extents=(extent,)))

@@ -1,7 +1,9 @@
 """`kbroker backup list` and `verify`, and `doctor --bucket`, on a folder."""
 
 import pytest
+from msgspec.structs import replace
 
+from kbroker.bucket import layout
 from kbroker.cli.diagnosis.bucket import probe
 from tests.faults.clusters import contents
 from tests.support.memory_bucket import MemoryBucket
@@ -43,7 +45,8 @@ def test_verify_reads_the_point_of_a_listed_time_and_writes_nothing(cli, backup)
 
 def test_verify_names_every_faulty_object_with_its_partition(cli, backup):
     rows = backup.row(batch_at(0), batch_at(1)), backup.row(batch_at(0), partition=1)
-    backup.point(*rows)
+    index, _ = layout.encode_index(layout.data_name(1, 0, "index"), rows[0].extents[:1])
+    backup.point(replace(rows[0], indexes=(index,), extents=rows[0].extents[1:]), rows[1])
     missing, damaged = rows[0].extents[1].name, rows[1].extents[0].name
     backup.bucket.delete([missing])
     backup.flip(damaged)
@@ -51,6 +54,7 @@ def test_verify_names_every_faulty_object_with_its_partition(cli, backup):
     done = cli("backup", "verify", backup.url, code=1)
 
     assert [
+        ["t-0", f"{backup.url}/{index.name} is missing"],
         ["t-0", f"{backup.url}/{missing} is missing"],
         ["t-1", f"{damaged} is damaged: its checksum is wrong"],
     ] == sorted(done.rows)

@@ -18,6 +18,8 @@ class _Client:
     def __init__(self, servers):
         self.commits, self.errors = 0, []
         self._options = {"bootstrap.servers": servers, "log_level": 0, "reconnect.backoff.max.ms": 200}
+        # Else librdkafka 2.16 sends offsets, for ever, to a broker that it has dropped after a disconnect.
+        self._options["metadata.recovery.strategy"] = "none"
         self._ending = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
 

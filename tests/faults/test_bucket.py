@@ -208,7 +208,7 @@ def test_five_brokers_share_a_restore_that_goes_on_after_a_missing_object_and_a_
     backup.point(*rows)
     name = rows[0].extents[1].name
     hidden = (backup.folder / name).rename(tmp_path / "hidden")
-    cluster = new_cluster(5, voters=3, kbroker_restore_url=backup.url, kbroker_restore_brokers=5)
+    cluster = new_cluster(5, voters=3, kbroker_restore_url=backup.url, kbroker_cluster_founding_brokers=5)
 
     with pytest.raises(StartError, match=f"{name} is missing"):
         cluster.start()

@@ -55,7 +55,10 @@ def test_the_chart_passes_lint_and_names_this_version_of_kbroker():
         ("bucket.url=backups/prod", "bucket.url must be gs://"),
         ("bucket.restoreFrom=s3://id:key@backups", "bucket.restoreFrom must be .* bucket.existingSecret"),
         ("bucket.restoreAt=2h", "needs bucket.restoreFrom"),
-        ("bucket.url=gs://backups/prod/2,bucket.restoreFrom=gs://backups/prod/", "never writes to its source"),
+        (
+            "bucket.url=gs://backups/prod/2,bucket.restoreFrom=gs://backups/prod/",
+            "never writes to its source",
+        ),
         (r"overrideConfiguration.kbroker\.cluster\.voter\.count=5", "see the values voterCount"),
         ("auth.clientProtocol=sasl", "clientProtocol.*not allowed"),
         ("auth.authorization=true", "would deny every client"),
@@ -473,7 +476,9 @@ def test_the_api_server_accepts_the_manuals_examples_and_rare_values_under_the_l
 
 
 def test_a_bucket_gives_the_brokers_its_options_its_keys_and_the_image_full():
-    objects = render("image.tag=7", "bucket.restoreAt=@1800000000,bucket.existingSecret=keys", text=example("restoreFrom"))
+    objects = render(
+        "image.tag=7", "bucket.restoreAt=@1800000000,bucket.existingSecret=keys", text=example("restoreFrom")
+    )
     [broker] = broker_pod(objects)["containers"]
     variables = {each["name"]: each.get("value") for each in broker["env"]}
 
@@ -482,7 +487,9 @@ def test_a_bucket_gives_the_brokers_its_options_its_keys_and_the_image_full():
         variables[f"KAFKA_KBROKER_{each}"] for each in ("BUCKET_URL", "RESTORE_URL", "RESTORE_AT")
     ]
     assert [{"secretRef": {"name": "keys"}}] == broker["envFrom"]
-    assert ["/livez", "/readyz"] == [broker[each]["httpGet"]["path"] for each in ("startupProbe", "readinessProbe")]
+    assert ["/livez", "/readyz"] == [
+        broker[each]["httpGet"]["path"] for each in ("startupProbe", "readinessProbe")
+    ]
     assert "iam.gke.io/gcp-service-account" in objects["ServiceAccount/kbroker"]["metadata"]["annotations"]
 
 

@@ -72,7 +72,9 @@ def _has_bucket(filer_port: int, environment: dict[str, str]) -> bool:
         with closing(HTTPConnection("127.0.0.1", filer_port, timeout=10)) as filer:
             filer.request("POST", f"/buckets/{BUCKET}/")
             filer.getresponse().read()
-        open_bucket(parse_bucket_url(f"s3://{BUCKET}"), environment).put("ready", b"yes" * 1000)
+        bucket = open_bucket(parse_bucket_url(f"s3://{BUCKET}"), environment)
+        for name in ("first", "second"):  # an early write waits some seconds for the bucket's volumes
+            bucket.put(name, b"yes")
     except (OSError, BucketError):
         return False
     return True

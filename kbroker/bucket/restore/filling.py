@@ -29,7 +29,7 @@ class Filling:
         return self._end if self._is_begun else self.row.start
 
     def log_moved(self) -> None:
-        """Do nothing: nobody reads yet."""
+        """Do nothing: the log has no readers yet."""
 
     def log_cut(self, end: int, error: BaseException) -> None:
         """Take note that a write has failed: the next batch would leave a hole."""

@@ -7,9 +7,15 @@ from datetime import UTC, datetime, timedelta
 from functools import cache, partial
 from typing import NamedTuple
 
+import msgspec
+
 from kbroker.bucket import layout
-from kbroker.bucket.layout import Summary
+from kbroker.bucket.layout import Point, Summary
 from kbroker.bucket.store import Bucket, BucketRefused, ObjectDamaged, ObjectMissing
+from kbroker.cluster import features, snapshot
+from kbroker.cluster.names import check_topic_name
+from kbroker.cluster.snapshot import Snapshot
+from kbroker.errors import KafkaError
 
 
 class Choice(NamedTuple):
@@ -42,6 +48,32 @@ def read_summary(bucket: Bucket, number: int) -> Summary | ObjectDamaged | None:
         return None
     except ObjectDamaged as damage:
         return damage
+
+
+def state_of(point: Point) -> Snapshot:
+    """Return the cluster's state in a point. Its names become paths, so it is refused unless a cluster could have it."""
+    summary = point.summary
+    try:
+        saved = snapshot.decode(point.state)
+    except msgspec.DecodeError:
+        saved = None
+    if saved is None or saved.level_in_use > features.LEVEL:
+        raise BucketRefused(
+            f"point {summary.number} needs a later kbroker: use version {summary.kbroker_version}"
+        )
+    counts = {topic_id: len(rows) for _, topic_id, rows in saved.topics}
+    names = {name for name, _, _ in saved.topics}
+    damaged = f"{layout.point_name(summary.number)} was not written by kbroker"
+    try:
+        for name in names:
+            check_topic_name(name)
+    except KafkaError as error:
+        raise ObjectDamaged(f"{damaged} ({error.message})") from None
+    if not (len(names) == len(counts) == len(saved.topics) and all(counts.values())):
+        raise ObjectDamaged(f"{damaged} (a topic is there twice, or has no partition)")
+    if not all(row.partition >= 0 and 0 <= row.start <= row.end for row in point.rows):
+        raise ObjectDamaged(f"{damaged} (a partition has wrong offsets)")
+    return saved
 
 
 def choose(bucket: Bucket, at_ms: int | None, *, allow_partial: bool = False) -> Choice:

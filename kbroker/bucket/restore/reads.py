@@ -32,7 +32,7 @@ class Read(NamedTuple):
 def plan(bucket: Bucket, wanted: Iterable[tuple[Row, int]]) -> list[Read]:
     """Return the reads for rows, each from an offset on. In this order each row's extents come by offset.
 
-    A pack is read once, however many of the partitions it holds. Blocks while it reads the rows' indexes.
+    Extents of one pack share a read where that order allows it. Blocks while it reads the rows' indexes.
     """
     ranked = []
     for row, offset in wanted:
