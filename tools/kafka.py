@@ -1,6 +1,6 @@
-"""Apache Kafka 4.3 on loopback: one KRaft broker, to test and measure against. Knows nothing of kbroker.
+"""Apache Kafka 4.4 on loopback: one KRaft broker, to test and measure against. Knows nothing of kbroker.
 
-    python -m tools.kafka install              jars from Maven Central into .cache/kafka/libs (about 120 MB)
+    python -m tools.kafka install              jars from Maven Central into .cache/kafka (about 90 MB)
     python -m tools.kafka start [--port 9092]  a broker in the background; prints its address
     python -m tools.kafka stop [--port N]      ends it (without a port: every broker started from here)
     python -m tools.kafka run CLASS ARGS...    a Kafka tool, e.g. org.apache.kafka.tools.DumpLogSegments
@@ -37,6 +37,9 @@ HOME = HERE.parent / ".cache" / "kafka"
 POM = HERE / "kafka-pom.xml"  # which jars
 LOG4J = HERE / "kafka-log4j2.xml"
 LIBS = HOME / "libs"  # them, and a copy of POM, written last
+CONNECT_POM = HERE / "connect-pom.xml"  # Connect and MirrorMaker, of another version
+CONNECT_LIBS = HOME / "connect-libs"
+CONNECT_PACKAGE = "org.apache.kafka.connect."
 RUNNING = HOME / "running"  # one <port>.json per broker: its pid and folder
 
 INSTALL_S_MAX = 900
@@ -83,49 +86,53 @@ def missing() -> str | None:
     """Why Kafka cannot be started here without a download, or None when it can."""
     if shutil.which("java") is None:
         return "java is not installed: apt install default-jre-headless"
-    if not _installed():
+    if _not_installed():
         return "Apache Kafka's jars are not here: python -m tools.kafka install"
     return None
 
 
-def _installed() -> bool:
-    there = LIBS / POM.name
-    return there.is_file() and there.read_bytes() == POM.read_bytes()
+def _not_installed() -> list[tuple[Path, Path]]:
+    """Return each pom whose jars are not in their folder, with that folder."""
+    return [
+        (pom, libs)
+        for pom, libs in ((POM, LIBS), (CONNECT_POM, CONNECT_LIBS))
+        if not (libs / pom.name).is_file() or (libs / pom.name).read_bytes() != pom.read_bytes()
+    ]
 
 
 def install() -> Path:
     """Download the jars unless they are there. Safe to call from several processes at once."""
-    if _installed():
+    if not _not_installed():
         return LIBS
     if shutil.which("mvn") is None:
         raise KafkaUnavailable("mvn is not installed: apt install maven default-jre-headless")
     HOME.mkdir(parents=True, exist_ok=True)
     with (HOME / "install.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not _installed():
-            _download()
+        for pom, libs in _not_installed():
+            _download(pom, libs)
     return LIBS
 
 
-def _download() -> None:
+def _download(pom: Path, libs: Path) -> None:
     # Into a folder of its own, moved when complete: a half-done download is never taken for Kafka. Jars that stay are not
     # touched: somebody may run them.
     with tempfile.TemporaryDirectory(dir=HOME) as folder:
         work = Path(folder)
-        shutil.copy(POM, work / "pom.xml")
+        shutil.copy(pom, work / "pom.xml")
         copy = ["mvn", "-B", "-q", "dependency:copy-dependencies", f"-DoutputDirectory={work / 'libs'}"]
         done = subprocess.run(copy, cwd=work, capture_output=True, text=True, timeout=INSTALL_S_MAX)
         if done.returncode != 0:
             raise KafkaUnavailable(f"mvn could not download Apache Kafka:\n{done.stdout}{done.stderr}")
         wanted = {jar.name: jar for jar in (work / "libs").iterdir()}
-        LIBS.mkdir(exist_ok=True)
-        for jar in LIBS.iterdir():
+        libs.mkdir(exist_ok=True)
+        for jar in libs.iterdir():
             if jar.name not in wanted:
                 jar.unlink()
         for name, jar in wanted.items():
-            if not (LIBS / name).exists():
-                jar.rename(LIBS / name)
-        (work / "pom.xml").rename(LIBS / POM.name)
+            if not (libs / name).exists():
+                jar.rename(libs / name)
+        (work / "pom.xml").rename(libs / pom.name)
 
 
 def java(main_class: str, *args: str, heap: str = "256m", flags: tuple[str, ...] = CLIENT_FLAGS) -> list[str]:
@@ -138,7 +145,7 @@ def java(main_class: str, *args: str, heap: str = "256m", flags: tuple[str, ...]
         f"-Dlog4j2.configurationFile={LOG4J}",
         *flags,
         "-cp",
-        f"{LIBS}/*",
+        f"{CONNECT_LIBS if main_class.startswith(CONNECT_PACKAGE) else LIBS}/*",
         main_class,
         *args,
     ]

@@ -1,4 +1,4 @@
-"""The options of Kafka's own clients (4.3): what a client.properties may hold. Most have no effect on this client."""
+"""The options of Kafka's own clients (4.4): what a client.properties may hold. Most have no effect on this client."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ sasl.username
 """
 _OTHERS = """
 acks allow.auto.create.topics auto.commit.interval.ms auto.offset.reset batch.size buffer.memory
+bootstrap.resolve.timeout.ms metadata.cluster.check.enable partitioner.rack.aware
 check.crcs client.dns.lookup client.rack compression.gzip.level compression.lz4.level compression.type
 compression.zstd.level config.providers connections.max.idle.ms default.api.timeout.ms delivery.timeout.ms
 enable.auto.commit enable.idempotence enable.metrics.push exclude.internal.topics fetch.max.bytes

@@ -22,7 +22,14 @@ from kbroker.config.options import (
     option,
     options_of,
 )
-from kbroker.config.topics import CODECS, HOUR_MS, MINUTE_MS, TIMESTAMP_TYPES, check_retention
+from kbroker.config.topics import (
+    CODECS,
+    HOUR_MS,
+    MINUTE_MS,
+    RECORD_BYTES_MAX,
+    TIMESTAMP_TYPES,
+    check_retention,
+)
 
 PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 VOTERS_MAX = 9  # each command waits for the disks of a majority, and every broker has a link to each voter
@@ -266,6 +273,10 @@ class BrokerOptions:
         "message.max.bytes", INT, (1 << 20) + 12, at_least=0, dynamic=CLUSTER_WIDE,
         doc="Largest record batch that is taken, after compression.",
     )  # fmt: skip
+    max_decompressed_message_bytes: int = option(
+        "max.decompressed.message.bytes", INT, RECORD_BYTES_MAX, at_least=1, at_most=RECORD_BYTES_MAX,
+        dynamic=CLUSTER_WIDE, doc="Largest record that is taken in a compressed batch, after decompression.",
+    )  # fmt: skip
     compression_type: str = option(
         "compression.type", STRING, "producer", choices=CODECS, dynamic=CLUSTER_WIDE,
         doc="Codec in which batches are stored; producer: as they come.",
@@ -379,6 +390,14 @@ class BrokerOptions:
     )  # fmt: skip
     log_local_retention_bytes: int = option(
         "log.local.retention.bytes", LONG, -2, at_least=-2, dynamic=CLUSTER_WIDE, inert=True,
+        doc="Part of tiered storage. Has no effect here.",
+    )  # fmt: skip
+    log_remote_copy_lag_ms: int = option(
+        "log.remote.copy.lag.ms", LONG, 0, at_least=-1, dynamic=CLUSTER_WIDE, inert=True,
+        doc="Part of tiered storage. Has no effect here.",
+    )  # fmt: skip
+    log_remote_copy_lag_bytes: int = option(
+        "log.remote.copy.lag.bytes", LONG, -1, at_least=-1, dynamic=CLUSTER_WIDE, inert=True,
         doc="Part of tiered storage. Has no effect here.",
     )  # fmt: skip
     log_cleaner_enable: bool = option(
@@ -833,6 +852,14 @@ class BrokerOptions:
     sasl_oauthbearer_expected_issuer: str | None = option(
         "sasl.oauthbearer.expected.issuer", STRING, None, doc="Issuer that a token must name."
     )
+    sasl_oauthbearer_allow_unverified_audience: bool = option(
+        "sasl.oauthbearer.allow.unverified.audience", BOOLEAN, False,
+        doc="Whether a token may name any audience where none is expected.",
+    )  # fmt: skip
+    sasl_oauthbearer_allow_unverified_issuer: bool = option(
+        "sasl.oauthbearer.allow.unverified.issuer", BOOLEAN, False,
+        doc="Ends the warning that no issuer is expected. A token may name any issuer then, with or without it.",
+    )  # fmt: skip
     sasl_oauthbearer_sub_claim_name: str = option(
         "sasl.oauthbearer.sub.claim.name", STRING, "sub", doc="Claim of a token that holds the user name."
     )

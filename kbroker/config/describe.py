@@ -97,6 +97,8 @@ def describe_group(settings: Settings, overrides: Mapping[str, str]) -> list[Con
     """All options of a group with these overrides: any group, also one that nobody has seen."""
     rows = []
     for name, row in GROUP_OPTIONS.items():
+        if row.internal and name not in overrides:
+            continue
         if row.falls_back_to:
             broker = row.falls_back_to[0][0]
             synonyms, default = _synonyms(settings, broker), row.text(settings.value(broker))

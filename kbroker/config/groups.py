@@ -10,7 +10,18 @@ import re
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from kbroker.config.options import BOOLEAN, INT, STRING, BadValue, Option, option, options_of
+from kbroker.config.options import (
+    BOOLEAN,
+    INT,
+    LIST,
+    LONG,
+    STRING,
+    BadValue,
+    ConfigType,
+    Option,
+    option,
+    options_of,
+)
 
 _DURATION = re.compile(
     r"([-+]?)P(?=.)(?:([-+]?\d+)D)?(?:T(?=.)(?:([-+]?\d+)H)?(?:([-+]?\d+)M)?(?:([-+]?\d+(?:[.,]\d{0,9})?)S)?)?",
@@ -42,6 +53,11 @@ def _row(name: str, *, at_least: int, doc: str) -> Any:
     """A number whose default is the broker's option of the same name behind "group."."""
     words = f"{doc} Has no effect: there are no streams groups." if name.startswith("streams.") else doc
     return option(name, INT, None, at_least=at_least, falls_back_to=[(f"group.{name}", 1)], doc=words)
+
+
+def _internal(name: str, kind: ConfigType, *, at_least: int | None = None) -> Any:
+    """An option that Kafka takes and neither lists nor documents."""
+    return option(name, kind, None, at_least=at_least, internal=True, doc="Has no effect here.")
 
 
 class GroupOptions:
@@ -105,6 +121,21 @@ class GroupOptions:
     streams_assignment_interval_ms = _row(
         "streams.assignment.interval.ms", at_least=0, doc="Least time between two assignments of tasks."
     )
+    streams_assignor_name = option(
+        "streams.assignor.name", STRING, "sticky", choices=("sticky",),
+        doc="The assignor of tasks. Has no effect: there are no streams groups.",
+    )  # fmt: skip
+    streams_rack_aware_assignment_tags = option(
+        "streams.rack.aware.assignment.tags", LIST, (),
+        falls_back_to=[("group.streams.rack.aware.assignment.tags", 1)],
+        doc="Tags of clients over which standby tasks are spread. Has no effect: there are no streams groups.",
+    )  # fmt: skip
+    streams_task_offset_interval_ms = _internal("streams.task.offset.interval.ms", INT, at_least=1)
+    streams_num_warmup_replicas = _internal("streams.num.warmup.replicas", INT, at_least=0)
+    streams_acceptable_recovery_lag = _internal("streams.acceptable.recovery.lag", LONG, at_least=0)
+    consumer_assignor_offload_enable = _internal("consumer.assignor.offload.enable", BOOLEAN)
+    share_assignor_offload_enable = _internal("share.assignor.offload.enable", BOOLEAN)
+    streams_assignor_offload_enable = _internal("streams.assignor.offload.enable", BOOLEAN)
 
 
 GROUP_OPTIONS: dict[str, Option] = options_of(GroupOptions)
@@ -147,6 +178,8 @@ def bounds_of(name: str) -> tuple[str, str]:
     kind, _, rest = name.partition(".")
     if name == "streams.num.standby.replicas":
         return "", "group.streams.max.standby.replicas"
+    if name == "streams.num.warmup.replicas":
+        return "", "group.streams.max.warmup.replicas"
     if name == "share.partition.max.record.locks":
         return "group.share.min.partition.max.record.locks", "group.share.max.partition.max.record.locks"
     return f"group.{kind}.min.{rest}", f"group.{kind}.max.{rest}"

@@ -37,7 +37,7 @@ class OAuthOptions:
     """The conditions under which a token is accepted."""
 
     keys: KeySource
-    audiences: tuple[str, ...]
+    audiences: tuple[str, ...] | None  # None: a token may name any
     issuer: str | None
     subject_claim: str
     clock_skew_seconds: int
@@ -131,6 +131,13 @@ def _oauth_options(settings: Settings, listener: str, warn: Warn) -> OAuthOption
         raise StartError(
             f"{BEARER_TOKEN} would be sent without TLS: use https in sasl.oauthbearer.jwks.endpoint.url"
         )
+    audiences, issuer = value("expected.audience"), value("expected.issuer") or None
+    if not audiences and value("allow.unverified.audience"):
+        audiences = None
+    elif not audiences:
+        warn(_unverified(listener, "audience", "takes tokens that name no audience, and refuses all others"))
+    if issuer is None and not value("allow.unverified.issuer"):
+        warn(_unverified(listener, "issuer", "takes tokens of any issuer"))
     return OAuthOptions(
         keys=KeySource(
             url,
@@ -140,8 +147,16 @@ def _oauth_options(settings: Settings, listener: str, warn: Warn) -> OAuthOption
             tls=TlsOptions.of_client(jaas, store_type="PEM"),
             bearer_token_file=jaas.get(BEARER_TOKEN),
         ),
-        audiences=value("expected.audience"),
-        issuer=value("expected.issuer") or None,
+        audiences=audiences,
+        issuer=issuer,
         subject_claim=value("sub.claim.name"),
         clock_skew_seconds=value("clock.skew.seconds"),
+    )
+
+
+def _unverified(listener: str, claim: str, effect: str) -> str:
+    """Return the warning about a claim that is not expected. Kafka does not start then; kbroker's releases have."""
+    return (
+        f"listener {listener} {effect}: set sasl.oauthbearer.expected.{claim}, or "
+        f"sasl.oauthbearer.allow.unverified.{claim}=true to take any {claim}"
     )

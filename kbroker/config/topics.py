@@ -12,6 +12,7 @@ from kbroker.config.options import BOOLEAN, DOUBLE, INT, LIST, LONG, LONG_MAX, S
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
 TIMESTAMP_TYPES = ("CreateTime", "LogAppendTime")
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
+RECORD_BYTES_MAX = (1 << 31) - 9  # Java's longest array
 
 
 def check_retention(value: int) -> str | None:
@@ -81,6 +82,11 @@ class TopicConfig:
     max_message_bytes: int = option(
         "max.message.bytes", INT, (1 << 20) + 12, at_least=0, falls_back_to=[("message.max.bytes", 1)],
         doc="Largest record batch that is taken, after compression.",
+    )  # fmt: skip
+    max_decompressed_message_bytes: int = option(
+        "max.decompressed.message.bytes", INT, RECORD_BYTES_MAX, at_least=1, at_most=RECORD_BYTES_MAX,
+        falls_back_to=[("max.decompressed.message.bytes", 1)],
+        doc="Largest record that is taken in a compressed batch, after decompression.",
     )  # fmt: skip
     index_interval_bytes: int = option(
         "index.interval.bytes", INT, 4096, at_least=0, falls_back_to=[("log.index.interval.bytes", 1)],
@@ -170,6 +176,10 @@ class TopicConfig:
         "follower.replication.throttled.replicas", LIST, (), check=check_throttled,
         doc="Replicas whose replication is throttled on the follower's side.",
     )  # fmt: skip
+    errors_deadletterqueue_group_enable: bool = option(
+        "errors.deadletterqueue.group.enable", BOOLEAN, False,
+        doc="Whether share groups may use the topic for their dead letters. Has no effect here.",
+    )  # fmt: skip
     remote_storage_enable: bool = option(
         "remote.storage.enable", BOOLEAN, False,
         doc="Tiered storage; there is none here, so only false is taken.",
@@ -181,6 +191,14 @@ class TopicConfig:
     local_retention_bytes: int = option(
         "local.retention.bytes", LONG, -2, at_least=-2, falls_back_to=[("log.local.retention.bytes", 1)],
         doc="Local size under tiered storage. Has no effect here.",
+    )  # fmt: skip
+    remote_copy_lag_ms: int = option(
+        "remote.copy.lag.ms", LONG, 0, at_least=-1, falls_back_to=[("log.remote.copy.lag.ms", 1)],
+        doc="Part of tiered storage. Has no effect here.",
+    )  # fmt: skip
+    remote_copy_lag_bytes: int = option(
+        "remote.copy.lag.bytes", LONG, -1, at_least=-1, falls_back_to=[("log.remote.copy.lag.bytes", 1)],
+        doc="Part of tiered storage. Has no effect here.",
     )  # fmt: skip
     remote_log_copy_disable: bool = option(
         "remote.log.copy.disable", BOOLEAN, False, doc="Part of tiered storage. Has no effect here."

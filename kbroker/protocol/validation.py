@@ -69,6 +69,8 @@ class ProduceConfig(Protocol):
     @property
     def max_message_bytes(self) -> int: ...
     @property
+    def max_decompressed_message_bytes(self) -> int: ...
+    @property
     def compression_type(self) -> str: ...
     @property
     def cleanup_policy(self) -> frozenset[str]: ...
@@ -211,7 +213,9 @@ def check_slices(
     Closing the generator releases its memory.
     """
     careful = _careful(batch, config, now_ms)
-    if not (walk or careful) and _is_believed(batch, config, now_ms):
+    record_max = config.max_decompressed_message_bytes
+    is_bounded = record_max < decompressed_max and batch.codec != compression.NONE
+    if not (walk or careful or is_bounded) and _is_believed(batch, config, now_ms):
         return
     if batch.codec == compression.NONE:
         yield from _check_data(batch, batch.records, config, now_ms, topic_partition, careful=careful)
@@ -220,6 +224,25 @@ def check_slices(
         decompressed_max = min(decompressed_max, config.max_message_bytes - HEADER_BYTES)
     with compression.decompressed(batch.codec, batch.records, decompressed_max) as plain:
         yield from _check_data(batch, plain, config, now_ms, topic_partition, careful=careful)
+        if len(plain) > record_max:
+            yield from _check_lengths(plain, batch.count, record_max)
+
+
+def _check_lengths(data: memoryview, count: int, record_max: int) -> Iterator[None]:
+    """Refuse a record whose fields take more than `record_max` bytes. The lengths must be known to add up."""
+    position = 0
+    for index in range(count):
+        length, at = length_at(data, position)
+        if length > record_max:
+            raise invalid(
+                f"record {index} has {length} bytes when decompressed; "
+                f"max.decompressed.message.bytes of the topic is {record_max}"
+            )
+        position = at + length
+        if len(data) - position <= record_max:
+            return
+        if index % CAREFUL_SLICE_RECORDS == CAREFUL_SLICE_RECORDS - 1:
+            yield
 
 
 def _check_data(

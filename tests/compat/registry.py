@@ -89,7 +89,7 @@ class Spec:
     can: frozenset[str] = EVERYTHING
     codecs: tuple[str, ...] = ALL_CODECS
     cannot_read: tuple[str, ...] = ()  # codecs in the framing that some other clients use
-    # what it negotiates with us and with Kafka 4.3
+    # what it negotiates with us and with Kafka 4.4
     versions: Mapping[str, set[int]] = field(default_factory=dict)
     group_versions: Mapping[str, set[int]] = field(default_factory=dict)
 
@@ -119,7 +119,9 @@ def java_classes(name: str, sources: list[Path]) -> Path:
         require("Apache Kafka's jars", why.partition(": ")[2], found=False)
     options = ["-nowarn", "-proc:none", "-cp", f"{kafka.LIBS}/*"]
     return built(
-        name, sources, lambda out: ["javac", *options, "-d", str(out), *(str(source) for source in sources)]
+        name,
+        [*sources, kafka.POM],
+        lambda out: ["javac", *options, "-d", str(out), *(str(source) for source in sources)],
     )
 
 

@@ -1,4 +1,4 @@
-"""DescribeConfigs: compared with what Apache Kafka 4.3 answered (the .tsv files beside this one)."""
+"""DescribeConfigs: compared with what Apache Kafka 4.4 answered (the .tsv files beside this one)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TOPIC, BROKER, ALL, STATIC, DEFAULT = (
 
 def recorded(kind):
     rows = {}
-    for line in (HERE / f"kafka-4.3-{kind}.tsv").read_text().splitlines()[1:]:
+    for line in (HERE / f"kafka-4.4-{kind}.tsv").read_text().splitlines()[1:]:
         name, type, default, dynamic, sensitive = (line + "\t\t").split("\t")[:5]
         rows[name] = (
             int(type),

@@ -183,6 +183,26 @@ OAUTH = {"sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.oauthbearer.jwks.endpoi
 
 
 @pytest.mark.parametrize(
+    ("options", "audiences", "unverified"),
+    [
+        ({}, (), ["audience", "issuer"]),
+        ({"expected.issuer": "ours"}, (), ["audience"]),
+        ({"allow.unverified.audience": "true"}, None, ["issuer"]),
+        ({"allow.unverified.audience": "true", "expected.audience": "kafka"}, ("kafka",), ["issuer"]),
+        ({"allow.unverified.issuer": "true", "expected.audience": "kafka"}, ("kafka",), []),
+    ],
+)
+def test_an_issuer_or_audience_that_is_neither_expected_nor_waived_is_a_warning(
+    options, audiences, unverified
+):
+    settings = settings_of(OAUTH | {f"sasl.oauthbearer.{name}": value for name, value in options.items()})
+    warnings = []
+
+    assert audiences == sasl_options(settings, "SASL_SSL", warnings.append).oauth.audiences
+    assert unverified == [each.split("sasl.oauthbearer.expected.")[1].split(",")[0] for each in warnings]
+
+
+@pytest.mark.parametrize(
     ("in_jaas", "environment", "fix"),
     [
         ('oauth.valid.issuer.uri="ours"', {}, "set sasl.oauthbearer.expected.issuer to the same value"),
@@ -209,6 +229,7 @@ def test_a_check_of_strimzis_handler_is_not_dropped(in_jaas, environment, fix):
             | {
                 "sasl.jaas.config": 'OAuthBearerLoginModule required oauth.valid.issuer.uri="ours" clientSecret="hunter2";',
                 "sasl.oauthbearer.expected.issuer": "ours",
+                "sasl.oauthbearer.expected.audience": "kafka",
             },
             "have no effect: oauth.valid.issuer.uri, clientSecret",
         ),

@@ -672,3 +672,17 @@ def test_a_batch_put_together_by_hand_is_accepted():
     accepted = check_produced(writable(with_crc(batch)), CONFIG, NOW)
 
     assert [(0, NOW, None, None), (1, NOW + 4, b"k", b"v")] == [r[:4] for r in decode_records(accepted)]
+
+
+@pytest.mark.parametrize("walk", [True, False])
+@pytest.mark.parametrize("codec", ALL_CODECS)
+def test_max_decompressed_message_bytes_bounds_each_record_of_a_compressed_batch(codec, walk):
+    config = topic_config(max_decompressed_message_bytes=1000)
+
+    def code(*sizes):
+        batch = build_batch([record(bytes(size), timestamp=NOW) for size in sizes], codec=codec)
+        return code_of(batch, config, walk=walk)
+
+    assert None is code(993, 993, 993)  # a record's other fields take 7 bytes
+    refused = ErrorCode.INVALID_RECORD if codec else None
+    assert [refused] * 3 == [code(994), code(994, 1), code(*[1] * CAREFUL_SLICE_RECORDS, 994)]

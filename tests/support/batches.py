@@ -73,6 +73,7 @@ def topic_config(**changes) -> SimpleNamespace:
         "message_timestamp_type": "CreateTime",
         "message_timestamp_before_max_ms": 2**63 - 1,
         "message_timestamp_after_max_ms": HOUR,
+        "max_decompressed_message_bytes": 2**31 - 9,
     }
     return SimpleNamespace(**defaults | changes)
 

@@ -142,6 +142,8 @@ class OAuthServer:
             return _invalid(
                 f"the token's issuer is {issuer!r:.200}", "check sasl.oauthbearer.expected.issuer"
             )
+        if options.audiences is None:
+            return None
         audiences = [] if audience is None else audience if isinstance(audience, list) else [audience]
         # RFC 7519 4.1.3: a token with an audience is for that audience alone, also where none is expected
         if (audiences or options.audiences) and not any(each in options.audiences for each in audiences):

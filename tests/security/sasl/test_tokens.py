@@ -96,6 +96,12 @@ def test_a_broker_without_an_audience_accepts_no_token_that_has_one():
     assert isinstance(outcome(signed(aud=None), audiences=()), Accepted)
 
 
+def test_an_audience_that_is_not_verified_may_be_any_or_none_and_the_issuer_still_counts():
+    assert isinstance(outcome(signed(aud="other"), audiences=None), Accepted)
+    assert isinstance(outcome(signed(aud=None), audiences=None), Accepted)
+    assert "issuer" in outcome(signed(iss="other"), audiences=None).why
+
+
 def test_the_user_may_be_in_another_claim():
     assert "app" == outcome(signed(azp="app"), subject_claim="azp").user
 
