@@ -141,6 +141,13 @@ def test_health_checks_fail_without_a_broker(tool, nobody, tmp_path):
     )
 
 
+def test_kafka_cluster_prints_the_versions_of_apis_as_the_older_tool_does(tool):
+    printed = tool("kafka-cluster api-versions @").out
+
+    assert "Produce(0): 0 to 13" in printed
+    assert tool("kafka-broker-api-versions @").out == printed
+
+
 def test_tls_options_come_from_the_command_config_and_an_untrusted_certificate_is_not_waited_for(
     tool, tmp_path
 ):

@@ -16,10 +16,11 @@ from kbroker.protocol.messages import APIS, OWN_KEYS_FROM
 def main(args: Sequence[str]) -> None:
     """Run the tool. Like Kafka's, it does not wait for a broker."""
     parser = client_parser("kafka-broker-api-versions", "Print the APIs and versions of each broker.")
-    run(parser.read(args), _print_brokers, wait_ms=0)
+    run(parser.read(args), print_versions, wait_ms=0)
 
 
-async def _print_brokers(cluster: Cluster, flags: Namespace) -> None:
+async def print_versions(cluster: Cluster, flags: Namespace) -> None:
+    """Print the APIs of each broker, with their versions."""
     for broker in (await cluster.metadata([])).brokers:
         node = printable(
             f"{broker.host}:{broker.port} (id: {broker.node_id} rack: {broker.rack or 'null'} isFenced: false)"

@@ -1,10 +1,11 @@
-"""kafka-cluster: the cluster's id and its brokers."""
+"""kafka-cluster: the cluster's id, its brokers and their APIs."""
 
 from __future__ import annotations
 
 from argparse import Namespace
 from collections.abc import Sequence
 
+from kbroker.cli.kafka_tools.api_versions import print_versions
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.tables import print_table
 from kbroker.cli.output import text_of
@@ -13,14 +14,17 @@ from kbroker.client.cluster import Cluster
 
 def main(args: Sequence[str]) -> None:
     """Run the tool."""
-    commands = {"cluster-id": _print_id, "list-endpoints": _print_endpoints}
+    commands = {"cluster-id": _print_id, "list-endpoints": _print_endpoints, "api-versions": print_versions}
     parser = client_parser(
-        "kafka-cluster", "Print the cluster's id or brokers.", config_flags=("--config", "-c")
+        "kafka-cluster", "Print the cluster's id, its brokers or their APIs.", config_flags=("--config", "-c")
     )
     parser.add_argument("command", choices=commands)
     parser.ignored("--include-fenced-brokers")
     flags = parser.read(args)
-    run(flags, commands[flags.command])
+    if flags.command == "api-versions":  # a health check: it does not wait for a broker
+        run(flags, print_versions, wait_ms=0)
+    else:
+        run(flags, commands[flags.command])
 
 
 async def _print_id(cluster: Cluster, flags: Namespace) -> None:
