@@ -26,7 +26,7 @@ def wide_transaction(stage: Stage) -> None:
         transactions.TxnOffsetCommitRequestPartition(partition_index=each, committed_offset=1)
         for each in wide.partitions
     ]
-    offsets = [transactions.TxnOffsetCommitRequestTopic(name=wide.name, partitions=parts)]
+    offsets = [transactions.TxnOffsetCommitRequestTopic(topic_id=wide.id, partitions=parts)]
     stage.measure(
         "# partitions", transactions.TxnOffsetCommitRequest(**producer, group_id="copier", topics=offsets)
     )

@@ -25,8 +25,9 @@ CONSUMER_GROUPS = 8  # groups of the consumer protocol (KIP-848) and their recor
 SHARE_GROUPS = 9  # share groups (KIP-932), their records and their calls between brokers
 NETWORK_ACLS = 10  # ACLs whose host is a network match (KIP-1276)
 VOTER_CHANGES = 11  # the voter set changes through the cluster's log
+KAFKA_4_4 = 13  # the features that came with Kafka 4.4
 
-LEVEL = VOTER_CHANGES  # the highest that this version knows
+LEVEL = KAFKA_4_4  # the highest that this version knows
 
 
 class FirstUse(NamedTuple):

@@ -62,7 +62,7 @@ TOPIC, GROUP, CLUSTER = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER
 TRANSACTIONAL_ID = Resource.TRANSACTIONAL_ID
 
 
-# Kafka 4.3's ranges, known without importing the messages (a test holds them against the declarations).
+# Kafka 4.4's ranges, known without importing the messages (a test holds them against the declarations).
 APIS: dict[int, Api] = {
     # Kafka 4 advertises Produce from 0 and closes on 0-2: librdkafka before 2.11.1 turns compression off otherwise
     # (KAFKA-18659)
@@ -93,7 +93,7 @@ APIS: dict[int, Api] = {
         "handlers.group_views.handle_list_groups", 0, 5, on_each(Op.DESCRIBE, GROUP, or_cluster=Op.DESCRIBE)
     ),
     17: _api("handlers.sasl.handle_sasl_handshake", 0, 1, NOTHING),
-    API_VERSIONS: _api("handlers.api_versions.handle_api_versions", 0, 4, NOTHING),
+    API_VERSIONS: _api("handlers.api_versions.handle_api_versions", 0, 5, NOTHING),
     19: _api(
         "handlers.topics.handle_create_topics",
         2,
@@ -144,7 +144,7 @@ APIS: dict[int, Api] = {
     28: _api(
         "handlers.txn_offsets.handle_txn_offset_commit",
         0,
-        5,
+        6,
         Needs({TRANSACTIONAL_ID: Op.WRITE, GROUP: Op.READ, TOPIC: Op.READ}),
     ),
     29: _api("handlers.acls.handle_describe_acls", 1, 3, on_cluster(Op.DESCRIBE)),
@@ -163,7 +163,7 @@ APIS: dict[int, Api] = {
     35: _api("handlers.cluster.handle_describe_log_dirs", 1, 5, on_cluster(Op.DESCRIBE)),
     36: _api("handlers.sasl.handle_sasl_authenticate", 0, 2, NOTHING),
     37: _api("handlers.topics.handle_create_partitions", 0, 3, on_each(Op.ALTER, TOPIC, audited=True)),
-    42: _api("handlers.group_views.handle_delete_groups", 0, 2, on_each(Op.DELETE, GROUP, audited=True)),
+    42: _api("handlers.group_views.handle_delete_groups", 0, 3, on_each(Op.DELETE, GROUP, audited=True)),
     43: _api("handlers.elections.handle_elect_leaders", 0, 2, on_cluster(Op.ALTER, audited=True)),
     44: _api(
         "handlers.configs.handle_incremental_alter_configs",

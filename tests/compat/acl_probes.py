@@ -61,7 +61,7 @@ def probes(key, version, topic_id):
     yield from _of_topics(key, version, at)
     yield from _of_groups(key, version, at)
     yield from _of_share_groups(key, at)
-    yield from _of_transactions(key, version)
+    yield from _of_transactions(key, version, topic_id)
     yield from _of_configs(key)
     yield from (Probe(request, CLUSTER) for request in _of_cluster(key, version, at))
 
@@ -152,7 +152,7 @@ def fetching_offsets(version, at):
     return offsets.OffsetFetchRequest(groups=[offsets.OffsetFetchRequestGroup(group_id=NAME, topics=[topic])])
 
 
-def _of_transactions(key: int, version: int) -> Iterator[Probe]:
+def _of_transactions(key: int, version: int, topic_id: bytes) -> Iterator[Probe]:
     if key == 24:
         by_broker = version >= transaction_requests.MANY_TRANSACTIONS_FROM
         names = CLUSTER if by_broker else TRANSACTIONAL_ID | TOPIC
@@ -165,7 +165,8 @@ def _of_transactions(key: int, version: int) -> Iterator[Probe]:
         yield Probe(transaction_requests.abort_marker(STRANGER, NAME), CLUSTER)
     if key == 28:
         yield Probe(
-            transaction_requests.commit_offset(STRANGER, NAME, NAME), TRANSACTIONAL_ID | GROUP | TOPIC
+            transaction_requests.commit_offset(STRANGER, NAME, NAME, topic_id),
+            TRANSACTIONAL_ID | GROUP | TOPIC,
         )
     if key == 65:
         yield Probe(transactions.DescribeTransactionsRequest(transactional_ids=[NAME]), TRANSACTIONAL_ID)

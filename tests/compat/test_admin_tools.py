@@ -343,15 +343,15 @@ def test_no_partition_is_being_reassigned(run: Run) -> None:
 def test_features(run: Run, fail: Run) -> None:
     told = run(FEATURES, "describe")
     [line] = [line.split() for line in told.splitlines() if "metadata.version" in line]
-    assert ["3.3-IV3", "4.3-IV0", "4.3-IV0"] == line[3:8:2]
-    assert "metadata.version was upgraded to 30." in run(
-        FEATURES, "upgrade", "--feature", "metadata.version=30"
+    assert ["3.3-IV3", "4.4-IV2", "4.4-IV2"] == line[3:8:2]
+    assert "metadata.version was upgraded to 33." in run(
+        FEATURES, "upgrade", "--feature", "metadata.version=33"
     )
     refusal = fail(FEATURES, "downgrade", "--feature", "metadata.version=15")
-    assert "Unsupported metadata.version downgrade from 30 to 15" in refusal
+    assert "Unsupported metadata.version downgrade from 33 to 15" in refusal
     unknown = fail(FEATURES, "upgrade", "--feature", "nope=1", "--dry-run")
     assert "does not support this feature" in unknown
-    assert "only supports versions 7-30" in fail(FEATURES, "upgrade", "--feature", "metadata.version=31")
+    assert "only supports versions 7-33" in fail(FEATURES, "upgrade", "--feature", "metadata.version=99")
 
 
 def test_there_are_no_acls(fail: Run, topic: str) -> None:

@@ -173,6 +173,17 @@ def test_a_commit_in_a_transaction_is_fenced_by_the_member_epoch(scene):
     assert E.NONE == scene.commit_in_transaction("", -1, 0)
 
 
+def test_a_commit_in_a_transaction_names_topics_by_id_and_gets_the_groups_own_errors_from_v6_on(scene):
+    assert E.ILLEGAL_GENERATION == scene.commit_in_transaction("a", 1, 0)
+    assert E.GROUP_ID_NOT_FOUND == scene.commit_in_transaction("a", 1, 0, version=6)
+    a, b = stable_pair(scene)
+
+    assert E.NONE == scene.commit_in_transaction("a", 3, a.partitions[0], version=6)
+    assert E.STALE_MEMBER_EPOCH == scene.commit_in_transaction("a", 2, b.partitions[0], version=6)
+    assert E.UNKNOWN_TOPIC_ID == scene.commit_in_transaction("a", 3, 0, version=6, topic_id=b"u" * 16)
+    assert E.UNKNOWN_TOPIC_OR_PARTITION == scene.commit_in_transaction("a", 3, 999, version=6)
+
+
 def test_the_apis_of_classic_groups_list_and_delete_a_consumer_group_but_do_not_describe_it(scene):
     a, name = RawConsumer(scene, "a"), scene.name
     assert E.GROUP_ID_NOT_FOUND == scene.describe().error_code == a.beat(member_epoch=1).error_code

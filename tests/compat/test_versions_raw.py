@@ -265,7 +265,7 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
         topics=[TopicData(topic_name="__cluster_metadata", partitions=[PartitionData(partition_index=0)])]
     ),
     57: lambda version, at: UpdateFeaturesRequest(
-        feature_updates=[FeatureUpdateKey(feature="metadata.version", max_version_level=30)]
+        feature_updates=[FeatureUpdateKey(feature="metadata.version", max_version_level=33)]
     ),
     60: lambda version, at: DescribeClusterRequest(),
     64: lambda version, at: UnregisterBrokerRequest(broker_id=99),
@@ -395,6 +395,21 @@ def test_each_advertised_range_is_kafkas(ask: RawClient, peer_kind: str) -> None
     assert {key: api.advertised for key, api in APIS.items()} == {key: told[key] for key in APIS}
     if peer_kind != "kafka":
         assert set(APIS) == set(told)
+
+
+def test_a_client_that_means_another_cluster_or_broker_is_told_to_bootstrap_again(ask: RawClient) -> None:
+    """KIP-1242."""
+    told = ask(MetadataRequest(topics=[]), 12)
+
+    def error(**meant: Any) -> int:
+        request = ApiVersionsRequest(client_software_name="a", client_software_version="1", **meant)
+        return int(ask(request, 5).error_code)
+
+    by_broker = sorted(error(cluster_id=told.cluster_id, node_id=each.node_id) for each in told.brokers)
+    assert [0] + [129] * (len(told.brokers) - 1) == by_broker
+    assert 129 == error(cluster_id=told.cluster_id, node_id=77)
+    assert {129} == {error(cluster_id="another", node_id=each.node_id) for each in told.brokers}
+    assert [0, 42, 42] == [error(), error(cluster_id=told.cluster_id), error(node_id=77)]
 
 
 def test_an_unknown_version_of_api_versions_is_answered_in_version_0(ask: RawClient) -> None:

@@ -58,9 +58,9 @@ def add_offsets(producer: Producer, group: str) -> Message:
     return messages.AddOffsetsToTxnRequest(**producer._asdict(), group_id=group)
 
 
-def commit_offset(producer: Producer, group: str, topic: str) -> Message:
+def commit_offset(producer: Producer, group: str, topic: str, topic_id: bytes) -> Message:
     partitions = [messages.TxnOffsetCommitRequestPartition(committed_offset=1, committed_metadata="")]
-    topics = [messages.TxnOffsetCommitRequestTopic(name=topic, partitions=partitions)]
+    topics = [messages.TxnOffsetCommitRequestTopic(name=topic, topic_id=topic_id, partitions=partitions)]
     return messages.TxnOffsetCommitRequest(**producer._asdict(), group_id=group, topics=topics)
 
 
@@ -115,7 +115,7 @@ REQUESTS: dict[int, Callable[[int, At], Message]] = {
     25: lambda version, at: add_offsets(initialised(at), committed(at)),
     26: lambda version, at: end(begun(at)),
     27: lambda version, at: abort_marker(initialised(at), at.name),
-    28: lambda version, at: commit_offset(begun(at), at.name, at.name),
+    28: lambda version, at: commit_offset(begun(at), at.name, at.name, at.id),
     61: lambda version, at: describe_producers(at.name),
     65: lambda version, at: messages.DescribeTransactionsRequest(
         transactional_ids=[begun(at).transactional_id]

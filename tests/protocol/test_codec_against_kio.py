@@ -9,8 +9,10 @@ from kbroker.protocol.messages import APIS, OWN_KEYS_FROM, REQUESTS, RESPONSES
 from tests.support.kio_oracle import entity_class, there_and_back
 from tests.support.random_messages import RandomMessages
 
-# Newer than kio's schemas; checked by their own round trip and by golden bytes.
-UNKNOWN_TO_KIO: set[tuple[int, int, str]] = set()
+# Newer than kio's schemas; checked by their own round trip and against Apache Kafka in tests/compat.
+UNKNOWN_TO_KIO = {
+    (key, version, kind) for key, version in ((18, 5), (28, 6), (42, 3)) for kind in ("request", "response")
+}
 
 SAMPLES = 6
 OF_KAFKA = {key: name for key, (_, name) in APIS.items() if key < OWN_KEYS_FROM}

@@ -65,13 +65,16 @@ class Scene:
             each.committed_offset for topic in group.topics for each in topic.partitions
         ]
 
-    def commit_in_transaction(self, member_id, epoch, partition):
+    def commit_in_transaction(self, member_id, epoch, partition, *, version=5, topic_id=None):
         """Commit offset 7 in a transaction that stays open, and return the error."""
         if self._producer is None:
             init = producers.InitProducerIdRequest(transactional_id=self.name, transaction_timeout_ms=60_000)
             with RawClient(address_of(coordinator_of(self._at, self.name, key_type=1).servers)) as client:
                 self._producer = _settled(lambda: client.ask(init, 5))
         one = transactions.TxnOffsetCommitRequestPartition(partition_index=partition, committed_offset=7)
+        topic = transactions.TxnOffsetCommitRequestTopic(
+            name=self.name, topic_id=topic_id or self.topic_id, partitions=[one]
+        )
         request = transactions.TxnOffsetCommitRequest(
             transactional_id=self.name,
             group_id=self.name,
@@ -79,9 +82,9 @@ class Scene:
             producer_epoch=self._producer.producer_epoch,
             generation_id=epoch,
             member_id=member_id,
-            topics=[transactions.TxnOffsetCommitRequestTopic(name=self.name, partitions=[one])],
+            topics=[topic],
         )
-        return _settled(lambda: self.ask(request, 5).topics[0].partitions[0]).error_code
+        return _settled(lambda: self.ask(request, version).topics[0].partitions[0]).error_code
 
 
 def _settled(ask, under_way=UNDER_WAY):

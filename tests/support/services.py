@@ -186,10 +186,12 @@ class House:
             raise error
         return result
 
-    def register(self, broker: int, *endpoints: Endpoint, rack: str | None = None) -> None:
+    def register(
+        self, broker: int, *endpoints: Endpoint, rack: str | None = None, level: int = REPLICATION
+    ) -> None:
         self.do(
             RegisterBroker(
-                broker, UUID(int=broker), UUID(int=100 + broker), endpoints, rack, feature_level=REPLICATION
+                broker, UUID(int=broker), UUID(int=100 + broker), endpoints, rack, feature_level=level
             )
         )
 

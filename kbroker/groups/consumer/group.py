@@ -174,7 +174,7 @@ class ConsumerGroup:
             return ErrorCode.UNSUPPORTED_VERSION
         if commit.generation == member.current.epoch or (not is_classic and _held_all(member, commit)):
             return ErrorCode.NONE
-        return ErrorCode.ILLEGAL_GENERATION if is_classic or in_transaction else ErrorCode.STALE_MEMBER_EPOCH
+        return ErrorCode.ILLEGAL_GENERATION if is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
         """Return the error for an OffsetFetch. One that names a member needs its exact epoch."""

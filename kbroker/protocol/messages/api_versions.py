@@ -5,11 +5,13 @@ from __future__ import annotations
 from kbroker.protocol.wire import Message, Struct, array, boolean, int16, int32, int64, string
 
 
-class ApiVersionsRequest(Message, key=18, valid="0-4", flexible=3):
-    """The client's name and version; sent first on a connection."""
+class ApiVersionsRequest(Message, key=18, valid="0-5", flexible=3):
+    """The client's name and version, and the broker that it means to reach; sent first on a connection."""
 
     client_software_name: str = string("3+", ignorable=True)
     client_software_version: str = string("3+", ignorable=True)
+    cluster_id: str | None = string("5+", nullable="5+", default=None, ignorable=True)
+    node_id: int = int32("5+", default=-1, ignorable=True)
 
 
 class ApiVersion(Struct):
@@ -30,7 +32,7 @@ class FinalizedFeatureKey(Struct):
     min_version_level: int = int16("3+")
 
 
-class ApiVersionsResponse(Message, key=18, valid="0-4", flexible=3):
+class ApiVersionsResponse(Message, key=18, valid="0-5", flexible=3):
     """Version ranges by API, and cluster features. Its response header is always v0."""
 
     error_code: int = int16()

@@ -199,7 +199,7 @@ class ListGroupsResponse(Message, key=16, valid="0-5", flexible=3):
     groups: list[ListedGroup] = array(ListedGroup)
 
 
-class DeleteGroupsRequest(Message, key=42, valid="0-2", flexible=2):
+class DeleteGroupsRequest(Message, key=42, valid="0-3", flexible=2):
     """Groups to delete; they must be empty."""
 
     groups_names: list[str] = array(STRING)
@@ -208,9 +208,10 @@ class DeleteGroupsRequest(Message, key=42, valid="0-2", flexible=2):
 class DeletableGroupResult(Struct):
     group_id: str = string()
     error_code: int = int16()
+    error_message: str | None = string("3+", nullable="3+", default=None, ignorable=True)
 
 
-class DeleteGroupsResponse(Message, key=42, valid="0-2", flexible=2):
+class DeleteGroupsResponse(Message, key=42, valid="0-3", flexible=2):
     """The result for each group."""
 
     throttle_time_ms: int = int32()

@@ -15,6 +15,7 @@ from kbroker.protocol.wire import (
     int32,
     int64,
     string,
+    uuid,
 )
 
 
@@ -150,11 +151,12 @@ class TxnOffsetCommitRequestPartition(Struct):
 
 
 class TxnOffsetCommitRequestTopic(Struct):
-    name: str = string()
+    name: str = string("0-5", ignorable=True)
+    topic_id: bytes = uuid("6+", ignorable=True)
     partitions: list[TxnOffsetCommitRequestPartition] = array(TxnOffsetCommitRequestPartition)
 
 
-class TxnOffsetCommitRequest(Message, key=28, valid="0-5", flexible=3):
+class TxnOffsetCommitRequest(Message, key=28, valid="0-6", flexible=3):
     """Offsets of a group that count if the transaction is committed."""
 
     transactional_id: str = string()
@@ -173,11 +175,12 @@ class TxnOffsetCommitResponsePartition(Struct):
 
 
 class TxnOffsetCommitResponseTopic(Struct):
-    name: str = string()
+    name: str = string("0-5", ignorable=True)
+    topic_id: bytes = uuid("6+", ignorable=True)
     partitions: list[TxnOffsetCommitResponsePartition] = array(TxnOffsetCommitResponsePartition)
 
 
-class TxnOffsetCommitResponse(Message, key=28, valid="0-5", flexible=3):
+class TxnOffsetCommitResponse(Message, key=28, valid="0-6", flexible=3):
     """The result for each partition."""
 
     throttle_time_ms: int = int32()

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from kbroker.cluster import features
 from kbroker.errors import ErrorCode
+from kbroker.model import NO_BROKER
 from kbroker.protocol.messages import OWN_FEATURE, OWN_SOFTWARE
 from kbroker.protocol.messages.api_versions import (
     ApiVersion,
@@ -21,9 +22,10 @@ from kbroker.server.services import Services
 
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")  # KIP-511
 
-# The features spoken of, with Kafka 4.3's levels. Clients change what they do on sight of one.
+# The features spoken of, with Kafka 4.4's levels. Clients change what they do on sight of one.
 METADATA_VERSION = "metadata.version"
-METADATA_VERSION_MIN, METADATA_VERSION_MAX = 7, 30  # 3.3, the first of KRaft, and 4.3
+METADATA_VERSION_MIN, METADATA_VERSION_MAX = 7, 33  # 3.3, the first of KRaft, and 4.4
+METADATA_VERSION_OF_4_3 = 30  # while a broker of an older version is registered
 # The features that begin at level 0, each with its level once all brokers have a feature level of ours.
 FOLLOWING_BROKERS = {
     "transaction.version": (2, features.TRANSACTIONS),
@@ -39,17 +41,20 @@ Ranges = Mapping[int, tuple[int, int]]  # first and last version by API key
 def handle_api_versions(
     services: Services, call: Call, request: ApiVersionsRequest, ranges: Ranges | None = None
 ) -> ApiVersionsResponse:
-    """ApiVersions: v0-4.
+    """ApiVersions: v0-5.
 
     Answers `ranges`, those of the table of APIs unless told otherwise. A client whose software name or version is not
     of KIP-511's form gets INVALID_REQUEST. An unknown version of this API never gets here: see `unsupported_version`.
-    v3 flexible, client's software, features (KIP-511, KIP-584) · v4 features that begin at level 0
+    v3 flexible, client's software, features (KIP-511, KIP-584) · v4 features that begin at level 0 · v5 the cluster and
+    the broker that the client means (KIP-1242)
     """
     if call.version >= 3 and not (
         _SOFTWARE.fullmatch(request.client_software_name)
         and _SOFTWARE.fullmatch(request.client_software_version)
     ):
         return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
+    if error := _misrouted(services, request):
+        return ApiVersionsResponse(error_code=error)
     supported = [
         SupportedFeatureKey(
             name=METADATA_VERSION, min_version=METADATA_VERSION_MIN, max_version=METADATA_VERSION_MAX
@@ -61,6 +66,8 @@ def handle_api_versions(
             for name, (level, _) in FOLLOWING_BROKERS.items()
         ]
     levels = finalized_levels(services)
+    # Java keeps the features of the highest epoch that it has seen. Levels only rise.
+    epoch = sum(levels.values()) - METADATA_VERSION_OF_4_3
     of_table = _OF_TABLE
     if request.client_software_name == OWN_SOFTWARE:
         of_table = _WITH_OWN
@@ -69,8 +76,7 @@ def handle_api_versions(
     return ApiVersionsResponse(
         api_keys=of_table if ranges is None else _sent(ranges),
         supported_features=supported,
-        finalized_features_epoch=len(levels)
-        - 1,  # Java keeps the features of the highest epoch that it has seen
+        finalized_features_epoch=epoch,
         finalized_features=[
             FinalizedFeatureKey(name=name, max_version_level=level, min_version_level=level)
             for name, level in levels.items()
@@ -78,11 +84,22 @@ def handle_api_versions(
     )
 
 
+def _misrouted(services: Services, request: ApiVersionsRequest) -> ErrorCode:
+    """Return the error for a client that means another cluster or broker, or names only one of the two."""
+    if (request.cluster_id is None) != (request.node_id == NO_BROKER):
+        return ErrorCode.INVALID_REQUEST
+    if request.cluster_id is None:
+        return ErrorCode.NONE
+    is_meant = (request.cluster_id, request.node_id) == (services.cluster.state.cluster_id, services.node_id)
+    return ErrorCode.NONE if is_meant else ErrorCode.REBOOTSTRAP_REQUIRED
+
+
 def finalized_levels(services: Services) -> dict[str, int]:
     """Return the level of each feature that all registered brokers have."""
     known = services.cluster.state.feature_level
     reached = {name: level for name, (level, needed) in FOLLOWING_BROKERS.items() if known >= needed}
-    return {METADATA_VERSION: METADATA_VERSION_MAX, **reached}
+    metadata = METADATA_VERSION_MAX if known >= features.KAFKA_4_4 else METADATA_VERSION_OF_4_3
+    return {METADATA_VERSION: metadata, **reached}
 
 
 def unsupported_version(ranges: Ranges) -> ApiVersionsResponse:

@@ -59,10 +59,12 @@ def _refusal(services: Services, update: FeatureUpdateKey) -> str | None:
         return f"{invalid} The controller does not support the given upgrade type."
     if level < 0:
         return f"{invalid} A feature version cannot be less than 0."
+    current = finalized_levels(services).get(update.feature, 0)
+    follows = (
+        f"{invalid} It is {current}, and follows the brokers' versions; clients of every level are served."
+    )
     if update.feature in FOLLOWING_BROKERS:
-        current = finalized_levels(services).get(update.feature, 0)
-        why = f"{invalid} It is {current}, and follows the brokers' versions; clients of every level are served."
-        return None if level == current else why
+        return None if level == current else follows
     if update.feature != METADATA_VERSION:
         return f"{invalid} Local controller {services.node_id} does not support this feature."
     if not METADATA_VERSION_MIN <= level <= METADATA_VERSION_MAX:
@@ -70,14 +72,14 @@ def _refusal(services: Services, update: FeatureUpdateKey) -> str | None:
             f"{invalid} Local controller {services.node_id} only supports versions "
             f"{METADATA_VERSION_MIN}-{METADATA_VERSION_MAX}"
         )
-    if level == METADATA_VERSION_MAX:
-        return None
+    if level >= current:
+        return None if level == current else follows
     if kind == UPGRADE:
         return (
             f"{invalid} Can't downgrade the version of this feature without setting the upgrade type to either "
             "safe or unsafe downgrade."
         )
     return (
-        f"Unsupported metadata.version downgrade from {METADATA_VERSION_MAX} to {level}: what the cluster knows may not "
+        f"Unsupported metadata.version downgrade from {current} to {level}: what the cluster knows may not "
         "fit into the older form."
     )

@@ -126,11 +126,11 @@ def _described(services: Services, call: Call, group_id: str, operations: bool) 
 def handle_delete_groups(
     services: Services, call: Call, request: DeleteGroupsRequest
 ) -> Work[DeleteGroupsResponse]:
-    """DeleteGroups: v0-2.
+    """DeleteGroups: v0-3.
 
     Groups with members are refused, each by itself. Answers when the deletion is durable; a name that comes twice is
     answered once. The stored states of a share group are deleted before it.
-    v2 flexible
+    v2 flexible · v3 a message for each group, which Kafka fills only for a plug-in's failure: always null
     """
     response = DeleteGroupsResponse()
     for some in slices(list(dict.fromkeys(request.groups_names)), DELETION_ITEMS):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from uuid import UUID
 
 from kbroker.cooperative import Work
 from kbroker.coordination.failures import client_error_of
@@ -26,17 +27,19 @@ from kbroker.transactions.permits import Applicant, Granted
 LOADING_FROM = 2  # clients retry COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296)
 ABORTABLE_FROM = 4
 ADDS_FROM = 5
+TOPIC_IDS_FROM = 6
+GROUP_ERRORS_FROM = 6  # GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH; before, ILLEGAL_GENERATION
 
 
 def handle_txn_offset_commit(
     services: Services, call: Call, request: TxnOffsetCommitRequest
 ) -> Work[TxnOffsetCommitResponse | Slot]:
-    """TxnOffsetCommit: v0-5.
+    """TxnOffsetCommit: v0-6.
 
     Answered when the offsets are on disk. Until the transaction ends, OffsetFetch with `require_stable` refuses their
     partitions. Partitions that do not exist and metadata that is too long are refused one by one.
     v2 leader epochs (KIP-320) · v3 flexible, member and generation (KIP-447) · v4 TRANSACTION_ABORTABLE · v5 adds its
-    partition to the transaction (KIP-890)
+    partition to the transaction (KIP-890) · v6 topic ids, GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319)
     """
     plan = _Plan(services, call, request)
     yield from plan.check()
@@ -60,15 +63,26 @@ class _Plan:
         """Look at each partition of the request, with pauses."""
         services, denial = self._services, self._denial()
         metadata_max, now_ms = services.settings.offset_metadata_max_bytes, services.clock.wall_ms()
+        state, by_id = services.cluster.state, self._call.version >= TOPIC_IDS_FROM
         for asked in self._request.topics:
-            topic = services.cluster.state.topics.get(asked.name)
-            allowed = not denial and self._call.allows(Resource.TOPIC, asked.name)
-            self._response.topics.append(answers := TxnOffsetCommitResponseTopic(name=asked.name))
+            topic = (
+                state.topics_by_id.get(UUID(bytes=asked.topic_id)) if by_id else state.topics.get(asked.name)
+            )
+            if denial:
+                refusal = denial
+            elif topic is None and by_id:
+                refusal = ErrorCode.UNKNOWN_TOPIC_ID
+            elif not self._call.allows(Resource.TOPIC, asked.name if topic is None else topic.name):
+                refusal = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            else:
+                refusal = ErrorCode.NONE
+            answers = TxnOffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id)
+            self._response.topics.append(answers)
             for each in asked.partitions:
                 index, metadata = each.partition_index, each.committed_metadata or ""
                 answers.partitions.append(answer := TxnOffsetCommitResponsePartition(partition_index=index))
-                if not allowed:
-                    answer.error_code = denial or ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                if refusal:
+                    answer.error_code = refusal
                 elif topic is None or not 0 <= index < len(topic.partitions):
                     answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
                 elif characters(metadata) > metadata_max:
@@ -118,7 +132,7 @@ class _Plan:
 
 
 def _known_error(error: ErrorCode, version: int) -> ErrorCode:
-    if error is ErrorCode.GROUP_ID_NOT_FOUND:
+    if error in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.STALE_MEMBER_EPOCH) and version < GROUP_ERRORS_FROM:
         return ErrorCode.ILLEGAL_GENERATION
     if error is ErrorCode.PRODUCER_FENCED:
         return ErrorCode.INVALID_PRODUCER_EPOCH

@@ -1,4 +1,4 @@
-"""ApiVersions, against what Kafka 4.3 answers."""
+"""ApiVersions, against what Kafka 4.4 answers."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def ranges_of(answer: ApiVersionsResponse) -> list[tuple[int, int, int]]:
     return [(each.api_key, each.min_version, each.max_version) for each in answer.api_keys]
 
 
-@pytest.mark.parametrize("version", range(5))
+@pytest.mark.parametrize("version", range(6))
 def test_ranges_are_answered_sorted_by_key(version: int) -> None:
     answer = ask(version=version)
 
@@ -47,13 +47,13 @@ def test_the_features_are_the_versions_of_metadata_transactions_groups_and_share
     answer = ask()
 
     assert [
-        ("metadata.version", 7, 30),
+        ("metadata.version", 7, 33),
         ("transaction.version", 0, 2),
         ("group.version", 0, 1),
         ("share.version", 0, 1),
     ] == [(each.name, each.min_version, each.max_version) for each in answer.supported_features]
     assert [
-        ("metadata.version", 30, 30),
+        ("metadata.version", 33, 33),
         ("transaction.version", 2, 2),
         ("group.version", 1, 1),
         ("share.version", 1, 1),

@@ -2,10 +2,11 @@
 
 import pytest
 
+from kbroker.cluster import features
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest
 from kbroker.server.handlers.features import handle_update_features
-from tests.support.services import House
+from tests.support.services import NODE, House
 
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 METADATA = "metadata.version"
@@ -13,7 +14,9 @@ METADATA = "metadata.version"
 
 @pytest.fixture
 def house(tmp_path):
-    return House(tmp_path)
+    house = House(tmp_path)
+    house.register(NODE, level=features.LEVEL)
+    return house
 
 
 async def update(house, *updates, version=1, validate_only=False):
@@ -28,7 +31,7 @@ async def update(house, *updates, version=1, validate_only=False):
 @pytest.mark.parametrize("validate_only", [True, False])
 @pytest.mark.parametrize("kind", [UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE])
 async def test_an_update_to_the_current_feature_level_succeeds(house, kind, validate_only):
-    response = await update(house, (METADATA, 30, kind), validate_only=validate_only)
+    response = await update(house, (METADATA, 33, kind), validate_only=validate_only)
 
     assert ErrorCode.NONE == response.error_code
     assert [(METADATA, ErrorCode.NONE)] == [(each.feature, each.error_code) for each in response.results]
@@ -37,15 +40,15 @@ async def test_an_update_to_the_current_feature_level_succeeds(house, kind, vali
 @pytest.mark.parametrize(
     "feature, level, kind, why",
     [
-        (METADATA, 29, UPGRADE, "Can't downgrade"),
-        (METADATA, 29, SAFE_DOWNGRADE, "Unsupported metadata.version downgrade from 30 to 29"),
-        (METADATA, 7, UNSAFE_DOWNGRADE, "Unsupported metadata.version downgrade from 30 to 7"),
-        (METADATA, 31, UPGRADE, "Local controller 1 only supports versions 7-30"),
-        (METADATA, 6, UNSAFE_DOWNGRADE, "Local controller 1 only supports versions 7-30"),
-        (METADATA, 0, SAFE_DOWNGRADE, "Local controller 1 only supports versions 7-30"),
+        (METADATA, 32, UPGRADE, "Can't downgrade"),
+        (METADATA, 32, SAFE_DOWNGRADE, "Unsupported metadata.version downgrade from 33 to 32"),
+        (METADATA, 7, UNSAFE_DOWNGRADE, "Unsupported metadata.version downgrade from 33 to 7"),
+        (METADATA, 34, UPGRADE, "Local controller 1 only supports versions 7-33"),
+        (METADATA, 6, UNSAFE_DOWNGRADE, "Local controller 1 only supports versions 7-33"),
+        (METADATA, 0, SAFE_DOWNGRADE, "Local controller 1 only supports versions 7-33"),
         (METADATA, -1, UPGRADE, "cannot be less than 0"),
-        (METADATA, 30, 0, "does not support the given upgrade type"),
-        (METADATA, 30, 4, "does not support the given upgrade type"),
+        (METADATA, 33, 0, "does not support the given upgrade type"),
+        (METADATA, 33, 4, "does not support the given upgrade type"),
         ("transaction.version", 1, UPGRADE, "follows the brokers' versions"),
         ("group.version", 2, UPGRADE, "follows the brokers' versions"),
         ("streams.version", 1, UPGRADE, "does not support this feature"),
@@ -61,9 +64,16 @@ async def test_any_other_level_is_refused(house, feature, level, kind, why):
 
 
 async def test_one_invalid_feature_update_refuses_the_whole_request(house):
-    response = await update(house, (METADATA, 30, UPGRADE), ("streams.version", 1, UPGRADE))
+    response = await update(house, (METADATA, 33, UPGRADE), ("streams.version", 1, UPGRADE))
 
     assert ErrorCode.INVALID_UPDATE_VERSION == response.error_code
+
+
+async def test_metadata_version_is_that_of_kafka_4_3_while_an_older_broker_is_registered(house):
+    house.register(2, level=features.KAFKA_4_4 - 1)
+
+    assert ErrorCode.NONE == (await update(house, (METADATA, 30, UPGRADE))).error_code
+    assert "It is 30" in (await update(house, (METADATA, 33, UPGRADE))).error_message
 
 
 async def test_an_empty_feature_update_succeeds(house):
