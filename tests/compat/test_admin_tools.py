@@ -27,7 +27,7 @@ from tests.support.raw import RawClient
 from tests.support.routing import coordinator_of, leader_of
 
 TOOLS = "org.apache.kafka.tools."
-TOPICS, CONFIGS = f"{TOOLS}TopicCommand", "kafka.admin.ConfigCommand"
+TOPICS, CONFIGS = f"{TOOLS}TopicCommand", f"{TOOLS}ConfigCommand"
 OFFSETS, DELETE_RECORDS = f"{TOOLS}GetOffsetShell", f"{TOOLS}DeleteRecordsCommand"
 LOG_DIRS, API_VERSIONS = f"{TOOLS}LogDirsCommand", f"{TOOLS}BrokerApiVersionsCommand"
 ELECTION, REASSIGN = f"{TOOLS}LeaderElectionCommand", f"{TOOLS}reassign.ReassignPartitionsCommand"

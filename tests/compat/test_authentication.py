@@ -188,7 +188,11 @@ def test_kafka_configs_manages_a_user_for_all_brokers(secured, tmp_path):
     def configs(*args):
         entity = ("--entity-type", "users", "--entity-name", "bob")
         done = tools(
-            "kafka.admin.ConfigCommand", "--bootstrap-server", secured.peer.plain.servers, *entity, *args
+            "org.apache.kafka.tools.ConfigCommand",
+            "--bootstrap-server",
+            secured.peer.plain.servers,
+            *entity,
+            *args,
         )
         assert 0 == done.code, done
         return done.out.strip()

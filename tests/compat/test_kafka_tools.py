@@ -23,7 +23,7 @@ CLASSES = {
     "kafka-topics": f"{PACKAGE}.TopicCommand",
     "kafka-broker-api-versions": f"{PACKAGE}.BrokerApiVersionsCommand",
     "kafka-cluster": f"{PACKAGE}.ClusterTool",
-    "kafka-configs": "kafka.admin.ConfigCommand",
+    "kafka-configs": "org.apache.kafka.tools.ConfigCommand",
     "kafka-console-consumer": f"{PACKAGE}.consumer.ConsoleConsumer",
     "kafka-groups": f"{PACKAGE}.GroupsCommand",
     "kafka-consumer-groups": f"{PACKAGE}.consumer.group.ConsumerGroupCommand",
