@@ -105,13 +105,13 @@ def _consumer_rebalance(group_id: str, setting: Setting, rng: random.Random) -> 
                 consumer_records.group_epoch(group_id, epoch, 0),
             ],
             [
-                consumer_records.target(group_id, member_id, {setting.topic_id: frozenset(partitions)}),
-                consumer_records.target_epoch(group_id, epoch, setting.now_ms),
+                consumer_records.TARGETS.part(group_id, member_id, {setting.topic_id: frozenset(partitions)}),
+                consumer_records.TARGETS.epoch(group_id, epoch, setting.now_ms),
             ],
             [consumer_records.current(group_id, member_id, current)],
         ]
         if member_id in leaving:
-            changes.append(consumer_records.member_tombstones(group_id, member_id))
+            changes.append(consumer_records.TARGETS.member_tombstones(group_id, member_id))
         yield from (bytes(build(records, setting.now_ms)) for records in changes)
 
 

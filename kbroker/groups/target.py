@@ -1,21 +1,30 @@
-"""The epochs and the target assignment of a group whose partitions the broker assigns, and the input of an assignor.
+"""`Target`: the planner of a group whose assignment the broker computes. Knows no member's state and no assignor.
 
-The group epoch rises with each change that needs a new target. The target has the epoch for which it was computed.
+The group epoch rises with each change that needs a new target. A `Plan` for that epoch is computed in slices while the
+group goes on changing, and is then installed. A kind of group supplies the assignor, its input, and the record types.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Generic, NamedTuple
 
-from kbroker.cooperative import Work
+from kbroker.cooperative import Pace, Work
+from kbroker.groups.changes import Changes
+from kbroker.groups.records import Record
+from kbroker.groups.target_records import A, StoredTarget, TargetRecords
 from kbroker.groups.topic_catalog import TopicCatalog
 
 # Partitions by topic id. No set is empty, and an assignment is never changed in place.
 Assignment = Mapping[bytes, frozenset[int]]
 NOTHING: Assignment = {}
 
-FIRST_EPOCH = 1  # of a new group, so that its first member gets 2, as in Kafka
+# A member whose group awaits a new target asks again this long after it can be computed.
+TARGET_MARGIN_MS = 50
+
+# Items of a `Pace` that encoding a member's record counts for, beside its size.
+_RECORD_ITEMS = 4
 
 
 class Subscriber(NamedTuple):
@@ -31,10 +40,44 @@ class Subscriber(NamedTuple):
 Assignor = Callable[[Sequence[Subscriber], Mapping[bytes, int]], Work[dict[str, Assignment]]]
 
 
-class Target:
-    """A group's epochs, its subscribed topics, and the assignment that its members move towards."""
+class Plan(NamedTuple, Generic[A]):
+    """One computation of a target, from the state at its beginning."""
+
+    epoch: int
+    previous: Mapping[str, A]  # by member id
+    record_of: Callable[[str, A], Record]  # of a member's part
+
+    def outcome(self, assignments: Mapping[str, A]) -> Work[Planned[A]]:
+        """Compare an assignor's result with the previous target, and encode what has changed."""
+        pace, planned = Pace(), Planned(self, {}, {})
+        for member_id, part in assignments.items():
+            size = 0
+            if part != self.previous.get(member_id):
+                planned.changed[member_id] = part
+                _, value = planned.records[member_id] = self.record_of(member_id, part)
+                size = len(value or b"")
+            if pace.over(_RECORD_ITEMS + size // 20):
+                yield
+        return planned
+
+
+class Planned(NamedTuple, Generic[A]):
+    """Event: a target is computed. Names the members whose part of it has changed."""
+
+    plan: Plan[A]
+    changed: dict[str, A]
+    records: dict[str, Record]
+    too_large: Sequence[str] = ()  # members whose records would fit no batch: the target is not installed
+
+
+class Target(Generic[A]):
+    """A group's epochs, its subscribed topics, the assignment that its members move towards, and the plan under way."""
 
     __slots__ = (
+        "_changes",
+        "_group_id",
+        "_plan",
+        "_records",
         "_seen_version",
         "_subscribers",
         "_topics",
@@ -47,20 +90,22 @@ class Target:
 
     def __init__(
         self,
+        group_id: str,
+        stored: StoredTarget[A],
+        records: TargetRecords[A],
         topics: TopicCatalog,
-        *,
-        group_epoch: int = FIRST_EPOCH,
-        metadata_hash: int = 0,
-        epoch: int = FIRST_EPOCH,
-        assigned_ms: int = 0,
-        assignments: dict[str, Assignment] | None = None,
+        changes: Changes,
     ) -> None:
-        self.group_epoch = max(group_epoch, epoch)
-        self.metadata_hash = metadata_hash  # of the subscribed topics at the group epoch
-        self.epoch = epoch
-        self.assigned_ms = assigned_ms  # wall clock, also of `postpone`; 0: never
-        self.assignments = assignments or {}  # by member id
+        self.group_epoch = max(stored.group_epoch, stored.epoch)
+        self.metadata_hash = stored.metadata_hash  # of the subscribed topics at the group epoch
+        self.epoch = stored.epoch
+        self.assigned_ms = stored.assigned_ms  # wall clock, also of `postpone`; 0: never
+        self.assignments = stored.assignments  # by member id
+        self._group_id = group_id
+        self._records = records
         self._topics = topics
+        self._changes = changes
+        self._plan: Plan[A] | None = None
         self._subscribers: dict[str, int] = {}  # by topic name; no count is 0
         self._seen_version = -1  # of the catalog, when the hash was compared last
 
@@ -86,14 +131,34 @@ class Target:
                 del counts[name]
                 self._seen_version = -1
 
+    def follow_topics(self) -> bool:
+        """Take the present hash of the subscribed topics. Tell whether it has changed: then the epoch must rise."""
+        if self._seen_version == self._topics.version:
+            return False
+        self._seen_version = self._topics.version
+        before, self.metadata_hash = self.metadata_hash, self._topics.hash_of(self._subscribers)
+        return before != self.metadata_hash
+
     def advance(self, *, changed: bool) -> bool:
         """Raise the group epoch if the members have `changed`, or the subscribed topics have. Tell whether it rose."""
-        if self._seen_version != self._topics.version:
-            self._seen_version = self._topics.version
-            before, self.metadata_hash = self.metadata_hash, self._topics.hash_of(self._subscribers)
-            changed = changed or before != self.metadata_hash
+        changed = self.follow_topics() or changed
         self.group_epoch += changed
         return changed
+
+    # -- members
+
+    def drop(self, member_id: str) -> None:
+        """Remove a member's part, and all of its records."""
+        self.assignments.pop(member_id, None)
+        self._changes.save(*self._records.member_tombstones(self._group_id, member_id))
+
+    def give(self, member_id: str, part: A) -> None:
+        """Give the part of a static member to its successor. The plan under way knows the old id, and is abandoned."""
+        self.assignments[member_id] = part
+        self._changes.save(self._records.part(self._group_id, member_id, part))
+        self.abandon()
+
+    # -- plans
 
     def wait_ms(self, now_ms: int, interval_ms: int) -> int:
         """Return the time until the next target may be computed. A clock that was set back delays nothing."""
@@ -104,7 +169,36 @@ class Target:
         """Let the next target wait for a whole interval from now on."""
         self.assigned_ms = now_ms
 
-    def install(self, epoch: int, changed: Mapping[str, Assignment], now_ms: int) -> None:
-        """Take the assignments that differ in the target for `epoch`."""
-        self.epoch, self.assigned_ms = epoch, now_ms
-        self.assignments.update(changed)
+    def plan(self, now_ms: int, interval_ms: int) -> Plan[A] | None:
+        """Begin a plan if the target is outdated, none is under way, and the last target is old enough."""
+        if not self.is_outdated or self._plan is not None or self.wait_ms(now_ms, interval_ms):
+            return None
+        self._plan = Plan(
+            self.group_epoch, dict(self.assignments), partial(self._records.part, self._group_id)
+        )
+        return self._plan
+
+    def abandon(self) -> None:
+        """Forget the plan under way: its outcome will not count."""
+        self._plan = None
+
+    def finish(self, plan: Plan[A]) -> bool:
+        """End a plan. Tell whether its outcome counts."""
+        if plan is not self._plan:
+            return False
+        self._plan = None
+        return True
+
+    def install(self, planned: Planned[A], members: Container[str], now_ms: int) -> None:
+        """Take and save the target of a finished plan, without the members that have left meanwhile."""
+        self.epoch, self.assigned_ms = planned.plan.epoch, now_ms
+        for member_id, part in planned.changed.items():
+            if member_id in members:
+                self.assignments[member_id] = part
+                self._changes.save(planned.records[member_id])
+        self._changes.save(self._records.epoch(self._group_id, self.epoch, now_ms))
+
+    def all_records(self) -> list[Record]:
+        """Return the records of the whole target."""
+        parts = [self._records.part(self._group_id, *each) for each in self.assignments.items()]
+        return [*parts, self._records.epoch(self._group_id, self.epoch, self.assigned_ms)]

@@ -162,8 +162,8 @@ def group_change(rng, seed):
             [(classic, sometimes_unreadable(rng, seed, run_now(group_records.group_value(record))))],
             [(classic, None)],
             [(classic, None), consumer_records.group_epoch(group_id, rng.randrange(99), 0)],
-            [(classic, None), consumer_records.target(group_id, member_id, {})],
-            consumer_records.member_tombstones(group_id, member_id),
+            [(classic, None), consumer_records.TARGETS.part(group_id, member_id, {})],
+            consumer_records.TARGETS.member_tombstones(group_id, member_id),
         ]
     )
 

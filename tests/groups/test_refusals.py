@@ -253,12 +253,12 @@ def test_records_of_partitions_have_the_bytes_of_the_general_encoder_and_their_s
         ]
         for each in (assigned, revoking)
     ]
-    target = consumer_records.target("g", "m", one)
+    target = consumer_records.TARGETS.part("g", "m", one)
 
     assert (
         value_of(c.TargetValue(topic_partitions=topics))
         == target[1]
-        == share_records.target("g", "m", one)[1]
+        == share_records.TARGETS.part("g", "m", one)[1]
     )
     assert (
         value_of(

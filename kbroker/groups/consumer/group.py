@@ -14,7 +14,6 @@ from kbroker.groups.classic import CONSUMER_PROTOCOL_TYPE
 from kbroker.groups.consumer import classic_members, heartbeats, migration
 from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult, RecallPartitions
 from kbroker.groups.consumer.member import Member
-from kbroker.groups.consumer.planning import Planned
 from kbroker.groups.consumer.state import GroupState, Matched
 from kbroker.groups.events import (
     Answer,
@@ -33,7 +32,7 @@ from kbroker.groups.events import (
 from kbroker.groups.group_logging import REASON_LENGTH_MAX
 from kbroker.groups.kinds import CLASSIC, CONSUMER
 from kbroker.groups.records import Record
-from kbroker.groups.target import NOTHING, Assignment
+from kbroker.groups.target import NOTHING, Assignment, Planned
 
 # Late members that are removed in one go: some milliseconds. The others follow in the next iteration of the loop.
 REMOVALS_PER_TICK = 100
@@ -91,7 +90,7 @@ class ConsumerGroup:
             if answer is None or not answer.error:
                 state.advance_epoch()
             self._follow_state()
-        effects = state.take_effects()
+        effects = state.changes.take()
         if downgrade is not None:
             effects += downgrade
         if answer is not None and (downgrade is None or successor is None):
@@ -140,7 +139,9 @@ class ConsumerGroup:
             for member_id in due[:REMOVALS_PER_TICK]:
                 member = state.roster.members[member_id]
                 state.remove(member)
-                state.log("member removed", member=member_id, client_id=member.profile.client_id, why=why)
+                state.changes.log(
+                    "member removed", member=member_id, client_id=member.profile.client_id, why=why
+                )
 
     def _follow_state(self) -> None:
         """Take the new state. Log when a rebalance begins and when it has ended."""
@@ -149,9 +150,13 @@ class ConsumerGroup:
         if self.state == was:
             return
         if self.state in _SETTLED:
-            state.log(f"group {self.state.lower()}", epoch=state.target.group_epoch, members=self.members)
+            state.changes.log(
+                f"group {self.state.lower()}", epoch=state.target.group_epoch, members=self.members
+            )
         elif was in _SETTLED:
-            state.log("group rebalances", epoch=state.target.group_epoch, why=state.cause[:REASON_LENGTH_MAX])
+            state.changes.log(
+                "group rebalances", epoch=state.target.group_epoch, why=state.cause[:REASON_LENGTH_MAX]
+            )
 
     def close(self, error: ErrorCode, now: Now) -> list[Effect]:
         """Return no effects: no request waits in a consumer group."""

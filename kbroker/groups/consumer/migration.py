@@ -28,7 +28,8 @@ from kbroker.groups.events import (
 )
 from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.records import group_key, group_value
-from kbroker.groups.target import FIRST_EPOCH, Assignment
+from kbroker.groups.target import Assignment
+from kbroker.groups.target_records import FIRST_EPOCH
 from kbroker.groups.topic_catalog import TopicCatalog
 
 UPGRADES = ("upgrade", "bidirectional")
@@ -93,7 +94,7 @@ def _stored(classic: ClassicGroup, env: GroupEnvironment) -> StoredGroup:
     is_stable = classic.state is ClassicState.STABLE
     stored = StoredGroup(epoch, _hash_if_assigned(found.values(), targets, env.topics) if is_stable else 0)
     stored.members.update(found)
-    stored.targets.update(targets)
+    stored.target.assignments.update(targets)
     return stored
 
 

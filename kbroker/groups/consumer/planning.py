@@ -3,66 +3,55 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
 
 from kbroker.cooperative import Pace, Work
 from kbroker.groups.consumer import records
 from kbroker.groups.consumer.member import Member
 from kbroker.groups.consumer.patterns import Matches
-from kbroker.groups.records import Record
-from kbroker.groups.target import NOTHING, Assignment, Assignor, Subscriber
+from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.target import NOTHING, Assignment, Assignor, Plan, Planned, Subscriber
 from kbroker.groups.topic_catalog import TopicCatalog
 
-# Items of a `Pace` that encoding a member's record counts for, beside its topics.
-_RECORD_ITEMS = 4
+
+def compute(
+    plan: Plan[Assignment],
+    members: Sequence[Member],
+    patterns: Mapping[str, Matches],
+    assignor: Assignor,
+    env: GroupEnvironment,
+) -> Work[Planned[Assignment]]:
+    """Run the assignor, and find the members whose record would fit no batch once they hold their part."""
+    subscribers, counts = yield from _subscribers(plan, members, patterns, env.topics)
+    planned = yield from plan.outcome((yield from assignor(subscribers, counts)))
+    pace, bytes_max, too_large = Pace(), env.batch_bytes(), []
+    for member_id, part in planned.changed.items():
+        if records.held_bytes(planned.records[member_id], part) > bytes_max:
+            too_large.append(member_id)
+        if pace.over(1 + len(part) // 20):
+            yield
+    return planned._replace(too_large=too_large)
 
 
-class Plan(NamedTuple):
-    """The input of one computation. The group goes on changing meanwhile."""
-
-    group_id: str
-    epoch: int
-    members: Sequence[Member]
-    matches: Mapping[str, Matches]
-    previous: Mapping[str, Assignment]
-    assignor: Assignor
-
-
-class Planned(NamedTuple):
-    """Event: a target is computed. Names the members whose part of it has changed."""
-
-    plan: Plan
-    changed: dict[str, Assignment]
-    records: dict[str, Record]
-    held_bytes: dict[str, int]  # of the member's record once it holds its part
-
-
-def compute(plan: Plan, catalog: TopicCatalog) -> Work[Planned]:
-    """Run the assignor, and encode what has changed."""
+def _subscribers(
+    plan: Plan[Assignment], members: Sequence[Member], patterns: Mapping[str, Matches], catalog: TopicCatalog
+) -> Work[tuple[list[Subscriber], dict[bytes, int]]]:
+    """Return the input of an assignor."""
     pace = Pace()
     counts: dict[bytes, int] = {}
     known: dict[tuple[frozenset[str], str], frozenset[bytes]] = {}  # most members subscribe alike
     subscribers = []
-    for member_id, profile, _ in plan.members:
+    for member_id, profile, _ in members:
         subscription = profile.topics, profile.pattern
         topics = known.get(subscription)
         if topics is None:
-            matches = plan.matches.get(profile.pattern)
+            matches = patterns.get(profile.pattern)
             names = profile.topics if matches is None else profile.topics | matches.topics
             topics = known[subscription] = yield from _ids(names, catalog, counts, pace)
         previous = plan.previous.get(member_id, NOTHING)
         subscribers.append(Subscriber(member_id, profile.instance_id, topics, previous))
         if pace.over(1 + len(profile.topics) // 20):
             yield
-    planned = Planned(plan, {}, {}, {})
-    for member_id, assignment in (yield from plan.assignor(subscribers, counts)).items():
-        if assignment != plan.previous.get(member_id):
-            planned.changed[member_id] = assignment
-            record = planned.records[member_id] = records.target(plan.group_id, member_id, assignment)
-            planned.held_bytes[member_id] = records.held_bytes(record, assignment)
-        if pace.over(_RECORD_ITEMS + len(assignment)):
-            yield
-    return planned
+    return subscribers, counts
 
 
 def _ids(

@@ -6,34 +6,34 @@ from collections.abc import Mapping
 from struct import Struct
 from typing import Any
 
-from kbroker.cooperative import Pace, Work
+from kbroker.cooperative import Work
 from kbroker.coordination.record_building import size_of
 from kbroker.groups.consumer.member import ClassicProfile, Current, Held, Member, MemberState, Profile
 from kbroker.groups.consumer.patterns import Matches
 from kbroker.groups.events import Protocol
-from kbroker.groups.records import Record, assigned_topics, compact_count, decoded, int32s, key_of, value_of
-from kbroker.groups.target import FIRST_EPOCH, Assignment
+from kbroker.groups.records import Record, assigned_topics, compact_count, int32s, key_of, value_of
+from kbroker.groups.target import Assignment
+from kbroker.groups.target_records import FIRST_EPOCH, StoredTarget, TargetRecords, group_key, member_key
 from kbroker.protocol.messages import consumer_group_records as m
-from kbroker.protocol.messages.group_records import GroupMetadataKey
 
 _STATES = {state.value: state for state in MemberState}
-# Items of a `Pace` that decoding a record counts for, beside its size.
-_RECORD_ITEMS = 10
 _CURRENT_HEAD = Struct(">hiib")  # version, epoch, previous epoch, state
 _EPOCHS_TAG = b"\1\0"  # one tagged field, number 0; its size follows
 _EPOCHS_BYTES = 7  # of that field at most, beside the epochs
+
+TARGETS: TargetRecords[Assignment] = TargetRecords(
+    m.TARGET_EPOCH,
+    m.TARGET,
+    member_types=(m.CURRENT, m.TARGET, m.MEMBER),
+    group_types=(m.TARGET_EPOCH, m.PARTITION_METADATA, m.GROUP_EPOCH),
+    encode=assigned_topics,
+)
 
 
 def group_epoch(group_id: str, epoch: int, metadata_hash: int) -> Record:
     """Return the record of the group epoch."""
     value = m.GroupEpochValue(epoch=epoch, metadata_hash=metadata_hash)
-    return _group_key(m.GROUP_EPOCH, group_id), value_of(value)
-
-
-def target_epoch(group_id: str, epoch: int, assigned_ms: int) -> Record:
-    """Return the record of the assignment epoch."""
-    value = m.TargetEpochValue(assignment_epoch=epoch, assignment_timestamp=assigned_ms)
-    return _group_key(m.TARGET_EPOCH, group_id), value_of(value)
+    return group_key(m.GROUP_EPOCH, group_id), value_of(value)
 
 
 def profile(group_id: str, member_id: str, of: Profile) -> Record:
@@ -57,19 +57,14 @@ def profile(group_id: str, member_id: str, of: Profile) -> Record:
         server_assignor=of.assignor,
         classic_member_metadata=classic,
     )
-    return _member_key(m.MEMBER, group_id, member_id), value_of(value)
-
-
-def target(group_id: str, member_id: str, assignment: Assignment) -> Record:
-    """Return the record of a member's part of the target."""
-    return _member_key(m.TARGET, group_id, member_id), b"\0\0" + assigned_topics(assignment) + b"\0"
+    return member_key(m.MEMBER, group_id, member_id), value_of(value)
 
 
 def current(group_id: str, member_id: str, of: Current) -> Record:
     """Return the record of a member's epoch and partitions."""
     head = _CURRENT_HEAD.pack(0, of.epoch, of.previous_epoch, of.state)
     value = b"".join([head, *_held_partitions(of.assigned), *_held_partitions(of.revoking), b"\0"])
-    return _member_key(m.CURRENT, group_id, member_id), value
+    return member_key(m.CURRENT, group_id, member_id), value
 
 
 def held_bytes(target: Record, assignment: Assignment) -> int:
@@ -84,27 +79,6 @@ def pattern(group_id: str, regex: str, matches: Matches | None) -> Record:
     if matches is None:
         return key, None
     return key, value_of(m.PatternValue(topics=sorted(matches.topics), timestamp=matches.at_ms))
-
-
-def member_tombstones(group_id: str, member_id: str) -> list[Record]:
-    """Return the records that remove a member."""
-    return [
-        (_member_key(key_type, group_id, member_id), None) for key_type in (m.CURRENT, m.TARGET, m.MEMBER)
-    ]
-
-
-def group_tombstones(group_id: str) -> list[Record]:
-    """Return the records that remove a group without members and patterns."""
-    key_types = (m.TARGET_EPOCH, m.PARTITION_METADATA, m.GROUP_EPOCH)
-    return [(_group_key(key_type, group_id), None) for key_type in key_types]
-
-
-def _group_key(key_type: int, group_id: str) -> bytes:
-    return key_of(key_type, GroupMetadataKey(group=group_id))
-
-
-def _member_key(key_type: int, group_id: str, member_id: str) -> bytes:
-    return key_of(key_type, m.MemberKey(group_id=group_id, member_id=member_id))
 
 
 def _held_partitions(held: Held) -> list[bytes]:
@@ -125,28 +99,21 @@ class StoredGroup:
     """The content of a group's records. A member that lacks some of its three has defaults in their place."""
 
     def __init__(self, epoch: int = FIRST_EPOCH, metadata_hash: int = 0) -> None:
-        self.group_epoch = self.target_epoch = epoch
-        self.metadata_hash = metadata_hash
-        self.assigned_ms = 0
+        self.target: StoredTarget[Assignment] = StoredTarget(epoch, metadata_hash)
         self.members: dict[str, Member] = {}
-        self.targets: dict[str, Assignment] = {}
         self.patterns: dict[str, Matches] = {}
 
     def read(self, records: Mapping[bytes, bytes]) -> Work[None]:
         """Take the newest value of each key, in any order. ProtocolError if one is damaged."""
-        pace = Pace()
-        for key, value in records.items():
-            if int.from_bytes(key[:2], "big") != m.PARTITION_METADATA:
-                self._take(*decoded(m.TYPES, key, value))
-            if pace.over(_RECORD_ITEMS + len(value) // 50):
-                yield
+        used = {
+            key: value for key, value in records.items() if int.from_bytes(key[:2]) != m.PARTITION_METADATA
+        }
+        return self.target.read(used, m.TYPES, self._take)
 
     def _take(self, key: Any, value: Any) -> None:
         match value:
             case m.GroupEpochValue():
-                self.group_epoch, self.metadata_hash = value.epoch, value.metadata_hash
-            case m.TargetEpochValue():
-                self.target_epoch, self.assigned_ms = value.assignment_epoch, value.assignment_timestamp
+                self.target.take_group_epoch(value.epoch, value.metadata_hash)
             case m.PatternValue():
                 self.patterns[key.regular_expression] = Matches(frozenset(value.topics), value.timestamp)
             case _:
@@ -159,7 +126,9 @@ class StoredGroup:
             member = member._replace(current=_read_current(value))
         else:
             topics = [each for each in value.topic_partitions if each.partitions]
-            self.targets[member.id] = {each.topic_id: frozenset(each.partitions) for each in topics}
+            self.target.assignments[member.id] = {
+                each.topic_id: frozenset(each.partitions) for each in topics
+            }
         self.members[member.id] = member
 
 

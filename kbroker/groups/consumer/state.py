@@ -1,16 +1,17 @@
 """`GroupState`: the members, target and timers of a consumer group, and the steps that requests of both protocols share.
 
-Each step changes memory and notes its records. `take_effects` hands out those of one event as one `Save`.
+Each step changes memory and notes its records. `changes` hands out those of one event as one `Save`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from kbroker.cooperative import Work
 from kbroker.coordination.record_building import size_of
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.changes import Changes
 from kbroker.groups.consumer import assignors, patterns, planning, records
 from kbroker.groups.consumer.events import JOIN_EPOCH, STATIC_LEAVE_EPOCH, Partitions
 from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, held_from, reconcile
@@ -18,14 +19,12 @@ from kbroker.groups.consumer.patterns import Matches
 from kbroker.groups.consumer.roster import Roster
 from kbroker.groups.consumer.subscriptions import Subscriptions
 from kbroker.groups.deadlines import Deadlines
-from kbroker.groups.events import Effect, Log, Now, Run, Save
+from kbroker.groups.events import Now
 from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.records import Record
 from kbroker.groups.refusals import RAISE_LIMIT, Refusals
-from kbroker.groups.target import NOTHING, Assignment, Target
+from kbroker.groups.target import NOTHING, Assignment, Planned, Target
 
-# Slices of a computation that are done within the heartbeat that needs it. The rest follows between other requests.
-SLICES_AT_ONCE = 4
 # Topics that all patterns of a group match, each pattern's counted: some 50 MB. A member beyond it is refused.
 MATCHES_MAX = 1_000_000
 
@@ -46,25 +45,16 @@ class GroupState:
         self.group_id = group_id
         self.env = env
         self.roster = Roster()
-        self.target = Target(
-            env.topics,
-            group_epoch=stored.group_epoch,
-            metadata_hash=stored.metadata_hash,
-            epoch=stored.target_epoch,
-            assigned_ms=stored.assigned_ms,
-            assignments=stored.targets,
-        )
+        self.changes = Changes()
+        self.target = Target(group_id, stored.target, records.TARGETS, env.topics, self.changes)
         self.refusals = Refusals()
         self.sessions = Deadlines()
         self.rebalances = Deadlines()  # to give up partitions; of a classic member also to join and to sync
         self._subscriptions = Subscriptions(self.target, stored.patterns)
         self.cause = ""  # of the last rebalance, for the log
         self._new_cause = ""  # a change of this event that calls for a new target
-        self._plan: planning.Plan | None = None  # being computed
         self._matching: set[str] = set()  # patterns that are being matched
         self._recalled: set[str] = set()  # members that must give up all partitions once
-        self._records: list[Record] = []
-        self._effects: list[Effect] = []
 
     @property
     def name(self) -> str:
@@ -80,18 +70,6 @@ class GroupState:
         """The assignor that most members name, else the broker's first."""
         enabled = assignors.enabled(self.env.settings.group_consumer_assignors)
         return max(enabled, key=self.roster.assignors.__getitem__)
-
-    def take_effects(self) -> list[Effect]:
-        """Return the effects of the steps since the last call."""
-        effects, self._effects = self._effects, []
-        if self._records:
-            effects.insert(0, Save(self._records))
-            self._records = []
-        return effects
-
-    def log(self, event: str, **fields: object) -> None:
-        """Note a line for the broker's log."""
-        self._effects.append(Log(event, fields))
 
     # -- members
 
@@ -130,7 +108,7 @@ class GroupState:
         old, assignor = _NO_PROFILE if before is None else before.profile, self.assignor
         member = Member(member_id, profile, Current() if before is None else before.current)
         self.roster.put(member)
-        self._records.append(records.profile(self.group_id, member_id, profile))
+        self.changes.save(records.profile(self.group_id, member_id, profile))
         self._resubscribe(old, profile)
         if before is None:
             self._new_cause = f"{_name_of(member)} joins"
@@ -142,7 +120,7 @@ class GroupState:
         """Change a member's epoch and partitions."""
         member = Member(member.id, member.profile, current)
         self.roster.put(member)
-        self._records.append(records.current(self.group_id, member.id, current))
+        self.changes.save(records.current(self.group_id, member.id, current))
         self._time_revocation(member, now)
         return member
 
@@ -151,10 +129,8 @@ class GroupState:
         target = self.target.assignments.get(old.id, NOTHING)
         self._drop(old)
         member = Member(member_id, old.profile)
-        self.target.assignments[member_id] = target
-        self._records.append(records.profile(self.group_id, member_id, old.profile))
-        self._records.append(records.target(self.group_id, member_id, target))
-        self._plan = None  # it knows the old id
+        self.changes.save(records.profile(self.group_id, member_id, old.profile))
+        self.target.give(member_id, target)
         return self.set_current(member, Current(assigned=old.current.assigned), now)
 
     def keep_for_successor(self, member: Member, now: Now) -> None:
@@ -169,7 +145,7 @@ class GroupState:
         self._resubscribe(member.profile, _NO_PROFILE)
         self._new_cause = f"{_name_of(member)} has left"
         if not self.roster.members:  # the group may be deleted before work for it ends
-            self._plan = None
+            self.target.abandon()
             self._matching.clear()
 
     def _refuse(self, members: list[Member], reason: str) -> None:
@@ -177,7 +153,9 @@ class GroupState:
         for member in members:
             self.remove(member)
             self.refusals.add(member.id, reason)
-            self.log("member removed", member=member.id, client_id=member.profile.client_id, why=reason)
+            self.changes.log(
+                "member removed", member=member.id, client_id=member.profile.client_id, why=reason
+            )
         self.advance_epoch()
 
     def renew_session(self, member: Member, now: Now) -> None:
@@ -203,15 +181,14 @@ class GroupState:
 
     def _drop(self, member: Member) -> None:
         self.roster.remove(member)
-        self.target.assignments.pop(member.id, None)
+        self.target.drop(member.id)
         self.sessions.drop(member.id)
         self.rebalances.drop(member.id)
         self._recalled.discard(member.id)
-        self._records += records.member_tombstones(self.group_id, member.id)
 
     def _resubscribe(self, before: Profile, after: Profile) -> None:
         if self._subscriptions.change(before, after):
-            self._records.append(records.pattern(self.group_id, before.pattern, None))
+            self.changes.save(records.pattern(self.group_id, before.pattern, None))
 
     def _time_revocation(self, member: Member, now: Now) -> None:
         if member.current.state is MemberState.UNREVOKED:
@@ -236,7 +213,7 @@ class GroupState:
             return Matched(pattern, Matches(topics, now.wall_ms, version))
 
         self._matching.add(pattern)
-        if (matched := self._begin(work(self.env.topics.names()))) is not None:
+        if (matched := self.changes.begin(work(self.env.topics.names()))) is not None:
             self.take_matches(matched)
 
     def take_matches(self, matched: Matched) -> None:
@@ -252,7 +229,7 @@ class GroupState:
                 [each for each in self.roster.members.values() if each.profile.pattern == pattern], reason
             )
         elif self._subscriptions.set_matches(pattern, matches):
-            self._records.append(record)
+            self.changes.save(record)
             self._new_cause = "a pattern matches other topics"
 
     def _why_too_many(self, matched: Matched, record: Record) -> str | None:
@@ -274,44 +251,32 @@ class GroupState:
         target = self.target
         if target.advance(changed=bool(self._new_cause)):
             self.cause, self._new_cause = self._new_cause or "subscribed topics have changed", ""
-            self._records.append(records.group_epoch(self.group_id, target.group_epoch, target.metadata_hash))
+            self.changes.save(records.group_epoch(self.group_id, target.group_epoch, target.metadata_hash))
 
     def update_target(self, now: Now) -> None:
         """Raise the group epoch if needed, and compute its target unless the last one is too young."""
         self.advance_epoch()
-        target = self.target
-        if not target.is_outdated or self._plan is not None:
+        if not self.target.is_outdated:
             return
-        if target.wait_ms(now.wall_ms, self.env.config_of(self.group_id).consumer_assignment_interval_ms):
-            return
-        self._plan = planning.Plan(
-            self.group_id,
-            target.group_epoch,
-            list(self.roster.members.values()),
-            dict(self._subscriptions.matches),
-            dict(target.assignments),
-            assignors.ASSIGNORS[self.assignor],
+        plan = self.target.plan(
+            now.wall_ms, self.env.config_of(self.group_id).consumer_assignment_interval_ms
         )
-        if (planned := self._begin(planning.compute(self._plan, self.env.topics))) is not None:
+        if plan is None:
+            return
+        members, matches = list(self.roster.members.values()), dict(self._subscriptions.matches)
+        work = planning.compute(plan, members, matches, assignors.ASSIGNORS[self.assignor], self.env)
+        if (planned := self.changes.begin(work)) is not None:
             self.take_target(planned, now)
 
-    def take_target(self, planned: planning.Planned, now: Now) -> None:
-        """Install a computed target, without the members that have left meanwhile.
-
-        A target that is too large for some members refuses these, and the next heartbeat computes another.
-        """
-        if planned.plan is not self._plan:
+    def take_target(self, planned: Planned[Assignment], now: Now) -> None:
+        """Install a computed target. If it is too large for some members, refuse these: the next heartbeat plans again."""
+        if not self.target.finish(planned.plan):
             return
-        self._plan = None
         members = self.roster.members
-        changed = {id: assignment for id, assignment in planned.changed.items() if id in members}
-        bytes_max = self.env.batch_bytes()
-        if refused := [members[id] for id in changed if planned.held_bytes[id] > bytes_max]:
-            why = f"The partitions that the member would get take more than {bytes_max} bytes"
+        if refused := [members[id] for id in planned.too_large if id in members]:
+            why = f"The partitions that the member would get take more than {self.env.batch_bytes()} bytes"
             return self._refuse(refused, f"{why}: subscribe to fewer topics, or {RAISE_LIMIT}.")
-        self.target.install(planned.plan.epoch, changed, now.wall_ms)
-        self._records += [planned.records[member_id] for member_id in changed]
-        self._records.append(records.target_epoch(self.group_id, self.target.epoch, now.wall_ms))
+        self.target.install(planned, members, now.wall_ms)
 
     def reconcile(self, member: Member, owned: Partitions | None, now: Now) -> Member:
         """Move a member one step towards the target. KafkaError if the steps before have refused it."""
@@ -342,16 +307,6 @@ class GroupState:
         names = {topic_id: self.env.topics.name_of(topic_id) for topic_id in wanted}
         return {id: wanted[id] for id, name in names.items() if name in topics or name in matched}
 
-    def _begin(self, work: Work[Any]) -> Any:
-        """Return the result of short work. Longer work goes on as an effect, and None is returned."""
-        try:
-            for _ in range(SLICES_AT_ONCE):
-                next(work)
-        except StopIteration as end:
-            return end.value
-        self._effects.append(Run(work))
-        return None
-
     # -- the whole group
 
     def all_records(self) -> list[Record]:
@@ -360,8 +315,7 @@ class GroupState:
         return [
             *(records.profile(group_id, each.id, each.profile) for each in members),
             records.group_epoch(group_id, target.group_epoch, target.metadata_hash),
-            *(records.target(group_id, *each) for each in target.assignments.items()),
-            records.target_epoch(group_id, target.epoch, target.assigned_ms),
+            *target.all_records(),
             *(records.current(group_id, each.id, each.current) for each in members),
         ]
 
@@ -372,10 +326,10 @@ class GroupState:
             *(
                 each
                 for member_id in self.roster.members
-                for each in records.member_tombstones(group_id, member_id)
+                for each in records.TARGETS.member_tombstones(group_id, member_id)
             ),
             *(records.pattern(group_id, pattern, None) for pattern in self._subscriptions.matches),
-            *records.group_tombstones(group_id),
+            *records.TARGETS.group_tombstones(group_id),
         ]
 
 

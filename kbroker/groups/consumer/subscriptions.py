@@ -7,7 +7,7 @@ from collections import Counter
 from kbroker.groups.consumer.member import Profile
 from kbroker.groups.consumer.patterns import Matches
 from kbroker.groups.consumer.roster import count
-from kbroker.groups.target import Target
+from kbroker.groups.target import Assignment, Target
 
 # A pattern is matched again no sooner than this after topics were created or deleted: each time reads all names.
 REMATCH_MS_MIN = 1000
@@ -20,7 +20,7 @@ class Subscriptions:
 
     __slots__ = ("_subscribers", "_target", "matches")
 
-    def __init__(self, target: Target, matches: dict[str, Matches]) -> None:
+    def __init__(self, target: Target[Assignment], matches: dict[str, Matches]) -> None:
         self.matches = matches  # by pattern
         self._target = target
         self._subscribers: Counter[str] = Counter()  # by pattern

@@ -10,8 +10,9 @@ from typing import Any
 from kbroker.cooperative import run_now
 from kbroker.coordination.record_building import Record, size_of
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.changes import Changes
 from kbroker.groups.deadlines import Deadlines
-from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Log, Now, Reply, Run, Save, Tick
+from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Now, Reply, Tick
 from kbroker.groups.group import GroupEnvironment
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.refusals import RAISE_LIMIT, Refusals
@@ -27,11 +28,8 @@ from kbroker.groups.share.events import (
     ShareHeartbeat,
     ShareHeartbeatResult,
 )
-from kbroker.groups.share.planning import Planned
-from kbroker.groups.target import NOTHING, Target
-
-# A member whose group awaits a new target asks again this long after it can be computed.
-TARGET_MARGIN_MS = 50
+from kbroker.groups.share.planning import SharePlanned
+from kbroker.groups.target import NOTHING, TARGET_MARGIN_MS, Target
 
 _LIST_TOO_LARGE = (
     "The list of the share group's topics and partitions would take more than {} bytes: use fewer topics in one group, "
@@ -52,19 +50,10 @@ class ShareGroup:
         self.partitions = stored.partitions  # all that were assigned or given a start offset
         self._env = env
         self._members = stored.members
-        self._target = Target(
-            env.topics,
-            group_epoch=stored.group_epoch,
-            metadata_hash=stored.metadata_hash,
-            epoch=stored.target_epoch,
-            assigned_ms=stored.assigned_ms,
-            assignments=stored.targets,
-        )
+        self._changes = Changes()
+        self._target = Target(group_id, stored.target, records.TARGETS, env.topics, self._changes)
         self._sessions = Deadlines()
         self._refusals = Refusals()
-        self._planning = False
-        self._records: list[Record] = []  # of the event at hand
-        self._effects: list[Effect] = []
         for member in self._members.values():
             self._target.resubscribe((), member.profile.topics)
             self._renew_session(member.id, now)
@@ -104,17 +93,14 @@ class ShareGroup:
                     answer = self._heartbeat(event, now)
                 case ChangePartitions():
                     answer = self._change_partitions(event)
-                case Planned():
+                case SharePlanned():
                     self._take_target(event, now)
                 case Tick():
                     for member_id in self._sessions.take_due(now.monotonic):
                         self._remove(self._members[member_id], "its session timed out")
         except KafkaError as error:
             answer = event.refused(error.code)._replace(message=error.message)
-        effects, self._effects = self._effects, []
-        if self._records:
-            effects.insert(0, Save(self._records))
-            self._records = []
+        effects = self._changes.take()
         if answer is not None:
             effects.append(Reply(event.to, answer))
         return effects
@@ -142,14 +128,13 @@ class ShareGroup:
         if target.is_outdated:
             wait_ms = target.wait_ms(now.wall_ms, config.share_assignment_interval_ms)
             interval_ms = min(interval_ms, wait_ms + TARGET_MARGIN_MS)
-            if not wait_ms:
-                self._plan()
+            self._plan(now, config.share_assignment_interval_ms)
         told = member.assigned
         is_known = beat.topics is None and beat.epoch == member.epoch  # else it may have missed an answer
         if member.epoch != target.epoch:
             assigned = target.assignments.get(member.id, NOTHING)
             member = Member(member.id, member.profile, target.epoch, member.epoch, assigned)
-            self._records.append(records.current(self.group_id, member))
+            self._changes.save(records.current(self.group_id, member))
         self._members[member.id] = member
         self._renew_session(member.id, now)
         is_known = is_known and (member.assigned is told or member.assigned == told)
@@ -182,7 +167,7 @@ class ShareGroup:
         if size_of([record]) > self._env.batch_bytes():
             why = f"The subscription fits no batch: subscribe to fewer topics, or {RAISE_LIMIT}."
             raise KafkaError(ErrorCode.INVALID_REQUEST, why)
-        self._records.append(record)
+        self._changes.save(record)
         self._members[member.id] = member
         self._target.resubscribe(old.topics, topics)
         if before is None:
@@ -196,50 +181,43 @@ class ShareGroup:
     def _remove(self, member: Member, why: str) -> None:
         del self._members[member.id]
         self._sessions.drop(member.id)
-        self._target.assignments.pop(member.id, None)
+        self._target.drop(member.id)
         self._target.resubscribe(member.profile.topics, ())
-        self._records += records.member_tombstones(self.group_id, member.id)
         self._advance(changed=True)
         self._log("member removed", member, why=why)
 
     def _log(self, event: str, member: Member, **fields: object) -> None:
-        named = {"member": member.id, "client_id": member.profile.client_id, "members": len(self._members)}
-        self._effects.append(Log(event, named | fields))
+        client_id = member.profile.client_id
+        self._changes.log(event, member=member.id, client_id=client_id, members=len(self._members), **fields)
 
     # -- the target
 
     def _advance(self, *, changed: bool) -> None:
         if self._target.advance(changed=changed):
-            self._records.append(records.group_epoch(self.group_id, self._target))
+            self._changes.save(records.group_epoch(self.group_id, self._target))
 
-    def _plan(self) -> None:
-        if not self._planning:
-            self._planning = True
-            target, members = self._target, sorted(self._members.values())
-            previous, batch_bytes = dict(target.assignments), self._env.batch_bytes()
-            plan = planning.Plan(
-                self.group_id, target.group_epoch, members, previous, self.partitions, batch_bytes
-            )
-            self._effects.append(Run(planning.compute(plan, self._env.topics)))
+    def _plan(self, now: Now, interval_ms: int) -> None:
+        if (plan := self._target.plan(now.wall_ms, interval_ms)) is not None:
+            members = sorted(self._members.values())
+            basis = planning.Basis(self.group_id, members, self.partitions, self._env.batch_bytes())
+            self._changes.run(planning.compute(plan, basis, self._env.topics))
 
-    def _take_target(self, planned: Planned, now: Now) -> None:
+    def _take_target(self, outcome: SharePlanned, now: Now) -> None:
         """Install a target. Without one, or if an admin has changed the partitions, the next heartbeat plans again."""
-        self._planning = False
-        if planned.plan.partitions is not self.partitions:
+        basis, planned, listed = outcome
+        if not self._target.finish(planned.plan) or basis.partitions is not self.partitions:
             return
-        if planned.refused:
-            return self._refuse(planned.refused, _LIST_TOO_LARGE.format(planned.plan.batch_bytes))
-        if planned.listed:  # before the target: a leader creates a state only for a partition that is listed
-            self.partitions, record = planned.listed
-            self._records.append(record)
-        changed = {id: assignment for id, assignment in planned.changed.items() if id in self._members}
-        self._target.install(planned.plan.epoch, changed, now.wall_ms)
-        self._records += [planned.records[member_id] for member_id in changed]
-        self._records.append(records.target_epoch(self.group_id, self._target))
+        if planned.too_large:
+            return self._refuse(basis, frozenset(planned.too_large))
+        if listed:  # before the target: a leader creates a state only for a partition that is listed
+            self.partitions, record = listed
+            self._changes.save(record)
+        self._target.install(planned, self._members, now.wall_ms)
 
-    def _refuse(self, members: tuple[Member, ...], reason: str) -> None:
-        for planned in members:
-            member = self._members.get(planned.id)
+    def _refuse(self, basis: planning.Basis, member_ids: frozenset[str]) -> None:
+        reason = _LIST_TOO_LARGE.format(basis.batch_bytes)
+        for planned in basis.members:
+            member = self._members.get(planned.id) if planned.id in member_ids else None
             if member is not None and member.profile.topics == planned.profile.topics:
                 self._remove(member, reason)
                 self._refusals.add(member.id, reason)
@@ -258,7 +236,7 @@ class ShareGroup:
         if listed.size_bytes > max(size_before, batch_bytes):
             raise KafkaError(ErrorCode.INVALID_REQUEST, _LIST_TOO_LARGE.format(batch_bytes))
         self.partitions = listed.partitions
-        self._records += records.group_epoch(self.group_id, self._target), listed.record()
+        self._changes.save(records.group_epoch(self.group_id, self._target), listed.record())
         return PartitionsChanged(ErrorCode.NONE, None, self.partitions)
 
     # -- requests that all kinds get
@@ -283,7 +261,7 @@ class ShareGroup:
 
     def tombstones(self) -> list[Record]:
         """Return the records that remove the group."""
-        return records.group_tombstones(self.group_id)
+        return records.TARGETS.group_tombstones(self.group_id)
 
     def listed(self) -> Listed:
         """Return the group for ListGroups."""

@@ -2,42 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import NamedTuple
 
 from kbroker.cooperative import Pace, Work
 from kbroker.coordination.record_building import Record
 from kbroker.groups.share import assignor, records
 from kbroker.groups.share.events import Member
-from kbroker.groups.target import NOTHING, Assignment, Subscriber
+from kbroker.groups.target import NOTHING, Assignment, Plan, Planned, Subscriber
 from kbroker.groups.topic_catalog import TopicCatalog
 
-# Items of a `Pace` that encoding a member's record counts for, beside its topics.
-_RECORD_ITEMS = 4
 
-
-class Plan(NamedTuple):
-    """The input of one computation. The group goes on changing meanwhile."""
+class Basis(NamedTuple):
+    """The group at the beginning of a plan."""
 
     group_id: str
-    epoch: int
     members: list[Member]
-    previous: Mapping[str, Assignment]
     partitions: Assignment  # that the group lists
     batch_bytes: int
 
 
-class Planned(NamedTuple):
-    """Event: a target is computed. Names the members whose part of it has changed.
+class SharePlanned(NamedTuple):
+    """Event: a plan has ended. With `too_large` members there is no target: the list has no room for their partitions."""
 
-    With `refused` members there is no target: the group's list has no room for their partitions.
-    """
-
-    plan: Plan
-    changed: dict[str, Assignment]
-    records: dict[str, Record]
+    basis: Basis
+    planned: Planned[Assignment]
     listed: tuple[Assignment, Record] | None = None  # the group's partitions, if the target adds some
-    refused: tuple[Member, ...] = ()
 
 
 class _Subscription(NamedTuple):
@@ -47,34 +36,30 @@ class _Subscription(NamedTuple):
     growth: dict[bytes, int]  # the bytes by which each of them makes the group's list longer, if it does
 
 
-def compute(plan: Plan, catalog: TopicCatalog) -> Work[Planned]:
-    """Run the assignor, and encode what has changed."""
-    pace, planned = Pace(), Planned(plan, {}, {})
+def compute(plan: Plan[Assignment], basis: Basis, catalog: TopicCatalog) -> Work[SharePlanned]:
+    """Add new partitions to the group's list, and run the assignor."""
+    pace, grown_list = Pace(), None
     counts: dict[bytes, int] = {}
     known: dict[frozenset[str], _Subscription] = {}  # most members subscribe alike
     subscribers = []
-    for member in plan.members:
+    for member in basis.members:
         names = member.profile.topics
         if names not in known:
-            known[names] = yield from _look_up(names, plan.partitions, catalog, counts, pace)
+            known[names] = yield from _look_up(names, basis.partitions, catalog, counts, pace)
         subscribers.append(
             Subscriber(member.id, None, known[names].ids, plan.previous.get(member.id, NOTHING))
         )
     if any(each.growth for each in known.values()):
-        listed = records.PartitionList(plan.group_id)
-        yield from listed.add(plan.partitions, catalog)
-        if too_large := (yield from _beyond(known, plan.batch_bytes - listed.size_bytes, pace)):
-            return planned._replace(refused=tuple(m for m in plan.members if m.profile.topics in too_large))
-        grown = {id: range(n) for id, n in sorted(counts.items()) if len(plan.partitions.get(id, ())) < n}
+        listed = records.PartitionList(basis.group_id)
+        yield from listed.add(basis.partitions, catalog)
+        if too_large := (yield from _beyond(known, basis.batch_bytes - listed.size_bytes, pace)):
+            refused = [each.id for each in basis.members if each.profile.topics in too_large]
+            return SharePlanned(basis, Planned(plan, {}, {}, refused))
+        grown = {id: range(n) for id, n in sorted(counts.items()) if len(basis.partitions.get(id, ())) < n}
         yield from listed.add(grown, catalog)
-        planned = planned._replace(listed=(listed.partitions, listed.record()))
-    for member_id, assignment in (yield from assignor.assign(subscribers, counts)).items():
-        if assignment != plan.previous.get(member_id):
-            planned.changed[member_id] = assignment
-            planned.records[member_id] = records.target(plan.group_id, member_id, assignment)
-        if pace.over(_RECORD_ITEMS + len(assignment)):
-            yield
-    return planned
+        grown_list = listed.partitions, listed.record()
+    planned = yield from plan.outcome((yield from assignor.assign(subscribers, counts)))
+    return SharePlanned(basis, planned, grown_list)
 
 
 def _look_up(

@@ -8,35 +8,31 @@ from typing import Any
 
 from kbroker.cooperative import Pace, Work
 from kbroker.coordination.record_building import RECORD_OVERHEAD_MAX, Record
-from kbroker.groups.records import assigned_topics, compact_count, decoded, int32s, key_of, value_of
+from kbroker.groups.records import assigned_topics, compact_count, int32s, value_of
 from kbroker.groups.share.events import Member, Profile
-from kbroker.groups.target import FIRST_EPOCH, Assignment, Target
+from kbroker.groups.target import Assignment, Target
+from kbroker.groups.target_records import StoredTarget, TargetRecords, group_key, member_key
 from kbroker.groups.topic_catalog import TopicCatalog
 from kbroker.protocol.messages import share_group_records as m
-from kbroker.protocol.messages.consumer_group_records import (
-    MemberKey,
-    TargetEpochValue,
-    TargetPartitions,
-)
-from kbroker.protocol.messages.group_records import GroupMetadataKey
+from kbroker.protocol.messages.consumer_group_records import TargetPartitions
 
-# Items of a `Pace` that decoding a record counts for, beside its size.
-_RECORD_ITEMS = 10
 _CURRENT_HEAD = Struct(">hiib")  # version, epoch, previous epoch, state
 _ID_BYTES = 16
 _LIST_BYTES = 10  # of a list of partitions, beside its topics
 
+TARGETS: TargetRecords[Assignment] = TargetRecords(
+    m.TARGET_EPOCH,
+    m.TARGET,
+    member_types=(m.CURRENT, m.TARGET, m.MEMBER),
+    group_types=(m.TARGET_EPOCH, m.PARTITIONS, m.GROUP_EPOCH),
+    encode=assigned_topics,
+)
 
-def group_epoch(group_id: str, of: Target) -> Record:
+
+def group_epoch(group_id: str, of: Target[Assignment]) -> Record:
     """Return the record of the group epoch."""
     value = m.ShareEpochValue(epoch=of.group_epoch, metadata_hash=of.metadata_hash)
-    return _group_key(m.GROUP_EPOCH, group_id), value_of(value)
-
-
-def target_epoch(group_id: str, of: Target) -> Record:
-    """Return the record of the assignment epoch."""
-    value = TargetEpochValue(assignment_epoch=of.epoch, assignment_timestamp=of.assigned_ms)
-    return _group_key(m.TARGET_EPOCH, group_id), value_of(value)
+    return group_key(m.GROUP_EPOCH, group_id), value_of(value)
 
 
 def listed_bytes(name: str, partitions: int) -> int:
@@ -58,7 +54,7 @@ class PartitionList:
 
     def __init__(self, group_id: str) -> None:
         self.partitions: dict[bytes, frozenset[int]] = {}
-        self._key = _group_key(m.PARTITIONS, group_id)
+        self._key = group_key(m.PARTITIONS, group_id)
         self._entries: dict[bytes, bytes] = {}  # by topic id
 
     @property
@@ -92,40 +88,13 @@ def profile(group_id: str, member: Member) -> Record:
     value = m.ShareMemberValue(
         rack_id=rack_id, client_id=client_id, client_host=client_host, subscribed_topic_names=sorted(topics)
     )
-    return _member_key(m.MEMBER, group_id, member.id), value_of(value)
-
-
-def target(group_id: str, member_id: str, assignment: Assignment) -> Record:
-    """Return the record of a member's part of the target."""
-    return _member_key(m.TARGET, group_id, member_id), b"\0\0" + assigned_topics(assignment) + b"\0"
+    return member_key(m.MEMBER, group_id, member.id), value_of(value)
 
 
 def current(group_id: str, member: Member) -> Record:
     """Return the record of a member's epoch and partitions."""
     head = _CURRENT_HEAD.pack(0, member.epoch, member.previous_epoch, 0)
-    return _member_key(m.CURRENT, group_id, member.id), head + assigned_topics(member.assigned) + b"\0"
-
-
-def member_tombstones(group_id: str, member_id: str) -> list[Record]:
-    """Return the records that remove a member."""
-    return [
-        (_member_key(key_type, group_id, member_id), None) for key_type in (m.CURRENT, m.TARGET, m.MEMBER)
-    ]
-
-
-def group_tombstones(group_id: str) -> list[Record]:
-    """Return the records that remove a group without members."""
-    return [
-        (_group_key(key_type, group_id), None) for key_type in (m.TARGET_EPOCH, m.PARTITIONS, m.GROUP_EPOCH)
-    ]
-
-
-def _group_key(key_type: int, group_id: str) -> bytes:
-    return key_of(key_type, GroupMetadataKey(group=group_id))
-
-
-def _member_key(key_type: int, group_id: str, member_id: str) -> bytes:
-    return key_of(key_type, MemberKey(group_id=group_id, member_id=member_id))
+    return member_key(m.CURRENT, group_id, member.id), head + assigned_topics(member.assigned) + b"\0"
 
 
 def _assignment_of(topics: Iterable[TargetPartitions | m.TopicPartitionsInfo]) -> Assignment:
@@ -140,27 +109,19 @@ class StoredGroup:
     """The content of a group's records. A member that lacks some of its three has defaults in their place."""
 
     def __init__(self, topics: TopicCatalog) -> None:
-        self.group_epoch = self.target_epoch = FIRST_EPOCH
-        self.metadata_hash = self.assigned_ms = 0
+        self.target: StoredTarget[Assignment] = StoredTarget()
         self.members: dict[str, Member] = {}
-        self.targets: dict[str, Assignment] = {}
         self.partitions: Assignment = {}
         self._topics = topics
 
     def read(self, records: Mapping[bytes, bytes]) -> Work[None]:
         """Take the newest value of each key, in any order. ProtocolError if one is damaged."""
-        pace = Pace()
-        for key, value in records.items():
-            self._take(*decoded(m.TYPES, key, value))
-            if pace.over(_RECORD_ITEMS + len(value) // 50):
-                yield
+        return self.target.read(records, m.TYPES, self._take)
 
     def _take(self, key: Any, value: Any) -> None:
         match value:
             case m.ShareEpochValue():
-                self.group_epoch, self.metadata_hash = value.epoch, value.metadata_hash
-            case TargetEpochValue():
-                self.target_epoch, self.assigned_ms = value.assignment_epoch, value.assignment_timestamp
+                self.target.take_group_epoch(value.epoch, value.metadata_hash)
             case m.SharePartitionsValue():
                 listed = value.initializing_topics + value.initialized_topics
                 self.partitions = _assignment_of(listed + self._half_deleted(value))
@@ -188,5 +149,5 @@ class StoredGroup:
                 member.id, member.profile, value.member_epoch, value.previous_member_epoch, assigned
             )
         else:
-            self.targets[member.id] = _assignment_of(value.topic_partitions)
+            self.target.assignments[member.id] = _assignment_of(value.topic_partitions)
         self.members[member.id] = member
