@@ -6,7 +6,7 @@ Each request carries `to`, where its answer goes. The group never looks at it, a
 from __future__ import annotations
 
 import typing
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from kbroker.cooperative import Work
@@ -151,6 +151,7 @@ class Write(NamedTuple):
 
     token: int
     record: GroupRecord
+    encode: Callable[[GroupRecord], Work[Record]]
 
 
 class Save(NamedTuple):

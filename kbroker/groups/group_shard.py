@@ -19,9 +19,9 @@ from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.feature_gate import Done
 from kbroker.coordination.state_machine_log import LogState, StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
-from kbroker.groups import classic_kind, group_logging
 from kbroker.groups.answers import REPLIES_PER_SLICE, refusal, reply
-from kbroker.groups.classic import ClassicGroup
+from kbroker.groups.classic import kind as classic_kind
+from kbroker.groups.classic.state_changes import log_state_change
 from kbroker.groups.events import (
     Become,
     Commit,
@@ -44,15 +44,7 @@ from kbroker.groups.group import Group, GroupEnvironment, Kind, Opened
 from kbroker.groups.group_offsets import TOMBSTONES_PER_SLICE, GroupOffsets
 from kbroker.groups.kinds import CLASSIC, KINDS, SHARE, module_of
 from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
-from kbroker.groups.members import offered_bytes
-from kbroker.groups.records import (
-    KEY_RULES,
-    Entry,
-    Record,
-    group_key,
-    group_value,
-    read_record,
-)
+from kbroker.groups.records import KEY_RULES, Entry, Record, read_record
 from kbroker.groups.refusals import RAISE_LIMIT
 from kbroker.groups.write_behind import Waiter, WriteBehind
 from kbroker.observe import logs
@@ -66,12 +58,6 @@ logger = logs.get_logger("groups")
 
 # Writing tombstones for a group costs as much as for so many offsets more.
 GROUP_COST_IN_TOMBSTONES = 6
-# The metadata of a member, over all protocols it supports, in batches of the groups' topic. It stays in memory until the
-# member's session ends, with or without its connection; that for the chosen protocol becomes part of the group's record.
-# Clients support one to four protocols. A member with more is refused.
-MEMBER_BATCHES_MAX = 4
-# The metadata of all members of a classic group, likewise. It leaves room for members that are gone and not yet removed.
-GROUP_BATCHES_MAX = 32
 # The least time between two lines of a shard about groups that are too large: their members try again at once.
 WARNING_SECONDS = 10.0
 
@@ -151,7 +137,7 @@ class HostedGroup:
         was = group.state
         effects = group.handle(event, self.shard.now())
         if group.state != was:
-            group_logging.log_state_change(group, event)
+            log_state_change(group, event)
         return effects
 
     def _carry_out(self, effects: list[Effect]) -> None:
@@ -179,8 +165,8 @@ class HostedGroup:
                     yield
             elif isinstance(effect, Write):
                 group = self.group
-                value = yield from group_value(effect.record)
-                self._after_saves(partial(self._write, group, effect.token, value))
+                record = yield from effect.encode(effect.record)
+                self._after_saves(partial(self._write, group, effect.token, record))
             else:
                 self._perform_other(effect)
         self._effects = self._performing = None
@@ -236,10 +222,9 @@ class HostedGroup:
         else:
             waiter(ErrorCode.NONE)
 
-    def _write(self, group: Group, token: int, value: bytes, error: ErrorCode) -> None:
+    def _write(self, group: Group, token: int, record: Record, error: ErrorCode) -> None:
         if error or group is not self.group:  # the record of a replaced group would supersede its successor's
             return self._written(group, token, error)
-        record = (group_key(group.group_id), value)
         self.shard.state_log.append([record], partial(self._written, group, token), _nothing)
 
     def _written(self, group: Group, token: int, error: ErrorCode) -> None:
@@ -459,18 +444,8 @@ class GroupShard:
         hosted.delete_offsets(request)
 
     def _why_too_large(self, join: Join, hosted: HostedGroup | None) -> str:
-        offered, batch = offered_bytes(join.protocols), self.state_log.partition.config.max_message_bytes
-        if offered > MEMBER_BATCHES_MAX * batch:
-            return f"a member offers {offered} bytes of metadata"
-        if join.protocols and min([len(protocol.metadata) for protocol in join.protocols]) > batch:
-            return "the subscription of a member fits no batch"
         group = None if hosted is None else hosted.group
-        if (
-            isinstance(group, ClassicGroup)
-            and offered + group.offered_bytes_beside(join) > GROUP_BATCHES_MAX * batch
-        ):
-            return f"its members offer more than {GROUP_BATCHES_MAX * batch} bytes of metadata"
-        return ""
+        return classic_kind.why_too_large(join, group, self.state_log.partition.config.max_message_bytes)
 
     def log_too_large(self, group_id: str, why: str) -> None:
         """Log why members of the classic protocol are refused: its responses have no message."""

@@ -22,7 +22,7 @@ class KindRow(NamedTuple):
 
 
 KINDS: dict[str, KindRow] = {
-    CLASSIC: KindRow("classic_kind", (2,), features.CLASSIC_GROUPS),
+    CLASSIC: KindRow("classic.kind", (2,), features.CLASSIC_GROUPS),
     CONSUMER: KindRow("consumer.kind", (3, 4, 5, 6, 7, 8, 16), features.CONSUMER_GROUPS),
     SHARE: KindRow("share.kind", (10, 11, 12, 13, 14, 15), features.SHARE_GROUPS),
 }

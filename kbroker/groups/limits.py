@@ -30,6 +30,9 @@ SESSION_GRAIN_S_MAX = 0.1
 # rebalance timeout is 0.
 POSTPONE_MIN_S = 1.0
 
+# Characters of the reason for a rebalance in a log line. Clients say why they join or leave, in up to 32 KB.
+REASON_LENGTH_MAX = 200
+
 
 class GroupLimits(NamedTuple):
     """The broker's settings: group.{min,max}.session.timeout.ms, group.initial.rebalance.delay.ms, group.max.size."""

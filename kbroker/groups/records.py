@@ -135,6 +135,12 @@ def group_key(group_id: str) -> bytes:
     return key_of(GROUP_METADATA, GroupMetadataKey(group=group_id))
 
 
+def group_record(group_id: str, record: GroupRecord) -> Work[Record]:
+    """Return key and value of a classic group's record."""
+    value = yield from group_value(record)
+    return group_key(group_id), value
+
+
 def group_value(record: GroupRecord) -> Work[bytes]:
     """Return the value of a group's record. Pauses while it encodes many members."""
     value = GroupMetadataValue(

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kbroker.errors import ErrorCode
-from kbroker.groups import classic
-from kbroker.groups.classic import GroupState
+from kbroker.groups.classic import group as classic
+from kbroker.groups.classic.group import GroupState
 from kbroker.groups.events import Leave, LeavingMember
 from kbroker.groups.limits import GroupLimits
 from tests.support.group_stage import Asked, Stage, subscription

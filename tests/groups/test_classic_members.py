@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kbroker.errors import ErrorCode
-from kbroker.groups.classic import GroupState
+from kbroker.groups.classic.group import GroupState
 from kbroker.groups.events import Described, Leave, LeavingMember, Listed, MemberView, Tick
 from tests.support.group_stage import Asked, Stage
 

@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from kbroker.errors import ErrorCode
-from kbroker.groups.classic import GroupState
+from kbroker.groups.classic.group import GroupState
+from kbroker.groups.classic.members import NOBODY
 from kbroker.groups.events import Answer, JoinResult, Leave, LeavingMember, Tick, Written
 from kbroker.groups.limits import SESSION_GRAIN_S_MAX, GroupLimits
-from kbroker.groups.members import NOBODY
 from tests.support.group_stage import Asked, Stage
 from tests.support.long import more_examples
 

@@ -13,6 +13,7 @@ from kbroker.coordination.shards import spread
 from kbroker.coordination.state_machine_loading import REASONS_MAX
 from kbroker.errors import ErrorCode
 from kbroker.groups import coordinator
+from kbroker.groups.classic.kind import MEMBER_BATCHES_MAX
 from kbroker.groups.coordinator import FETCHED_PER_SLICE
 from kbroker.groups.events import (
     Heartbeat,
@@ -25,7 +26,7 @@ from kbroker.groups.events import (
     Sync,
     SyncResult,
 )
-from kbroker.groups.group_shard import MEMBER_BATCHES_MAX, GroupShard
+from kbroker.groups.group_shard import GroupShard
 from tests.support.groups import GroupHouse
 
 T = ("t", 0)

@@ -12,11 +12,11 @@ from kbroker.cooperative import run_now
 from kbroker.coordination.record_building import size_of
 from kbroker.errors import ErrorCode as E
 from kbroker.groups import refusals
+from kbroker.groups.classic.kind import GROUP_BATCHES_MAX
 from kbroker.groups.consumer import records as consumer_records
 from kbroker.groups.consumer import state
 from kbroker.groups.consumer.member import Current, held_from
 from kbroker.groups.events import Protocol
-from kbroker.groups.group_shard import GROUP_BATCHES_MAX
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.records import value_of
 from kbroker.groups.share import records as share_records

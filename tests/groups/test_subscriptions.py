@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbroker.groups import subscriptions
-from kbroker.groups.subscriptions import topics_of
+from kbroker.groups.classic import subscriptions
+from kbroker.groups.classic.subscriptions import topics_of
 from tests.support.group_stage import subscription
 
 

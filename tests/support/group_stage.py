@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kbroker.errors import ErrorCode
-from kbroker.groups.classic import ClassicGroup, GroupState
+from kbroker.groups.classic.group import ClassicGroup, GroupState
 from kbroker.groups.events import (
     Answer,
     Commit,

@@ -7,7 +7,7 @@ returns what the broker has assigned. Heartbeat asks for a new JoinGroup wheneve
 from __future__ import annotations
 
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
-from kbroker.groups.classic import CONSUMER_PROTOCOL_TYPE
+from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE
 from kbroker.groups.consumer import classic_formats
 from kbroker.groups.consumer.member import ClassicProfile, Member, MemberState, Profile
 from kbroker.groups.consumer.state import GroupState

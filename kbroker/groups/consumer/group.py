@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.answers import refusal
-from kbroker.groups.classic import CONSUMER_PROTOCOL_TYPE
+from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE
 from kbroker.groups.consumer import classic_members, heartbeats, migration
 from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult, RecallPartitions
 from kbroker.groups.consumer.member import Member
@@ -29,8 +29,8 @@ from kbroker.groups.events import (
     Sync,
     Tick,
 )
-from kbroker.groups.group_logging import REASON_LENGTH_MAX
 from kbroker.groups.kinds import CLASSIC, CONSUMER
+from kbroker.groups.limits import REASON_LENGTH_MAX
 from kbroker.groups.records import Record
 from kbroker.groups.target import NOTHING, Assignment, Planned
 

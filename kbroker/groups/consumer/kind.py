@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from kbroker.cooperative import Pace, Work
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.classic import ClassicGroup
+from kbroker.groups.classic.group import ClassicGroup
 from kbroker.groups.consumer import heartbeats, migration
 from kbroker.groups.consumer.events import JOIN_EPOCH, ConsumerHeartbeat, ConsumerHeartbeatResult
 from kbroker.groups.consumer.group import ConsumerGroup

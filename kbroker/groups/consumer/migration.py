@@ -7,9 +7,10 @@ from collections.abc import Iterable
 from kbroker.cooperative import run_now
 from kbroker.coordination.record_building import size_of
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
-from kbroker.groups import classic_kind, members
-from kbroker.groups.classic import CONSUMER_PROTOCOL_TYPE, ClassicGroup
-from kbroker.groups.classic import GroupState as ClassicState
+from kbroker.groups.classic import kind as classic_kind
+from kbroker.groups.classic import members
+from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE, ClassicGroup
+from kbroker.groups.classic.group import GroupState as ClassicState
 from kbroker.groups.consumer import classic_formats
 from kbroker.groups.consumer.member import ClassicProfile, Current, Member, Profile, held_from
 from kbroker.groups.consumer.records import StoredGroup
@@ -27,7 +28,7 @@ from kbroker.groups.events import (
     Save,
 )
 from kbroker.groups.group import GroupEnvironment
-from kbroker.groups.records import group_key, group_value
+from kbroker.groups.records import group_record
 from kbroker.groups.target import Assignment
 from kbroker.groups.target_records import FIRST_EPOCH
 from kbroker.groups.topic_catalog import TopicCatalog
@@ -137,7 +138,7 @@ def downgrade(state: GroupState, successor: Join | None, now: Now) -> list[Effec
     record = _classic_record(state, successor, now) if allowed else None
     if record is None or len(state.roster.members) > env.limits.size_max:
         return None
-    records = [*state.tombstones(), (group_key(group_id), run_now(group_value(record)))]
+    records = [*state.tombstones(), run_now(group_record(group_id, record))]
     if size_of(records) > env.batch_bytes():
         return None
     classic = classic_kind.from_record(group_id, record, env, now)

@@ -7,7 +7,7 @@ members.
 
 from __future__ import annotations
 
-from kbroker.groups.members import NEVER
+from kbroker.groups.classic.members import NEVER
 
 
 class JoinPhase:

@@ -14,10 +14,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from enum import StrEnum
+from functools import partial
 from typing import Any, NamedTuple, Self
 
 from kbroker.coordination.failures import client_error_of
 from kbroker.errors import ErrorCode
+from kbroker.groups.classic.join_phase import JoinPhase
+from kbroker.groups.classic.members import NEVER, NOBODY, Member, Roster, offered_bytes
+from kbroker.groups.classic.subscriptions import topics_of
 from kbroker.groups.events import (
     Answer,
     Commit,
@@ -42,7 +46,6 @@ from kbroker.groups.events import (
     Write,
     Written,
 )
-from kbroker.groups.join_phase import JoinPhase
 from kbroker.groups.kinds import CLASSIC
 from kbroker.groups.limits import (
     MEMBER_ID_PREFIX_MAX,
@@ -54,9 +57,7 @@ from kbroker.groups.limits import (
     SESSION_GRAIN_S_MAX,
     GroupLimits,
 )
-from kbroker.groups.members import NEVER, NOBODY, Member, Roster, offered_bytes
-from kbroker.groups.records import Record, group_key
-from kbroker.groups.subscriptions import topics_of
+from kbroker.groups.records import Record, group_key, group_record
 
 CONSUMER_PROTOCOL_TYPE = "consumer"
 
@@ -719,7 +720,9 @@ class ClassicGroup:
         self._tokens += 1
         if what is not None:
             self._writes[self._tokens] = what
-        self._effects.append(Write(self._tokens, self._record(assignments)))
+        self._effects.append(
+            Write(self._tokens, self._record(assignments), partial(group_record, self.group_id))
+        )
 
     def _record(self, assignments: dict[str, bytes]) -> GroupRecord:
         members = self._roster.members.values()

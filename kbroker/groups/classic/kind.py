@@ -7,10 +7,18 @@ from collections.abc import Mapping
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.groups.answers import refusal, unknown_group
-from kbroker.groups.classic import ClassicGroup
+from kbroker.groups.classic.group import ClassicGroup
+from kbroker.groups.classic.members import offered_bytes
 from kbroker.groups.events import Answer, GroupRecord, Heartbeat, Join, Leave, Now, Save, Sync
 from kbroker.groups.group import Group, GroupEnvironment, Opened
 from kbroker.groups.kinds import CONSUMER
+
+# The metadata of a member, over all protocols it supports, in batches of the groups' topic. It stays in memory until the
+# member's session ends, with or without its connection; that for the chosen protocol becomes part of the group's record.
+# Clients support one to four protocols. A member with more is refused.
+MEMBER_BATCHES_MAX = 4
+# The metadata of all members of a classic group, likewise. It leaves room for members that are gone and not yet removed.
+GROUP_BATCHES_MAX = 32
 
 
 def open_group(
@@ -26,6 +34,19 @@ def open_group(
     if type(request) is not Join or request.member_id:
         return unknown_group(request)
     return Opened(new_group(group_id, env, now), [] if found is None else [Save(found.tombstones())])
+
+
+def why_too_large(join: Join, found: Group | None, batch_bytes: int) -> str:
+    """Return the reason why a member's metadata is refused; "" if it is not."""
+    offered = offered_bytes(join.protocols)
+    if offered > MEMBER_BATCHES_MAX * batch_bytes:
+        return f"a member offers {offered} bytes of metadata"
+    if join.protocols and min(len(protocol.metadata) for protocol in join.protocols) > batch_bytes:
+        return "the subscription of a member fits no batch"
+    bytes_max = GROUP_BATCHES_MAX * batch_bytes
+    if isinstance(found, ClassicGroup) and offered + found.offered_bytes_beside(join) > bytes_max:
+        return f"its members offer more than {bytes_max} bytes of metadata"
+    return ""
 
 
 def new_group(group_id: str, env: GroupEnvironment, now: Now) -> ClassicGroup:

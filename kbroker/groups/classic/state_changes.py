@@ -1,18 +1,16 @@
-"""Log lines for groups: one when a rebalance begins, one when it has ended."""
+"""Log lines for classic groups: one when a rebalance begins, one when it has ended."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from kbroker.groups.classic import ClassicGroup, GroupState
+from kbroker.groups.classic.group import ClassicGroup, GroupState
 from kbroker.groups.events import Event, Join, Leave, Sync, Tick, Written
 from kbroker.groups.group import Group
+from kbroker.groups.limits import REASON_LENGTH_MAX
 from kbroker.observe import logs
 
 logger = logs.get_logger("groups")
-
-# Clients say why they join or leave, in up to 32 KB.
-REASON_LENGTH_MAX = 200
 
 
 def log_state_change(group: Group, event: Any) -> None:
