@@ -6,6 +6,9 @@ from math import inf
 
 from kbroker.groups.limits import SESSION_GRAIN_PER_MEMBER_S, SESSION_GRAIN_S_MAX
 
+# Late members that are removed in one go: some milliseconds. The others follow in the next iteration of the loop.
+REMOVALS_PER_TICK = 100
+
 
 class Deadlines:
     """A monotonic time for each member id."""
@@ -28,6 +31,13 @@ class Deadlines:
     def drop(self, member_id: str) -> None:
         """Remove a member's deadline, if it has one."""
         self._at.pop(member_id, None)
+
+    def take_some_due(self, now: float) -> list[str]:
+        """Take as `take_due` does, but REMOVALS_PER_TICK members at most. The others stay due."""
+        due = self.take_due(now)
+        for member_id in due[REMOVALS_PER_TICK:]:
+            self.set(member_id, now)
+        return due[:REMOVALS_PER_TICK]
 
     def take_due(self, now: float) -> list[str]:
         """Remove the deadlines that have passed, and return their members."""

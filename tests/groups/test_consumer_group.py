@@ -8,9 +8,9 @@ from kbroker.cluster.commands import AlterConfigs, ConfigChange, CreatePartition
 from kbroker.config.alter import ConfigOp
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode as E
-from kbroker.groups.consumer.group import REMOVALS_PER_TICK
 from kbroker.groups.consumer.heartbeats import WAITING_INTERVAL_MS
 from kbroker.groups.consumer.regex import classes
+from kbroker.groups.deadlines import REMOVALS_PER_TICK
 from kbroker.groups.events import Now, Tick
 from tests.support.consumer_groups import (
     REBALANCE_MS,

@@ -15,8 +15,9 @@ from kbroker.groups import refusals
 from kbroker.groups.classic.kind import GROUP_BATCHES_MAX
 from kbroker.groups.consumer import records as consumer_records
 from kbroker.groups.consumer import state
-from kbroker.groups.consumer.member import Current, held_from
+from kbroker.groups.consumer.member import Current
 from kbroker.groups.events import Protocol
+from kbroker.groups.held import held_from
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.records import value_of
 from kbroker.groups.share import records as share_records

@@ -7,10 +7,6 @@ from typing import Any, NamedTuple
 
 from kbroker.errors import ErrorCode
 
-JOIN_EPOCH = 0
-LEAVE_EPOCH = -1
-STATIC_LEAVE_EPOCH = -2  # the member keeps its partitions for the next one with its instance id
-
 Partitions = Mapping[bytes, Collection[int]]  # by topic id
 
 

@@ -34,9 +34,6 @@ from kbroker.groups.limits import REASON_LENGTH_MAX
 from kbroker.groups.records import Record
 from kbroker.groups.target import NOTHING, Assignment, Planned
 
-# Late members that are removed in one go: some milliseconds. The others follow in the next iteration of the loop.
-REMOVALS_PER_TICK = 100
-
 _SETTLED = ("Empty", "Stable")
 
 
@@ -133,10 +130,7 @@ class ConsumerGroup:
             (state.sessions, "its session timed out"),
             (state.rebalances, "it did not take part in the rebalance within its rebalance timeout"),
         ):
-            due = deadlines.take_due(now.monotonic)
-            for member_id in due[REMOVALS_PER_TICK:]:
-                deadlines.set(member_id, now.monotonic)
-            for member_id in due[:REMOVALS_PER_TICK]:
+            for member_id in deadlines.take_some_due(now.monotonic):
                 member = state.roster.members[member_id]
                 state.remove(member)
                 state.changes.log(

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.consumer.events import (
-    JOIN_EPOCH,
-    STATIC_LEAVE_EPOCH,
-    ConsumerHeartbeat,
-    ConsumerHeartbeatResult,
-)
-from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, is_within
+from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult
+from kbroker.groups.consumer.member import Current, Member, MemberState, Profile
 from kbroker.groups.consumer.state import GroupState
 from kbroker.groups.events import Now
+from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH, is_within
 from kbroker.groups.limits import MEMBER_ID_PREFIX_MAX
 
 # A member hears of its partitions only in answers to its heartbeats. One that waits for some is told to ask this often.

@@ -8,12 +8,13 @@ from kbroker.cooperative import Pace, Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.classic.group import ClassicGroup
 from kbroker.groups.consumer import heartbeats, migration
-from kbroker.groups.consumer.events import JOIN_EPOCH, ConsumerHeartbeat, ConsumerHeartbeatResult
+from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult
 from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.consumer.records import StoredGroup
 from kbroker.groups.consumer.state import GroupState
 from kbroker.groups.events import Answer, Now, Save
 from kbroker.groups.group import Group, GroupEnvironment, Opened
+from kbroker.groups.held import JOIN_EPOCH
 
 # Items of a `Pace` that restoring a member counts for, beside its topics.
 _MEMBER_ITEMS = 10

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from kbroker.groups.consumer.events import Partitions
 from kbroker.groups.events import Protocol
+from kbroker.groups.held import owns_any, split
 from kbroker.groups.target import Assignment
 
 # By topic id and partition: the member epoch at which the member got it (KIP-1251). Never changed in place.
@@ -86,10 +87,10 @@ def reconcile(
     A member gives up partitions first, at its old epoch. Then it gets the target's epoch, and each partition of the
     target as soon as no other member holds it.
     """
-    if current.state is MemberState.UNREVOKED and _owns_any(owned, current.revoking):
+    if current.state is MemberState.UNREVOKED and owns_any(owned, current.revoking):
         return current
-    kept, revoked = _split(current.assigned, target)
-    if revoked and _owns_any(owned, revoked):
+    kept, revoked = split(current.assigned, target)
+    if revoked and owns_any(owned, revoked):
         return Current(current.epoch, current.epoch, MemberState.UNREVOKED, kept, revoked)
     state = MemberState.STABLE
     for topic_id, partitions in target.items():
@@ -100,30 +101,3 @@ def reconcile(
             else:
                 state = MemberState.UNRELEASED
     return Current(target_epoch, current.epoch, state, kept)
-
-
-def is_within(owned: Partitions, held: Held) -> bool:
-    """Tell whether all owned partitions are among the held ones."""
-    return all(held.get(topic_id, {}).keys() >= set(partitions) for topic_id, partitions in owned.items())
-
-
-def held_from(partitions: Partitions, epoch: int) -> Held:
-    """Return partitions as held since one epoch."""
-    return {topic_id: dict.fromkeys(some, epoch) for topic_id, some in partitions.items() if some}
-
-
-def _owns_any(owned: Partitions | None, held: Held) -> bool:
-    if owned is None:
-        return True
-    return any(not some.keys().isdisjoint(owned.get(topic_id, ())) for topic_id, some in held.items())
-
-
-def _split(held: Held, target: Assignment) -> tuple[dict[bytes, dict[int, int]], Held]:
-    """Return the held partitions that are in the target, and the others."""
-    inside: dict[bytes, dict[int, int]] = {}
-    outside: dict[bytes, dict[int, int]] = {}
-    for topic_id, some in held.items():
-        wanted = target.get(topic_id, ())
-        for partition, since in some.items():
-            (inside if partition in wanted else outside).setdefault(topic_id, {})[partition] = since
-    return inside, outside

@@ -12,7 +12,7 @@ from kbroker.groups.classic import members
 from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE, ClassicGroup
 from kbroker.groups.classic.group import GroupState as ClassicState
 from kbroker.groups.consumer import classic_formats
-from kbroker.groups.consumer.member import ClassicProfile, Current, Member, Profile, held_from
+from kbroker.groups.consumer.member import ClassicProfile, Current, Member, Profile
 from kbroker.groups.consumer.records import StoredGroup
 from kbroker.groups.consumer.state import GroupState
 from kbroker.groups.events import (
@@ -28,6 +28,7 @@ from kbroker.groups.events import (
     Save,
 )
 from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.held import held_from
 from kbroker.groups.records import group_record
 from kbroker.groups.target import Assignment
 from kbroker.groups.target_records import FIRST_EPOCH

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import Any
 
-from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer.member import Current, Member, MemberState, Profile
+from kbroker.groups.indexes import Holders, Instances, count
 
 
 class Roster:
@@ -20,10 +19,10 @@ class Roster:
         self.classic = 0  # members of the classic protocol
         self.assignors: Counter[str] = Counter()  # members that name each
         self._protocols: Counter[str] = Counter()  # classic members that support each
-        self._instances: dict[str, str] = {}  # member ids by instance id
+        self._instances = Instances()
         self._stable_at: Counter[int] = Counter()  # stable members by their epoch
-        # By topic id: the members that hold each partition. More than one only from a log that lacks tombstones.
-        self._holders: dict[bytes, dict[int, int]] = {}
+        # A partition has more than one holder only from a log that lacks tombstones.
+        self._holders: Holders[bytes] = Holders()
 
     def put(self, member: Member) -> None:
         """Add a member, or replace the one with its id."""
@@ -46,29 +45,17 @@ class Roster:
 
     def find(self, member_id: str, instance_id: str | None) -> Member:
         """Return the member that a request names. KafkaError if there is none, or another has its instance id."""
-        if instance_id is None:
-            member = self.members.get(member_id)
-            if member is None:
-                raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"Member {member_id} is not in the group.")
-            return member
-        member = self.holder_of(instance_id)
-        if member is None:
-            raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"Instance id {instance_id} is unknown.")
-        if member.id != member_id:
-            raise KafkaError(
-                ErrorCode.FENCED_INSTANCE_ID,
-                f"Static member {member_id} with instance id {instance_id} was fenced by member {member.id}.",
-            )
-        return member
+        self._instances.check(member_id, instance_id, self.members)
+        return self.members[member_id]
 
     def holder_of(self, instance_id: str | None) -> Member | None:
         """Return the static member with an instance id."""
-        member_id = None if instance_id is None else self._instances.get(instance_id)
+        member_id = self._instances.member_id_of(instance_id)
         return None if member_id is None else self.members[member_id]
 
     def is_held(self, topic_id: bytes, partition: int) -> bool:
         """Tell whether a partition is assigned to a member, or being revoked from one."""
-        return partition in self._holders.get(topic_id, ())
+        return self._holders.is_held(topic_id, partition)
 
     def is_stable_at(self, epoch: int) -> bool:
         """Tell whether all members are stable at an epoch."""
@@ -84,31 +71,10 @@ class Roster:
         if profile.classic is not None:
             self.classic += step
             count(self._protocols, {each.name for each in profile.classic.protocols}, step)
-        if profile.instance_id is None:
-            return
-        if step > 0:
-            self._instances[profile.instance_id] = member_id
-        elif self._instances.get(profile.instance_id) == member_id:
-            del self._instances[profile.instance_id]
+        self._instances.count(member_id, profile.instance_id, step)
 
     def _count_current(self, current: Current, step: int) -> None:
         if current.state is MemberState.STABLE:
             count(self._stable_at, (current.epoch,), step)
-        for held in (current.assigned, current.revoking):
-            for topic_id, partitions in held.items():
-                holders = self._holders.get(topic_id)
-                if holders is None:
-                    self._holders[topic_id] = dict.fromkeys(partitions, step)
-                    continue
-                count(holders, partitions, step)
-                if not holders:
-                    del self._holders[topic_id]
-
-
-def count(counter: dict[Any, int], keys: Iterable[Any], step: int) -> None:
-    """Add `step` to the count of each key, and drop counts of 0."""
-    for key in keys:
-        if now := counter.get(key, 0) + step:
-            counter[key] = now
-        else:
-            counter.pop(key)
+        self._holders.count(current.assigned, step)
+        self._holders.count(current.revoking, step)

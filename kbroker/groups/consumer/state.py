@@ -13,14 +13,15 @@ from kbroker.coordination.record_building import size_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.changes import Changes
 from kbroker.groups.consumer import assignors, patterns, planning, records
-from kbroker.groups.consumer.events import JOIN_EPOCH, STATIC_LEAVE_EPOCH, Partitions
-from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, held_from, reconcile
+from kbroker.groups.consumer.events import Partitions
+from kbroker.groups.consumer.member import Current, Member, MemberState, Profile, reconcile
 from kbroker.groups.consumer.patterns import Matches
 from kbroker.groups.consumer.roster import Roster
 from kbroker.groups.consumer.subscriptions import Subscriptions
 from kbroker.groups.deadlines import Deadlines
 from kbroker.groups.events import Now
 from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH, held_from
 from kbroker.groups.records import Record
 from kbroker.groups.refusals import RAISE_LIMIT, Refusals
 from kbroker.groups.target import NOTHING, Assignment, Planned, Target

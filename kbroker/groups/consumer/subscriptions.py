@@ -6,7 +6,7 @@ from collections import Counter
 
 from kbroker.groups.consumer.member import Profile
 from kbroker.groups.consumer.patterns import Matches
-from kbroker.groups.consumer.roster import count
+from kbroker.groups.indexes import count
 from kbroker.groups.target import Assignment, Target
 
 # A pattern is matched again no sooner than this after topics were created or deleted: each time reads all names.

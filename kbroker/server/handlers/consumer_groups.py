@@ -9,16 +9,11 @@ from kbroker.cluster import features
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.consumer import assignors, patterns
-from kbroker.groups.consumer.events import (
-    JOIN_EPOCH,
-    STATIC_LEAVE_EPOCH,
-    ConsumerHeartbeat,
-    ConsumerHeartbeatResult,
-    Partitions,
-)
+from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult, Partitions
 from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.consumer.kind import not_found
 from kbroker.groups.consumer.member import Member
+from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH
 from kbroker.groups.kinds import CONSUMER
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.consumer_groups import (
