@@ -504,7 +504,7 @@ class BrokerOptions:
     group_coordinator_rebalance_protocols: tuple[str, ...] = option(
         "group.coordinator.rebalance.protocols", LIST, ("classic", "consumer", "streams"),
         choices=("consumer", "classic", "share", "streams"),
-        doc="Without `consumer`, members of the consumer protocol cannot join. Only that entry counts.",
+        doc="Without `consumer` or `streams`, members of that protocol cannot join. Only these two entries count.",
     )  # fmt: skip
     group_consumer_session_timeout_ms: int = option(
         "group.consumer.session.timeout.ms", INT, 45_000, at_least=1,
@@ -558,6 +558,74 @@ class BrokerOptions:
     group_consumer_regex_refresh_interval_ms: int = option(
         "group.consumer.regex.refresh.interval.ms", INT, 10 * MINUTE_MS, at_least=10_000, internal=True,
         doc="Time after which patterns are matched again although no topic was created or deleted.",
+    )  # fmt: skip
+    group_streams_session_timeout_ms: int = option(
+        "group.streams.session.timeout.ms", INT, 45_000, at_least=1,
+        doc="A member of a streams group that is silent for longer is removed.",
+    )  # fmt: skip
+    group_streams_min_session_timeout_ms: int = option(
+        "group.streams.min.session.timeout.ms", INT, 45_000, at_least=1,
+        doc="Lowest `streams.session.timeout.ms` of a group.",
+    )  # fmt: skip
+    group_streams_max_session_timeout_ms: int = option(
+        "group.streams.max.session.timeout.ms", INT, 60_000, at_least=1,
+        doc="Highest `streams.session.timeout.ms` of a group.",
+    )  # fmt: skip
+    group_streams_heartbeat_interval_ms: int = option(
+        "group.streams.heartbeat.interval.ms", INT, 5000, at_least=1,
+        doc="Time between two heartbeats of a member of a streams group.",
+    )  # fmt: skip
+    group_streams_min_heartbeat_interval_ms: int = option(
+        "group.streams.min.heartbeat.interval.ms", INT, 5000, at_least=1,
+        doc="Lowest `streams.heartbeat.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_max_heartbeat_interval_ms: int = option(
+        "group.streams.max.heartbeat.interval.ms", INT, 15_000, at_least=1,
+        doc="Highest `streams.heartbeat.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_assignment_interval_ms: int = option(
+        "group.streams.assignment.interval.ms", INT, 1000, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Least time between two target assignments of a streams group.",
+    )  # fmt: skip
+    group_streams_min_assignment_interval_ms: int = option(
+        "group.streams.min.assignment.interval.ms", INT, 0, at_least=0,
+        doc="Lowest `streams.assignment.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_max_assignment_interval_ms: int = option(
+        "group.streams.max.assignment.interval.ms", INT, 15_000, at_least=0,
+        doc="Highest `streams.assignment.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_initial_rebalance_delay_ms: int = option(
+        "group.streams.initial.rebalance.delay.ms", INT, 3000, at_least=0,
+        doc="How long an empty streams group waits for more members once the first has joined.",
+    )  # fmt: skip
+    group_streams_max_size: int = option(
+        "group.streams.max.size", INT, INT_MAX, at_least=1,
+        doc="Most members of a streams group.",
+    )  # fmt: skip
+    group_streams_num_standby_replicas: int = option(
+        "group.streams.num.standby.replicas", INT, 0, at_least=0,
+        doc="Standby tasks for each stateful task of a streams group.",
+    )  # fmt: skip
+    group_streams_max_standby_replicas: int = option(
+        "group.streams.max.standby.replicas", INT, 2, at_least=0,
+        doc="Highest `streams.num.standby.replicas` of a group.",
+    )  # fmt: skip
+    group_streams_rack_aware_assignment_tags: tuple[str, ...] = option(
+        "group.streams.rack.aware.assignment.tags", LIST, (),
+        doc="Client tags that members of a streams group are told to have. The assignor does not look at them.",
+    )  # fmt: skip
+    group_streams_task_offset_interval_ms: int = option(
+        "group.streams.task.offset.interval.ms", INT, 60_000, at_least=1, internal=True,
+        doc="Time between two reports of the offsets of a member's tasks.",
+    )  # fmt: skip
+    group_streams_min_task_offset_interval_ms: int = option(
+        "group.streams.min.task.offset.interval.ms", INT, 15_000, at_least=1, internal=True,
+        doc="Lowest `streams.task.offset.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_acceptable_recovery_lag: int = option(
+        "group.streams.acceptable.recovery.lag", LONG, 10_000, at_least=0, internal=True,
+        doc="The lag up to which members are told to take the state of a task for current.",
     )  # fmt: skip
     offset_metadata_max_bytes: int = option(
         "offset.metadata.max.bytes", INT, 4096, doc="Longest metadata that is kept with a committed offset."

@@ -222,7 +222,8 @@ def _check_alter_group(
 
 def _near_group_options(name: str) -> str:
     """Name the option that may have been meant. One without its prefix may be meant for each kind of group."""
-    prefixed = [each for kind in ("consumer", "share") if (each := f"{kind}.{name}") in GROUP_OPTIONS]
+    kinds = ("consumer", "share", "streams")
+    prefixed = [each for kind in kinds if (each := f"{kind}.{name}") in GROUP_OPTIONS]
     return f": did you mean {' or '.join(prefixed)}?" if prefixed else _near(name, GROUP_OPTIONS)
 
 

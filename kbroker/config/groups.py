@@ -1,6 +1,5 @@
 """A group's configuration: the options of the resource GROUP. Each field is an option.
 
-The options of streams groups are kept and checked, and have no effect.
 Knows the options; does not know where values come from.
 """
 
@@ -51,8 +50,7 @@ def duration_ms_of(reset: str) -> int:
 
 def _row(name: str, *, at_least: int, doc: str) -> Any:
     """A number whose default is the broker's option of the same name behind "group."."""
-    words = f"{doc} Has no effect: there are no streams groups." if name.startswith("streams.") else doc
-    return option(name, INT, None, at_least=at_least, falls_back_to=[(f"group.{name}", 1)], doc=words)
+    return option(name, INT, None, at_least=at_least, falls_back_to=[(f"group.{name}", 1)], doc=doc)
 
 
 def _internal(name: str, kind: ConfigType, *, at_least: int | None = None) -> Any:
@@ -123,16 +121,24 @@ class GroupOptions:
     )
     streams_assignor_name = option(
         "streams.assignor.name", STRING, "sticky", choices=("sticky",),
-        doc="The assignor of tasks. Has no effect: there are no streams groups.",
+        doc="The assignor of tasks.",
     )  # fmt: skip
     streams_rack_aware_assignment_tags = option(
         "streams.rack.aware.assignment.tags", LIST, (),
         falls_back_to=[("group.streams.rack.aware.assignment.tags", 1)],
-        doc="Tags of clients over which standby tasks are spread. Has no effect: there are no streams groups.",
+        doc="Client tags that members are told to have. The assignor does not look at them.",
     )  # fmt: skip
-    streams_task_offset_interval_ms = _internal("streams.task.offset.interval.ms", INT, at_least=1)
+    streams_task_offset_interval_ms = option(
+        "streams.task.offset.interval.ms", INT, None, at_least=1, internal=True,
+        falls_back_to=[("group.streams.task.offset.interval.ms", 1)],
+        doc="Time between two reports of the offsets of a member's tasks.",
+    )  # fmt: skip
     streams_num_warmup_replicas = _internal("streams.num.warmup.replicas", INT, at_least=0)
-    streams_acceptable_recovery_lag = _internal("streams.acceptable.recovery.lag", LONG, at_least=0)
+    streams_acceptable_recovery_lag = option(
+        "streams.acceptable.recovery.lag", LONG, None, at_least=0, internal=True,
+        falls_back_to=[("group.streams.acceptable.recovery.lag", 1)],
+        doc="The lag up to which members are told to take the state of a task for current.",
+    )  # fmt: skip
     consumer_assignor_offload_enable = _internal("consumer.assignor.offload.enable", BOOLEAN)
     share_assignor_offload_enable = _internal("share.assignor.offload.enable", BOOLEAN)
     streams_assignor_offload_enable = _internal("streams.assignor.offload.enable", BOOLEAN)

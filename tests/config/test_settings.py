@@ -153,11 +153,13 @@ def test_a_file_that_is_not_there_is_said():
         "listener.name.internal.ssl.client.auth",
         "listener.name.internal.plain.sasl.login.class",
         "sasl.kerberos.service.name",
-        "group.streams.max.size",
+        "group.streams.max.warmup.replicas",
     ],
 )
 def test_what_kafka_knows_is_accepted(name):
-    value = {"listener.name.internal.ssl.client.auth": "none", "group.streams.max.size": "5"}.get(name, "x")
+    value = {"listener.name.internal.ssl.client.auth": "none", "group.streams.max.warmup.replicas": "5"}.get(
+        name, "x"
+    )
     settings = load(f"{name}={value}")
 
     assert [name] == [words.split()[0] for words in settings.ignored]
