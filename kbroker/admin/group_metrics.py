@@ -11,7 +11,7 @@ from kbroker.observe.exposition import SeriesTable, label_value, render_labelled
 from kbroker.server.services import Services
 
 REBALANCING = ("PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling")
-STATES = ("Empty", "Stable", *REBALANCING)
+STATES = ("Empty", "Stable", *REBALANCING, "NotReady")
 
 # Items of a `Pace` that a group and an offset count for: a step of a scrape is shorter than that of a request.
 GROUP_WEIGHT = 40

@@ -27,6 +27,8 @@ NETWORK_ACLS = 10  # ACLs whose host is a network match (KIP-1276)
 VOTER_CHANGES = 11  # the voter set changes through the cluster's log
 KAFKA_4_4 = 13  # the features that came with Kafka 4.4
 
+STREAMS_GROUPS = KAFKA_4_4  # streams groups (KIP-1071) and their records
+
 LEVEL = KAFKA_4_4  # the highest that this version knows
 
 
@@ -44,6 +46,7 @@ FIRST_USES = {
     CONSUMER_GROUPS: FirstUse(None, c.UseLevel(CONSUMER_GROUPS)),
     SHARE_GROUPS: FirstUse(SHARE_STATE_TOPIC, c.EnableShareGroups()),
     NETWORK_ACLS: FirstUse(None, c.EnableNetworkAcls()),
+    STREAMS_GROUPS: FirstUse(None, c.UseLevel(STREAMS_GROUPS)),
 }
 
 # Commands that a broker of the level CLUSTER cannot apply. A new command gets a new level, and a row here.

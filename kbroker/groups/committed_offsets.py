@@ -150,7 +150,8 @@ class GroupInUse(Protocol):
     def subscribed(self) -> frozenset[str] | None: ...
 
 
-CONSUMER = "consumer"
+# The protocol types whose members say which topics they read.
+SUBSCRIBING = ("consumer", "streams")
 
 
 def expired(
@@ -166,7 +167,7 @@ def expired(
     if group.protocol_type:
         if group.state == "Empty":
             since = group.state_timestamp_ms
-        elif group.state == "Stable" and group.protocol_type == CONSUMER:
+        elif group.state == "Stable" and group.protocol_type in SUBSCRIBING:
             known = group.subscribed()
             if known is None:
                 return []
@@ -178,7 +179,7 @@ def expired(
 
 def is_subscribed(group: GroupInUse, topic: str) -> bool:
     """Tell whether consumers of the group subscribe to a topic. True where their subscriptions cannot be read."""
-    if group.protocol_type != CONSUMER or group.state in ("Empty", "Dead"):
+    if group.protocol_type not in SUBSCRIBING or group.state in ("Empty", "Dead"):
         return False
     known = group.subscribed()
     return known is None or topic in known

@@ -89,6 +89,10 @@ class Tick(NamedTuple):
     """The time that the group asked for in `alarm_at` has come, perhaps a little early."""
 
 
+class Recall(NamedTuple):
+    """Event: every member must give up all partitions or tasks that the broker assigned, and then gets them again."""
+
+
 class Written(NamedTuple):
     """Outcome of the `Write` with this token: NONE once it is committed."""
 

@@ -22,6 +22,7 @@ from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups.answers import REPLIES_PER_SLICE, refusal, reply
 from kbroker.groups.classic import kind as classic_kind
 from kbroker.groups.classic.state_changes import log_state_change
+from kbroker.groups.committed_offsets import SUBSCRIBING
 from kbroker.groups.events import (
     Become,
     Commit,
@@ -284,7 +285,7 @@ class HostedGroup:
         if self.gone:
             return ErrorCode.NOT_COORDINATOR
         group = self.group
-        no_consumers = group.deletion_error() and group.protocol_type != "consumer"
+        no_consumers = group.deletion_error() and group.protocol_type not in SUBSCRIBING
         return ErrorCode.NON_EMPTY_GROUP if no_consumers else ErrorCode.NONE
 
 

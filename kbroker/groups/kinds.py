@@ -11,6 +11,7 @@ from kbroker.cluster import features
 CLASSIC = "classic"
 CONSUMER = "consumer"
 SHARE = "share"
+STREAMS = "streams"
 
 
 class KindRow(NamedTuple):
@@ -25,6 +26,7 @@ KINDS: dict[str, KindRow] = {
     CLASSIC: KindRow("classic.kind", (2,), features.CLASSIC_GROUPS),
     CONSUMER: KindRow("consumer.kind", (3, 4, 5, 6, 7, 8, 16), features.CONSUMER_GROUPS),
     SHARE: KindRow("share.kind", (10, 11, 12, 13, 14, 15), features.SHARE_GROUPS),
+    STREAMS: KindRow("streams.kind", (17, 19, 20, 21, 22, 23), features.STREAMS_GROUPS),
 }
 
 KIND_OF_KEY_TYPE = {key_type: name for name, row in KINDS.items() for key_type in row.key_types}

@@ -83,6 +83,7 @@ PATHS: dict[str, list[Path]] = {
     "DescribeGroups": [(Level(GROUP, "groups", "groups"),)],
     "ConsumerGroupDescribe": [(Level(GROUP, "group_ids", "groups"),)],
     "ShareGroupDescribe": [(Level(GROUP, "group_ids", "groups"),)],
+    "StreamsGroupDescribe": [(Level(GROUP, "group_ids", "groups"),)],
     # ShareFetch has no row: a partition that is taken out of its request would never be added to its session.
     "ShareAcknowledge": [(Level(TOPIC, "topics", "responses"), _PARTITIONS)],
     "DescribeShareGroupOffsets": [(Level(GROUP, "groups", "groups"), _TOPICS, _PARTITIONS)],

@@ -220,6 +220,12 @@ APIS: dict[int, Api] = {
     79: _api("handlers.share_acknowledge.handle_share_acknowledge", 1, 2, on_group(Op.READ, topics=Op.READ)),
     80: _api("handlers.voters.handle_add_raft_voter", 0, 1, on_cluster(Op.ALTER, audited=True)),
     81: _api("handlers.voters.handle_remove_raft_voter", 0, 0, on_cluster(Op.ALTER, audited=True)),
+    88: _api(
+        "handlers.streams_groups.handle_streams_group_heartbeat", 0, 1, on_group(Op.READ, topics=Op.DESCRIBE)
+    ),
+    89: _api(
+        "handlers.streams_views.handle_streams_group_describe", 0, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)
+    ),
     90: _api(
         "handlers.share_offsets.handle_describe_share_group_offsets", 0, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)
     ),

@@ -15,6 +15,7 @@ from kbroker.protocol.messages import (
     security,
     share_fetch,
     share_groups,
+    streams_groups,
     topics,
     transactions,
 )
@@ -22,11 +23,12 @@ from kbroker.protocol.wire import Message
 from kbroker.security.acls import CLUSTER_NAME, Resource
 from tests.compat import group_requests, transaction_requests
 from tests.compat.test_versions_raw import REQUESTS
-from tests.support import raw_share
+from tests.support import raw_share, raw_streams
 from tests.support.acls import allow, creating, deleting
 
 NAME, MISSING = "shop.orders", "shop.missing"  # of a topic and of a group each
 CONSUMERS = "shop.consumers"  # a consumer group whose member has the partitions of the topic
+STREAMERS = "shop.streamers"  # a streams group that reads the topic
 TOPIC, GROUP, CLUSTER = {Resource.TOPIC: NAME}, {Resource.GROUP: NAME}, {Resource.CLUSTER: CLUSTER_NAME}
 SHARERS, IDLE_SHARERS, SHARER = "shop.sharers", "shop.idle", "AAAAAAAAAAAAAAAAAAAAAQ"
 TRANSACTIONAL_ID = {Resource.TRANSACTIONAL_ID: NAME}
@@ -101,6 +103,15 @@ def _of_groups(key, version, at):
     if key == 69:
         request = consumer_groups.ConsumerGroupDescribeRequest(group_ids=[CONSUMERS])
         yield Probe(request, {Resource.GROUP: CONSUMERS} | TOPIC)
+    if key == 88:
+        yield Probe(joining_streamers(), {Resource.GROUP: STREAMERS} | TOPIC)
+    if key == 89:
+        request = streams_groups.StreamsGroupDescribeRequest(group_ids=[STREAMERS])
+        yield Probe(request, {Resource.GROUP: STREAMERS} | TOPIC)
+
+
+def joining_streamers():
+    return raw_streams.join_request(STREAMERS, "member", [raw_streams.subtopology("0", [NAME])])
 
 
 def joining_consumers():

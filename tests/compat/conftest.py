@@ -19,7 +19,7 @@ from tests.compat import registry
 from tests.compat.acl_peer import acl_peer  # noqa: F401 - a fixture
 from tests.compat.driver import Client
 from tests.compat.group import leave_all
-from tests.support import raw, raw_client, raw_members
+from tests.support import raw, raw_client, raw_members, raw_streams
 from tests.support.peers import Certificates, Endpoint, Peer, start_peer
 from tests.support.routing import coordinator_of
 
@@ -131,6 +131,7 @@ def peers(
                 "group.consumer.assignment.interval.ms": "0",
             },
         ),
+        "streams": _Peers(peer_kind, tmp_path_factory.mktemp("streams"), certificates, raw_streams.QUICK),
         "shares": _Peers(
             peer_kind,
             tmp_path_factory.mktemp("shares"),

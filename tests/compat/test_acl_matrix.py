@@ -24,6 +24,7 @@ from tests.compat.acl_probes import (
     STRANGER,
     joining_consumers,
     joining_sharers,
+    joining_streamers,
     probes,
     resetting_idle_sharers,
 )
@@ -100,6 +101,7 @@ def differences(world, client, may, choose_versions):
         lambda: has_partitions(world.admin.ask(joining_consumers(), 1)), True
     )  # its session may have ended
     eventually(lambda: has_partitions(world.admin.ask(joining_sharers(), 1)), True)
+    eventually(lambda: world.admin.ask(joining_streamers(), 1).error_code, 0)
     for key, api in APIS.items():
         for version in choose_versions(range(api.served[0], api.served[1] + 1)):
             for request, names in probes(key, version, world.topic_id):

@@ -12,12 +12,13 @@ from typing import Any
 
 import pytest
 
+from kbroker.protocol.messages import streams_groups
 from kbroker.protocol.messages.groups import DescribeGroupsRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tests.compat.driver import Client, Record
 from tests.compat.registry import ALL_CODECS
 from tests.compat.scenario import eventually, sample
-from tests.support import raw_groups
+from tests.support import raw_groups, raw_streams
 from tests.support.clients import require
 from tests.support.long import long_except
 from tests.support.peers import Certificates, KbrokerPeer, free_ports
@@ -26,6 +27,7 @@ from tests.support.raw_client import RawClient, address_of, fetch_request, store
 from tests.support.raw_consumers import RawConsumer, Scene
 from tests.support.raw_members import Group
 from tests.support.raw_share import ACCEPT, REJECT, RELEASE, Queue
+from tests.support.raw_streams import RawStreamer, StreamsScene, word_count
 from tools import kafka
 from tools.kafka import Kafka
 
@@ -288,6 +290,67 @@ def test_a_kafka_directory_with_consumer_groups_is_taken_over(
         dumped = kafka.run(DUMP, "--offsets-decoder", "--files", ",".join(map(str, logs))).stdout
         assert '"classicMemberMetadata":null' in dumped
         assert f'"assignmentEpochs":[{b.epoch},{b.epoch},{b.epoch}]' in dumped
+
+
+@pytest.mark.long
+def test_a_kafka_directory_with_a_streams_group_is_taken_over_and_given_back(
+    certificates: Certificates, tmp_path: Path
+) -> None:
+    """In the middle of a rebalance, with standbys, a static member and offsets. Kafka then goes on with our records."""
+    config = raw_streams.QUICK | {
+        "group.streams.num.standby.replicas": "1",
+        "group.streams.session.timeout.ms": "60000",
+    }
+    with kafka_and_successor(tmp_path, certificates, config) as (broker, at, successor):
+        with StreamsScene(at, "orders") as scene:
+            endpoint = streams_groups.Endpoint(host="a.example", port=80)
+            a = RawStreamer(scene, "a", word_count("orders"), instance_id="i", user_endpoint=endpoint).join()
+            raw_streams.settle(a)
+            assert [0] == scene.commit("a", a.epoch, [0])
+            b = RawStreamer(scene, "b", word_count("orders")).join()
+            eventually(lambda: (a.beat().error_code, len(a.active)), (0, 6))
+            before, kept = scene.describe(), a.active
+        broker.stop()
+        successor.start()
+
+        with StreamsScene(at, "orders") as scene:
+            a.scene = b.scene = scene
+            assert _streamers_of(before) == _streamers_of(scene.describe())
+            assert ((0, [7]), 0, []) == (scene.fetch(None, -1, 0), b.beat().error_code, b.active)
+            raw_streams.settle(a, b)
+            assert (kept, 12, 6) == (a.active, len({*a.active, *b.active}), len(a.standby + b.standby))
+            c = RawStreamer(scene, "c", word_count("orders")).join()
+            assert (0, 4) == (a.beat().error_code, len(a.active))
+            before = scene.describe()
+        successor.stop()
+        broker.start()
+
+        with StreamsScene(at, "orders") as scene:
+            a.scene = b.scene = c.scene = scene
+            assert _streamers_of(before) == _streamers_of(scene.describe())
+            raw_streams.settle(a, b, c)
+            assert [4, 4, 4] == [len(each.active) for each in (a, b, c)]
+
+
+def _streamers_of(group: Any) -> Any:
+    def tasks(assignment: Any) -> Any:
+        return raw_streams.pairs(assignment.active_tasks), raw_streams.pairs(assignment.standby_tasks)
+
+    return (
+        group.group_state,
+        group.group_epoch,
+        {
+            each.member_id: (
+                each.instance_id,
+                each.member_epoch,
+                each.process_id,
+                each.user_endpoint,
+                tasks(each.assignment),
+                tasks(each.target_assignment),
+            )
+            for each in group.members
+        },
+    )
 
 
 def _members_of(group: Any) -> dict[str, Any]:

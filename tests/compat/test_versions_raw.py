@@ -80,6 +80,7 @@ from kbroker.protocol.messages.security import (
     SaslHandshakeRequest,
     ScramCredentialUpsertion,
 )
+from kbroker.protocol.messages.streams_groups import StreamsGroupDescribeRequest
 from kbroker.protocol.messages.topics import (
     CreatableTopic,
     CreatePartitionsRequest,
@@ -96,7 +97,7 @@ from kbroker.protocol.records import Record, build_batch
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
 from tests.compat import group_requests, share_requests, transaction_requests
-from tests.support import raw_client
+from tests.support import raw_client, raw_streams
 from tests.support.peers import Endpoint
 from tests.support.raw import RawClient, error_codes
 
@@ -111,7 +112,7 @@ REFUSED = {
     **dict.fromkeys((80, 81), ErrorCode.INCONSISTENT_CLUSTER_ID),
     **dict.fromkeys((17, 36), ILLEGAL_SASL_STATE),  # the listener has no SASL
     **dict.fromkeys((29, 30, 31), SECURITY_DISABLED),  # no authorizer is configured
-    69: ErrorCode.GROUP_ID_NOT_FOUND,  # no member has joined
+    **dict.fromkeys((69, 89), ErrorCode.GROUP_ID_NOT_FOUND),  # no member has joined
 }
 # LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE,
 # NOT_COORDINATOR: ask again
@@ -279,6 +280,8 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
         topic_partitions=[],
     ),
     69: lambda version, at: ConsumerGroupDescribeRequest(group_ids=[at.name]),
+    88: lambda version, at: raw_streams.join_request(at.name, "m", [raw_streams.subtopology("0", [at.name])]),
+    89: lambda version, at: StreamsGroupDescribeRequest(group_ids=[at.name]),
     74: lambda version, at: ListConfigResourcesRequest(resource_types=[TOPIC] if version else []),
     75: lambda version, at: DescribeTopicPartitionsRequest(topics=[TopicRequest(name=at.name)]),
     **group_requests.REQUESTS,

@@ -208,7 +208,7 @@ def test_deleted_groups_and_offsets_are_read_from_tombstones():
     [
         (b"", b"", "no key type"),
         (b"\0", b"", "no key type"),
-        (b"\0\x11\0\1g", b"", "key type 17 is not known"),
+        (b"\0\x12\0\1g", b"", "key type 18 is not known"),
         (b"\0\3\0\2g", b"", "key type 3 is damaged"),
         (b"\xff\xff", None, "key type -1 is not known"),
         (KEY[:-1], b"", "key type 1 is damaged"),

@@ -11,7 +11,9 @@ from tests.support.random_messages import RandomMessages
 
 # Newer than kio's schemas; checked by their own round trip and against Apache Kafka in tests/compat.
 UNKNOWN_TO_KIO = {
-    (key, version, kind) for key, version in ((18, 5), (28, 6), (42, 3)) for kind in ("request", "response")
+    (key, version, kind)
+    for key, version in ((18, 5), (28, 6), (42, 3), (88, 1), (89, 1))
+    for kind in ("request", "response")
 }
 
 SAMPLES = 6

@@ -11,7 +11,7 @@ from kbroker.groups.classic.group import ClassicGroup
 from kbroker.groups.classic.members import offered_bytes
 from kbroker.groups.events import Answer, GroupRecord, Heartbeat, Join, Leave, Now, Save, Sync
 from kbroker.groups.group import Group, GroupEnvironment, Opened
-from kbroker.groups.kinds import CONSUMER
+from kbroker.groups.kinds import CONSUMER, STREAMS
 
 # The metadata of a member, over all protocols it supports, in batches of the groups' topic. It stays in memory until the
 # member's session ends, with or without its connection; that for the chosen protocol becomes part of the group's record.
@@ -28,8 +28,9 @@ def open_group(
     env: GroupEnvironment,
     now: Now,
 ) -> Opened | Answer:
-    """Create a group for the JoinGroup of a new member. It takes the place of an empty consumer group."""
-    if found is not None and found.kind != CONSUMER and type(request) is Join:
+    """Create a group for the JoinGroup of a new member. It takes the place of an empty consumer or streams group."""
+    gives_way = found is None or (found.kind in (CONSUMER, STREAMS) and found.is_empty)
+    if not gives_way and type(request) is Join:
         return refusal(request, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     if type(request) is not Join or request.member_id:
         return unknown_group(request)

@@ -47,7 +47,3 @@ class ConsumerHeartbeatResult(NamedTuple):
     epoch: int = 0
     interval_ms: int = 0
     assignment: Partitions | None = None  # None: unchanged
-
-
-class RecallPartitions(NamedTuple):
-    """Event: every member must give up all of its partitions, and then gets its target again."""

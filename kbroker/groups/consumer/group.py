@@ -6,13 +6,13 @@ Empty, Stable ───────────────────► Assig
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.answers import refusal
 from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE
 from kbroker.groups.consumer import classic_members, heartbeats, migration
-from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult, RecallPartitions
+from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult
 from kbroker.groups.consumer.member import Member
 from kbroker.groups.consumer.state import GroupState, Matched
 from kbroker.groups.events import (
@@ -25,6 +25,7 @@ from kbroker.groups.events import (
     Leave,
     Listed,
     Now,
+    Recall,
     Reply,
     Sync,
     Tick,
@@ -113,10 +114,10 @@ class ConsumerGroup:
                 case Tick():
                     self._remove_late_members(now)
                 case Planned():
-                    state.take_target(event, now)
+                    state.take_target(cast("Planned[Assignment]", event), now)
                 case Matched():
                     state.take_matches(event)
-                case RecallPartitions():
+                case Recall():
                     state.recall_partitions()
         except KafkaError as error:
             if isinstance(event, ConsumerHeartbeat):

@@ -79,6 +79,8 @@ APIS: dict[int, tuple[str, str]] = {
     79: ("share_fetch", "ShareAcknowledge"),
     80: ("voters", "AddRaftVoter"),
     81: ("voters", "RemoveRaftVoter"),
+    88: ("streams_groups", "StreamsGroupHeartbeat"),
+    89: ("streams_groups", "StreamsGroupDescribe"),
     90: ("share_offsets", "DescribeShareGroupOffsets"),
     91: ("share_offsets", "AlterShareGroupOffsets"),
     92: ("share_offsets", "DeleteShareGroupOffsets"),

@@ -30,6 +30,7 @@ METADATA_VERSION_OF_4_3 = 30  # while a broker of an older version is registered
 FOLLOWING_BROKERS = {
     "transaction.version": (2, features.TRANSACTIONS),
     "group.version": (1, features.CONSUMER_GROUPS),
+    "streams.version": (1, features.STREAMS_GROUPS),
     "share.version": (1, features.SHARE_GROUPS),
 }
 LEVEL_ZERO_FROM = 4  # earlier versions of the response cannot name a supported feature that begins at 0

@@ -53,6 +53,8 @@ PARTITIONS_PER_REQUEST_MAX = 10_000
 # Items of work that the deletion of a partition counts for: its folder is renamed.
 DELETION_ITEMS = 4
 DEFAULT = -1  # a number that the broker's configuration decides
+# Errors of a topic that exists by now, or that a later attempt may create.
+_PASSING = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.TOPIC_ALREADY_EXISTS)
 
 Replicas = tuple[int, ...]
 
@@ -112,21 +114,51 @@ def auto_create(services: Services, call: Call, names: Sequence[str]) -> Work[di
         planned[name] = _checked(services, topic, quota, spellings)
         yield 1
     refused = {name: plan for name, plan in planned.items() if isinstance(plan, KafkaError)}
+    for name, error in (yield from _create_unasked(services, call, planned)).items():
+        # clients take most codes in Metadata as final
+        refused[name] = KafkaError(ErrorCode.LEADER_NOT_AVAILABLE) if error.code in _PASSING else error
+    return refused
+
+
+def create_for_member(
+    services: Services, call: Call, topics: Iterable[CreatableTopic]
+) -> Work[dict[str, KafkaError]]:
+    """Create internal topics of a streams group with the rights of a member, as many as one request may.
+
+    Returns the errors of refused ones. One that exists by now, or whose outcome is open, is not among them.
+    """
+    quota = services.quotas.mutations(call, strict=False)
+    spellings = _spellings(services)
+    may_create_any = call.holds(Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME)
+    planned: dict[str, NewTopic | KafkaError] = {}
+    room = PARTITIONS_PER_REQUEST_MAX
+    for topic in topics:
+        if not (may_create_any or call.holds(Operation.CREATE, Resource.TOPIC, topic.name, report=True)):
+            why = f"{call.principal} may not create it: allow CREATE on the topic, or create it for the application."
+            planned[topic.name] = KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, why)
+        elif topic.num_partitions > PARTITIONS_PER_REQUEST_MAX:
+            why = f"It needs over {PARTITIONS_PER_REQUEST_MAX} partitions: create it, and add partitions in steps."
+            planned[topic.name] = KafkaError(ErrorCode.POLICY_VIOLATION, why)
+        elif topic.num_partitions <= room:
+            room -= topic.num_partitions
+            planned[topic.name] = _checked(services, topic, quota, spellings)
+        yield 1 + topic.num_partitions // 10
+    refused = {name: plan for name, plan in planned.items() if isinstance(plan, KafkaError)}
+    refused |= yield from _create_unasked(services, call, planned)
+    return {name: error for name, error in refused.items() if error.code not in _PASSING}
+
+
+def _create_unasked(
+    services: Services, call: Call, planned: Mapping[str, NewTopic | KafkaError]
+) -> Work[dict[str, KafkaError]]:
+    """Propose the valid topics for a request of another API, and audit them. Returns the errors of refused ones."""
     failed = yield from _create(services, planned.values(), briefly=True)
     for name, plan in planned.items():
         if isinstance(plan, NewTopic):
             code = failed[name].code if name in failed else ErrorCode.NONE
             call.changed("TOPIC", name, code, {"partitions": len(plan.replicas)})
         yield 1
-    for name, error in failed.items():
-        # clients take most codes in Metadata as final
-        later = error.code in (
-            ErrorCode.NOT_CONTROLLER,
-            ErrorCode.REQUEST_TIMED_OUT,
-            ErrorCode.TOPIC_ALREADY_EXISTS,
-        )
-        refused[name] = KafkaError(ErrorCode.LEADER_NOT_AVAILABLE) if later else error
-    return refused
+    return failed
 
 
 def _create(

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.consumer.events import RecallPartitions
 from kbroker.groups.consumer.group import ConsumerGroup
-from kbroker.groups.events import Join, Leave, LeavingMember, MemberView, Protocol
+from kbroker.groups.events import Join, Leave, LeavingMember, MemberView, Protocol, Recall
 from kbroker.groups.group import Group
 from kbroker.groups.group_shard import HostedGroup
 from kbroker.groups.share.events import LEAVE_EPOCH, ShareHeartbeat
 from kbroker.groups.share.group import ShareGroup
+from kbroker.groups.streams.events import StreamsHeartbeat
+from kbroker.groups.streams.group import StreamsGroup
 from kbroker.server.large_requests import Awaited
 from kbroker.server.services import Services
 from kbroker.testing.faults.rules import suggestion
@@ -32,12 +33,12 @@ def rebalance(services: Services, group: str) -> None:
 def begin_rebalance(services: Services, group: str) -> None:
     """Let a member join a stable group and leave it at once. A group in another state is left alone.
 
-    The members of a consumer group give up all their partitions, and get them again.
+    The members of a consumer or streams group give up all their partitions or tasks, and get them again.
     """
     described = services.groups.describe(group)
     for hosted in services.groups.hosted_groups() if described.error else ():
-        if hosted.group.group_id == group and isinstance(hosted.group, ConsumerGroup):
-            return hosted.handle(RecallPartitions())
+        if hosted.group.group_id == group and isinstance(hosted.group, ConsumerGroup | StreamsGroup):
+            return hosted.handle(Recall())
     if described.state != "Stable":
         return
     join = Join(
@@ -66,10 +67,9 @@ def expire_member(services: Services, group: str, client_id: str | None) -> str:
         raise _no_members(group)
     for member in members:
         if client_id in (None, member.client_id):
-            if isinstance(found, ShareGroup):
-                services.groups.handle(
-                    group, ShareHeartbeat(_ignore, member.member_id, LEAVE_EPOCH), found.kind
-                )
+            if isinstance(found, ShareGroup | StreamsGroup):
+                heartbeat = ShareHeartbeat if isinstance(found, ShareGroup) else StreamsHeartbeat
+                services.groups.handle(group, heartbeat(_ignore, member.member_id, LEAVE_EPOCH), found.kind)
             else:
                 leaving = LeavingMember(member.member_id, member.instance_id, "the test ends its session")
                 services.groups.handle(group, Leave(_ignore, (leaving,)))
@@ -121,11 +121,11 @@ def _members(group: Group) -> list[MemberView]:
             MemberView(each.id, None, each.profile.client_id, "", b"", b"")
             for each in group.description().members
         ]
-    if not isinstance(group, ConsumerGroup):
+    if not isinstance(group, ConsumerGroup | StreamsGroup):
         return list(group.described().members)
     return [
         MemberView(member.id, member.profile.instance_id, member.profile.client_id, "", b"", b"")
-        for member, _ in group.description().members
+        for member, *_ in group.description().members
     ]
 
 

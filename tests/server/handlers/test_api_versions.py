@@ -50,12 +50,14 @@ def test_the_features_are_the_versions_of_metadata_transactions_groups_and_share
         ("metadata.version", 7, 33),
         ("transaction.version", 0, 2),
         ("group.version", 0, 1),
+        ("streams.version", 0, 1),
         ("share.version", 0, 1),
     ] == [(each.name, each.min_version, each.max_version) for each in answer.supported_features]
     assert [
         ("metadata.version", 33, 33),
         ("transaction.version", 2, 2),
         ("group.version", 1, 1),
+        ("streams.version", 1, 1),
         ("share.version", 1, 1),
     ] == [(each.name, each.min_version_level, each.max_version_level) for each in answer.finalized_features]
     assert answer.finalized_features_epoch >= 0

@@ -16,8 +16,10 @@ from kbroker.protocol.messages import offsets as of
 from kbroker.protocol.messages import producers as pr
 from kbroker.protocol.messages import quotas as qu
 from kbroker.protocol.messages import security as se
+from kbroker.protocol.messages import streams_groups as sg
 from kbroker.protocol.messages import topics as tp
 from kbroker.server.apis import APIS
+from tests.support import raw_streams
 from tests.support.services import House
 
 TOPIC, BROKER = 2, 4
@@ -353,6 +355,15 @@ def consumer_group_describe(version):
     yield cg.ConsumerGroupDescribeRequest(group_ids=["g", "h"], include_authorized_operations=True)
 
 
+def streams_group_heartbeat(version):
+    yield raw_streams.join_request("g", "m", raw_streams.word_count("t"), rebalance_timeout_ms=-1)
+    yield sg.StreamsGroupHeartbeatRequest(group_id="g", member_id="m", member_epoch=1)
+
+
+def streams_group_describe(version):
+    yield sg.StreamsGroupDescribeRequest(group_ids=["g", "h"], include_topology_description=bool(version))
+
+
 def list_config_resources(version):
     yield cf.ListConfigResourcesRequest()
     if version:
@@ -412,6 +423,8 @@ REQUESTS_OF = {
     81: remove_raft_voter,
     68: consumer_group_heartbeat,
     69: consumer_group_describe,
+    88: streams_group_heartbeat,
+    89: streams_group_describe,
     74: list_config_resources,
     75: describe_topic_partitions,
 }

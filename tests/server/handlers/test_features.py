@@ -51,7 +51,7 @@ async def test_an_update_to_the_current_feature_level_succeeds(house, kind, vali
         (METADATA, 33, 4, "does not support the given upgrade type"),
         ("transaction.version", 1, UPGRADE, "follows the brokers' versions"),
         ("group.version", 2, UPGRADE, "follows the brokers' versions"),
-        ("streams.version", 1, UPGRADE, "does not support this feature"),
+        ("unknown.version", 1, UPGRADE, "does not support this feature"),
         ("", 1, UPGRADE, "does not support this feature"),
     ],
 )
@@ -64,7 +64,7 @@ async def test_any_other_level_is_refused(house, feature, level, kind, why):
 
 
 async def test_one_invalid_feature_update_refuses_the_whole_request(house):
-    response = await update(house, (METADATA, 33, UPGRADE), ("streams.version", 1, UPGRADE))
+    response = await update(house, (METADATA, 33, UPGRADE), ("unknown.version", 1, UPGRADE))
 
     assert ErrorCode.INVALID_UPDATE_VERSION == response.error_code
 

@@ -11,6 +11,7 @@ from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of, fetch_request
 from tests.support.raw_consumers import RawConsumer, Scene
 from tests.support.raw_members import Group
+from tests.support.raw_streams import RawStreamer, StreamsScene
 
 HOUR_MS = 3_600_000
 REBALANCE_IN_PROGRESS, UNKNOWN_MEMBER_ID = 27, 25
@@ -57,6 +58,17 @@ def test_a_consumer_group_gives_up_all_partitions_in_a_rebalance_and_loses_an_ex
         assert [(2, 0), (3, 6)] == [
             (member.acknowledge().member_epoch, len(member.partitions)) for _ in range(2)
         ]
+        assert "a" == kafka_faults.expire_member("billing")
+        assert UNKNOWN_MEMBER_ID == member.beat().error_code
+
+
+def test_a_streams_group_gives_up_all_tasks_in_a_rebalance_and_loses_an_expired_member(kafka_faults):
+    with StreamsScene(Endpoint(kafka_faults.bootstrap_servers), "billing") as scene:
+        member = RawStreamer(scene, "a").join()
+
+        kafka_faults.rebalance("billing")
+
+        assert [(2, 0), (3, 6)] == [(member.acknowledge().member_epoch, len(member.active)) for _ in range(2)]
         assert "a" == kafka_faults.expire_member("billing")
         assert UNKNOWN_MEMBER_ID == member.beat().error_code
 

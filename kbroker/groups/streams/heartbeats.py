@@ -1,0 +1,212 @@
+"""StreamsGroupHeartbeat in a streams group: a member joins, stays or leaves. A refused request changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kbroker.coordination.record_building import size_of
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.events import Now
+from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH
+from kbroker.groups.refusals import RAISE_LIMIT
+from kbroker.groups.streams import records
+from kbroker.groups.streams.events import Status, StatusCode, StreamsHeartbeat, StreamsHeartbeatResult
+from kbroker.groups.streams.layout import Layout, layout_of
+from kbroker.groups.streams.member import Assignment, Member, MemberState, Profile, runs_just, runs_only
+from kbroker.groups.streams.state import GroupState
+from kbroker.groups.streams.topology import Topology, invalid
+from kbroker.groups.target import TARGET_MARGIN_MS
+
+# A member hears of its tasks only in answers to its heartbeats. One that waits for some is told to ask again after this
+# time, or after this part of the time that the group has waited.
+WAITING_INTERVAL_MS_MIN = 100
+WAITING_PART = 0.1
+
+
+def heartbeat(state: GroupState, request: StreamsHeartbeat, now: Now) -> StreamsHeartbeatResult:
+    """Handle a heartbeat. KafkaError refuses it."""
+    if request.epoch < JOIN_EPOCH:
+        return _leave(state, request, now)
+    member = _join(state, request, now) if request.epoch == JOIN_EPOCH else _stay(state, request, now)
+    if request.shuts_down:
+        state.shut_down(member)
+    if request.offsets is not None or request.end_offsets is not None:
+        state.report(member, request.offsets, request.end_offsets)
+    state.update_target(now)
+    before, member = member.current, state.reconcile(member, request.owned, now)
+    state.renew_session(member, now)
+    assigned = member.current.assigned
+    is_news = request.epoch == JOIN_EPOCH or (assigned is not before.assigned and assigned != before.assigned)
+    # After a lost answer a member says again what it runs. That answer may have changed its tasks at the same epoch.
+    is_news = is_news or (request.owned is not None and not runs_just(request.owned, assigned))
+    usual_ms = state.env.config_of(state.group_id).streams_heartbeat_interval_ms
+    interval_ms = min(usual_ms, _waiting_interval_ms(state, member, now) or usual_ms)
+    hosts = None
+    if request.endpoints_epoch != state.endpoints.epoch or request.epoch == JOIN_EPOCH:
+        hosts = state.endpoints.list_for(member.id, now, may_wait=interval_ms < usual_ms and not is_news)
+    return StreamsHeartbeatResult(
+        ErrorCode.NONE,
+        None,
+        member.id,
+        member.current.epoch,
+        interval_ms,
+        list(_statuses(state, member)),
+        assigned if is_news else None,
+        request.endpoints_epoch if hosts is None else state.endpoints.epoch,
+        hosts,
+        state.planning.topics_to_create(now),
+    )
+
+
+def _waiting_interval_ms(state: GroupState, member: Member, now: Now) -> int | None:
+    """Return the time until a member's next heartbeat if it waits for tasks."""
+    planning = state.planning
+    if planning.delay is not None:
+        return round((planning.alarm_at - now.monotonic) * 1000) + TARGET_MARGIN_MS
+    if (
+        planning.target.is_outdated
+        or planning.layout.missing
+        or member.current.state is MemberState.UNRELEASED
+    ):
+        waited_s = now.monotonic - planning.changed_at
+        return max(WAITING_INTERVAL_MS_MIN, round(waited_s * 1000 * WAITING_PART))
+    return None
+
+
+def _statuses(state: GroupState, member: Member) -> Iterator[Status]:
+    planning, profile = state.planning, member.profile
+    if profile.topology_epoch < planning.topology.epoch:
+        why = f"The member has topology epoch {profile.topology_epoch}, and the group {planning.topology.epoch}."
+        yield Status(StatusCode.STALE_TOPOLOGY, why)
+    if planning.delay is not None:
+        yield planning.delay
+    if planning.layout.problem is not None:
+        yield planning.layout.problem
+    if state.shutdown_by is not None:
+        why = f"Member {state.shutdown_by} has failed, and asks the whole application to shut down."
+        yield Status(StatusCode.SHUTDOWN_APPLICATION, why)
+    tags = state.env.config_of(state.group_id).streams_rack_aware_assignment_tags
+    if tags and (lacking := set(tags) - dict(profile.tags).keys()):
+        settings = ", ".join(f"client.tag.{tag}" for tag in sorted(lacking))
+        yield Status(
+            StatusCode.MISSING_CLIENT_TAGS, f"The group asks for tags: set {settings} in the application."
+        )
+
+
+# -- joining
+
+
+def check_first(group_id: str, request: StreamsHeartbeat, env: GroupEnvironment) -> Layout:
+    """Return the layout of the topology that the first member of a group brings. KafkaError if they are too large."""
+    assert request.topology is not None
+    _check_size(group_id, request.member_id, _updated(Profile(), request), env)
+    if size_of([records.topology(group_id, request.topology)]) > env.batch_bytes():
+        raise invalid(
+            f"The topology takes over {env.batch_bytes()} bytes: split the application, or {RAISE_LIMIT}."
+        )
+    layout = layout_of(request.topology, env.topics, env.batch_bytes())
+    if layout.is_too_large and layout.problem is not None:
+        raise invalid(layout.problem.detail)
+    return layout
+
+
+def _join(state: GroupState, request: StreamsHeartbeat, now: Now) -> Member:
+    """Add a member. A known one joins again after it was fenced, and runs nothing."""
+    assert request.topology is not None
+    roster, member_id = state.roster, request.member_id
+    known, holder = roster.members.get(member_id), roster.holder_of(request.instance_id)
+    if holder is not None and holder is not known and (known or holder.current.epoch != STATIC_LEAVE_EPOCH):
+        raise KafkaError(
+            ErrorCode.UNRELEASED_INSTANCE_ID,
+            f"Member {holder.id} still has instance id {request.instance_id}: stop it, or wait for its session to end.",
+        )
+    before = known or holder
+    size_max = state.env.settings.group_streams_max_size
+    if before is None and len(roster.members) >= size_max:
+        why = f"The streams group has its maximum of {size_max} members: raise group.streams.max.size."
+        raise KafkaError(ErrorCode.GROUP_MAX_SIZE_REACHED, why)
+    profile = _updated(Profile() if before is None else before.profile._replace(endpoint=None), request)
+    if roster.members:
+        _check_topology(state.planning.topology, request.topology)
+        _check_size(state.group_id, member_id, profile, state.env)
+    else:
+        state.planning.set_topology(request.topology, check_first(state.group_id, request, state.env))
+    if before is None or (before is known and before.profile.process_id == profile.process_id):
+        return state.set_profile(member_id, profile, now)
+    return state.replace(before, member_id, profile, now)
+
+
+def _check_topology(running: Topology, brought: Topology) -> None:
+    if brought.epoch >= running.epoch and brought.value != running.value:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            "The group's members run another topology: stop them all first, or use another application.id.",
+        )
+
+
+def _check_size(group_id: str, member_id: str, profile: Profile, env: GroupEnvironment) -> None:
+    """Raise INVALID_REQUEST if a member's record would take more than half of a batch."""
+    if size_of([records.profile(group_id, member_id, profile)]) > (bytes_max := env.batch_bytes() // 2):
+        why = f"The member's ids and tags take more than {bytes_max} bytes: shorten them, or {RAISE_LIMIT}."
+        raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+
+
+def _updated(profile: Profile, request: StreamsHeartbeat) -> Profile:
+    return Profile(
+        request.instance_id or profile.instance_id,
+        request.rack_id or profile.rack_id,
+        request.client_id,
+        request.client_host,
+        profile.rebalance_timeout_ms if request.rebalance_timeout_ms == -1 else request.rebalance_timeout_ms,
+        profile.topology_epoch if request.topology is None else request.topology.epoch,
+        # A member that names no process is one of its own. No member changes its process while it runs tasks.
+        (request.process_id if request.epoch == JOIN_EPOCH else None)
+        or profile.process_id
+        or request.member_id,
+        request.endpoint or profile.endpoint,
+        profile.tags if request.tags is None else request.tags,
+    )
+
+
+# -- staying and leaving
+
+
+def _stay(state: GroupState, request: StreamsHeartbeat, now: Now) -> Member:
+    member = state.roster.find(request.member_id, request.instance_id)
+    current, owned = member.current, request.owned
+    if request.epoch != current.epoch:
+        is_previous = request.epoch == current.previous_epoch < current.epoch
+        if (
+            not is_previous or owned is None or not runs_only(owned, current.assigned)
+        ):  # else an answer was lost
+            why = f"The member has epoch {current.epoch}, not {request.epoch}: it must give up its tasks and join again."
+            raise KafkaError(ErrorCode.FENCED_MEMBER_EPOCH, why)
+    if owned is not None and state.planning.layout.problem is None:
+        _check_tasks(owned, member, state.planning.layout)
+    profile = _updated(member.profile, request)
+    if profile == member.profile:
+        return member
+    _check_size(state.group_id, member.id, profile, state.env)
+    return state.set_profile(member.id, profile, now)
+
+
+def _check_tasks(owned: Assignment, member: Member, layout: Layout) -> None:
+    """Raise INVALID_REQUEST for a task that the topology lacks, unless the member got it before its topics changed."""
+    for tasks in owned:
+        for id, some in tasks.items():
+            for partition in (min(some), max(some)):
+                if not 0 <= partition < layout.tasks.get(id, 0) and not member.current.has(id, partition):
+                    raise KafkaError(ErrorCode.INVALID_REQUEST, f"The topology has no task {id}_{partition}.")
+
+
+def _leave(state: GroupState, request: StreamsHeartbeat, now: Now) -> StreamsHeartbeatResult:
+    member = state.roster.find(request.member_id, request.instance_id)
+    if request.shuts_down:
+        state.shut_down(member)
+    if request.epoch == STATIC_LEAVE_EPOCH:
+        state.keep_for_successor(member, now)
+    else:
+        state.remove(member)
+    state.update_target(now)
+    return StreamsHeartbeatResult(ErrorCode.NONE, None, member.id, request.epoch)

@@ -1,0 +1,70 @@
+"""Create and restore streams groups: the `Kind` of `StreamsGroup`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kbroker.cooperative import Pace, Work
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.groups.events import Answer, Now, Save
+from kbroker.groups.group import Group, GroupEnvironment, Opened
+from kbroker.groups.kinds import CLASSIC
+from kbroker.groups.streams import heartbeats, topology
+from kbroker.groups.streams.events import StreamsHeartbeat, StreamsHeartbeatResult
+from kbroker.groups.streams.group import StreamsGroup
+from kbroker.groups.streams.records import StoredGroup
+from kbroker.groups.streams.state import GroupState
+
+# Items of a `Pace` that restoring a member counts for, beside its tasks.
+_MEMBER_ITEMS = 10
+
+
+def open_group(
+    group_id: str, found: Group | None, request: StreamsHeartbeat, env: GroupEnvironment, now: Now
+) -> Opened | Answer:
+    """Create a group for a member that joins. It takes the place of an empty classic group, with its offsets."""
+    if request.topology is None or (found is not None and (found.kind != CLASSIC or not found.is_empty)):
+        return StreamsHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, _why_refused(group_id, found))
+    try:
+        heartbeats.check_first(group_id, request, env)
+    except KafkaError as error:
+        return StreamsHeartbeatResult(error.code, error.message)
+    group = StreamsGroup(GroupState(group_id, StoredGroup(), request.topology, env, now))
+    return Opened(group, [] if found is None else [Save(found.tombstones())])
+
+
+def not_found(group_id: str, found: Group | None) -> str:
+    """Return the message for a request about a streams group that does not exist, or is of another kind."""
+    return f"Group {group_id} not found." if found is None else f"Group {group_id} is not a streams group."
+
+
+def _why_refused(group_id: str, found: Group | None) -> str:
+    if found is None:
+        return not_found(group_id, found)
+    if found.kind == CLASSIC and not found.is_empty:
+        cure = "Stop its members of the classic protocol, and wait until their sessions have ended."
+        return f"{not_found(group_id, found)} {cure}"
+    return not_found(group_id, found) + ("" if found.kind == CLASSIC else " Use another application.id.")
+
+
+def restore_group(
+    group_id: str, records: Mapping[bytes, bytes], env: GroupEnvironment, now: Now
+) -> Work[Group]:
+    """Create a group from its records. Of two members with one instance id, the later epoch has it."""
+    stored, pace = StoredGroup(), Pace()
+    yield from stored.read(records)
+    if stored.topology is None:
+        raise ProtocolError("the streams group has no topology")
+    try:
+        running = yield from topology.checked(stored.topology.epoch, stored.topology.subtopologies)
+    except KafkaError as error:
+        raise ProtocolError(str(error.message)) from None
+    yield from env.topics.look_up(running.topics)
+    state = GroupState(group_id, stored, running, env, now)
+    for member in sorted(stored.members.values(), key=lambda each: each.current.epoch):
+        state.restore(member, now)
+        if pace.over(
+            _MEMBER_ITEMS + sum(len(some) for role in member.current.assigned for some in role.values())
+        ):
+            yield
+    return StreamsGroup(state)

@@ -1,0 +1,159 @@
+"""A member of a streams group as two values, and `reconcile`, its next step towards the target assignment."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+from kbroker.groups.held import is_within, owns_any, split
+
+Task = tuple[str, int]  # subtopology id, partition
+# Partitions by subtopology id. No set is empty, and none of these mappings is changed in place.
+Tasks = Mapping[str, frozenset[int]]
+HeldTasks = Mapping[str, Mapping[int, int]]  # with the member epoch at which the member got each
+_NONE: Mapping[str, Any] = {}
+
+
+class Assignment(NamedTuple):
+    """A member's part of the target, or the tasks that it says it runs."""
+
+    active: Tasks = _NONE
+    standby: Tasks = _NONE
+
+
+class Held(NamedTuple):
+    """Tasks that a member holds, by their role."""
+
+    active: HeldTasks = _NONE
+    standby: HeldTasks = _NONE
+
+    def has(self, subtopology: str, partition: int) -> bool:
+        """Tell whether a task is among them, in either role."""
+        return partition in self.active.get(subtopology, ()) or partition in self.standby.get(subtopology, ())
+
+
+NO_TASKS, NOTHING_HELD = Assignment(), Held()
+
+
+class Endpoint(NamedTuple):
+    """The address at which a member's process answers interactive queries."""
+
+    host: str
+    port: int
+
+
+class Profile(NamedTuple):
+    """A member's client and process. Members of one process share their state directory."""
+
+    instance_id: str | None = None
+    rack_id: str | None = None
+    client_id: str = ""
+    client_host: str = ""
+    rebalance_timeout_ms: int = -1
+    topology_epoch: int = -1
+    process_id: str = ""
+    endpoint: Endpoint | None = None
+    tags: tuple[tuple[str, str], ...] = ()  # sorted
+
+
+class MemberState(IntEnum):
+    """The states of a member, with Kafka's numbers."""
+
+    STABLE = 1
+    UNREVOKED = 2  # must give up tasks before it gets the next epoch
+    UNRELEASED = 3  # waits for tasks that others have
+
+
+class Current(NamedTuple):
+    """A member's epoch and tasks.
+
+    No other member has a task active that is active here, assigned or being revoked. No other member of the process has
+    any of these tasks in any role.
+    """
+
+    epoch: int = 0
+    previous_epoch: int = -1
+    state: MemberState = MemberState.STABLE
+    assigned: Held = NOTHING_HELD
+    revoking: Held = NOTHING_HELD
+
+    def has(self, subtopology: str, partition: int) -> bool:
+        """Tell whether a task is assigned or being revoked."""
+        return self.assigned.has(subtopology, partition) or self.revoking.has(subtopology, partition)
+
+    def active_since(self, subtopology: str, partition: int) -> int | None:
+        """Return the epoch at which the member got an active task; None if it does not hold it."""
+        since = self.assigned.active.get(subtopology, {}).get(partition)
+        return self.revoking.active.get(subtopology, {}).get(partition) if since is None else since
+
+
+class Member(NamedTuple):
+    """A member at one moment."""
+
+    id: str
+    profile: Profile = Profile()
+    current: Current = Current()
+
+
+IsHeld = Callable[[str, int], bool]
+
+
+def reconcile(
+    current: Current,
+    target_epoch: int,
+    target: Assignment,
+    owned: Assignment | None,
+    *,
+    is_active: IsHeld,
+    is_in_process: IsHeld,
+) -> Current:
+    """Return a member's state after a heartbeat that says which tasks it runs (None: as before).
+
+    A member gives up tasks first, at its old epoch. Then it gets the target's epoch, and each task as soon as it is free.
+    A task that stays with the member changes its role in one step, so that the client keeps its state.
+    """
+    if current.state is MemberState.UNREVOKED and _runs_any(owned, current.revoking):
+        return current
+    active, lost_active = split(current.assigned.active, target.active)
+    standby, lost_standby = split(current.assigned.standby, joined(target.active, target.standby))
+    if (lost_active or lost_standby) and _runs_any(owned, lost := Held(lost_active, lost_standby)):
+        for id, demoted in split(lost_active, target.standby)[0].items():
+            standby.setdefault(id, {}).update(demoted)
+        return Current(current.epoch, current.epoch, MemberState.UNREVOKED, Held(active, standby), lost)
+    state = MemberState.STABLE
+    for wanted, got in ((target.active, active), (target.standby, standby)):
+        for id, partitions in wanted.items():
+            for partition in partitions.difference(got.get(id, ())):
+                runs_elsewhere = (
+                    got is active and is_active(id, partition) and current.active_since(id, partition) is None
+                )
+                if runs_elsewhere or (is_in_process(id, partition) and not current.has(id, partition)):
+                    state = MemberState.UNRELEASED
+                else:
+                    got.setdefault(id, {})[partition] = target_epoch
+    return Current(target_epoch, current.epoch, state, Held(active, split(standby, active)[1]))
+
+
+def joined(one: Mapping[str, Collection[int]], other: Mapping[str, Collection[int]]) -> Tasks:
+    """Return the tasks of both."""
+    return {id: frozenset(one.get(id, ())).union(other.get(id, ())) for id in {**one, **other}}
+
+
+def runs_only(owned: Assignment, held: Held) -> bool:
+    """Tell whether a member runs nothing beyond its assignment. A standby may have been promoted meanwhile."""
+    return is_within(owned.active, held.active) and all(
+        held.has(id, partition) for id, some in owned.standby.items() for partition in some
+    )
+
+
+def runs_just(owned: Assignment, held: Held) -> bool:
+    """Tell whether a member runs exactly its assignment."""
+    return all(
+        runs.keys() == holds.keys() and all(holds[id].keys() == some for id, some in runs.items())
+        for runs, holds in zip(owned, held, strict=True)
+    )
+
+
+def _runs_any(owned: Assignment | None, held: Held) -> bool:
+    return owned is None or owns_any(owned.active, held.active) or owns_any(owned.standby, held.standby)

@@ -1,0 +1,129 @@
+"""`Planning`: a streams group's topology, its layout and its epochs. Decides when a target is computed, and from what."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from math import inf
+
+from kbroker.cooperative import Work
+from kbroker.groups.changes import Changes
+from kbroker.groups.events import Now
+from kbroker.groups.group import GroupEnvironment
+from kbroker.groups.streams import assignor, records
+from kbroker.groups.streams.events import Reported, Status, StatusCode
+from kbroker.groups.streams.layout import Layout, layout_of
+from kbroker.groups.streams.member import NO_TASKS, Assignment, Member
+from kbroker.groups.streams.topology import Topology
+from kbroker.groups.target import Plan, Planned, Target
+from kbroker.protocol.messages.streams_groups import TopicInfo
+
+# Time between two attempts of a group to create its internal topics. Members that start together make one.
+CREATION_PAUSE_S = 1.0
+
+_FIRST_DELAY = Status(
+    StatusCode.ASSIGNMENT_DELAYED, "The group waits for more members before it assigns tasks."
+)
+_INTERVAL = Status(
+    StatusCode.ASSIGNMENT_DELAYED, "The group waits for streams.assignment.interval.ms to pass."
+)
+
+
+class Planning:
+    """Everything of a group that is no member's."""
+
+    def __init__(
+        self,
+        group_id: str,
+        stored: records.StoredGroup,
+        topology: Topology,
+        env: GroupEnvironment,
+        changes: Changes,
+        now: Now,
+    ) -> None:
+        self.topology = topology
+        self.target = Target(group_id, stored.target, records.TARGETS, env.topics, changes)
+        self.target.resubscribe((), topology.topics)
+        self.layout = layout_of(topology, env.topics, env.batch_bytes())
+        self.delay: Status | None = None  # the reason why the outdated target is not computed yet
+        self.alarm_at = inf  # the end of that delay
+        self.changed_at = now.monotonic  # monotonic: the last new epoch or target
+        self._group_id = group_id
+        self._env = env
+        self._changes = changes
+        self._terms = stored.terms
+        self._layout_hash: int | None = None  # of the topics that the layout is known to be for
+        self._gathers_until = -inf  # the end of the initial rebalance delay
+        self._creates_at = -inf
+
+    def set_topology(self, topology: Topology, layout: Layout) -> None:
+        """Take and save the topology of the first member."""
+        self.target.resubscribe(self.topology.topics, topology.topics)
+        self.topology, self.layout, self._layout_hash = topology, layout, None
+        self._changes.save(records.topology(self._group_id, topology))
+
+    def gather(self, now: Now) -> None:
+        """Let the first target wait for the members that start together."""
+        delay_ms = self._env.config_of(self._group_id).streams_initial_rebalance_delay_ms
+        self._gathers_until = now.monotonic + delay_ms / 1000
+
+    def advance(self, now: Now, *, changed: bool) -> bool:
+        """Raise the group epoch if the members have `changed`, or topics or configs have. Tell whether it rose."""
+        changed = self.target.follow_topics() or changed
+        if self._layout_hash != self.target.metadata_hash:
+            self._layout_hash = self.target.metadata_hash
+            self.layout = layout_of(self.topology, self._env.topics, self._env.batch_bytes())
+        standbys = self._env.config_of(self._group_id).streams_num_standby_replicas
+        terms = records.Terms(-1 if self.layout.problem else self.topology.epoch, standbys)
+        if not self.target.advance(changed=changed or terms != self._terms):
+            return False
+        self._terms, self.changed_at = terms, now.monotonic
+        self._changes.save(records.group_epoch(self._group_id, self.target, terms))
+        return True
+
+    def update_target(
+        self, members: Mapping[str, Member], reported: Mapping[str, Reported], now: Now
+    ) -> None:
+        """Compute the target for the group epoch, or note until when that must wait."""
+        target = self.target
+        self.delay, self.alarm_at = None, inf
+        if not target.is_outdated or not members:
+            return
+        interval_ms = self._env.config_of(self._group_id).streams_assignment_interval_ms
+        if not any(part.active for part in target.assignments.values()):
+            interval_ms = 0  # no task runs, so none would move twice
+        if now.monotonic < self._gathers_until:
+            self.delay, self.alarm_at = _FIRST_DELAY, self._gathers_until
+        elif wait_ms := target.wait_ms(now.wall_ms, interval_ms):
+            self.delay, self.alarm_at = _INTERVAL, now.monotonic + wait_ms / 1000
+        elif (plan := target.plan(now.wall_ms, interval_ms)) is not None:
+            work = self._compute(plan, list(members.values()), dict(reported))
+            if (planned := self._changes.begin(work)) is not None:
+                self.take_target(planned, members, now)
+
+    def _compute(
+        self, plan: Plan[Assignment], members: list[Member], reported: dict[str, Reported]
+    ) -> Work[Planned[Assignment]]:
+        """Run the assignor. All that it reads of the group is read before the first pause."""
+        tasks = {} if self.layout.problem else self.layout.tasks
+        stateful = {id for id, each in self.topology.subtopologies.items() if each.state_changelog_topics}
+        candidates = [
+            assignor.Candidate(
+                id, profile.process_id, plan.previous.get(id, NO_TASKS), reported.get(id, Reported()).offsets
+            )
+            for id, profile, _ in members
+        ]
+        assigned = yield from assignor.assign(candidates, tasks, stateful, self._terms.standbys)
+        return (yield from plan.outcome(assigned))
+
+    def take_target(self, planned: Planned[Assignment], members: Mapping[str, Member], now: Now) -> None:
+        """Install a computed target."""
+        if self.target.finish(planned.plan):
+            self.target.install(planned, members, now.wall_ms)
+            self.changed_at = now.monotonic
+
+    def topics_to_create(self, now: Now) -> Sequence[TopicInfo]:
+        """Return the missing internal topics, unless a member has just been given them."""
+        if not self.layout.missing or now.monotonic < self._creates_at:
+            return ()
+        self._creates_at = now.monotonic + CREATION_PAUSE_S
+        return self.layout.missing

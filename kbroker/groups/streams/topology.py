@@ -1,0 +1,167 @@
+"""`Topology`: the subtopologies of an application and their topics, checked. Knows no topic of the cluster."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from kbroker.cluster.names import INTERNAL_TOPICS, check_topic_name
+from kbroker.cooperative import Pace, Work
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.codec import encode_in_slices
+from kbroker.protocol.messages.streams_group_records import TopologyValue
+from kbroker.protocol.messages.streams_groups import CopartitionGroup, Subtopology, TopicInfo
+
+# A group counts partitions and tasks without a pause whenever its topics change: some milliseconds at these limits.
+# A larger topology is refused with STREAMS_INVALID_TOPOLOGY.
+SUBTOPOLOGIES_MAX = 1000
+TOPIC_MENTIONS_MAX = 10_000  # each place in which a subtopology names a topic counts
+
+
+class Topology(NamedTuple):
+    """A valid topology. Its messages are never changed."""
+
+    epoch: int
+    subtopologies: dict[
+        str, Subtopology
+    ]  # by id; each comes after a writer of one of its inputs, or has a source
+    value: bytes  # of its record, with the subtopologies by their ids: equal topologies have equal values
+    readers: dict[str, list[str]]  # the subtopologies that read each source or repartition topic
+    sources: frozenset[str]  # the topics that the user must create
+    topics: frozenset[str]  # all
+
+
+def inputs_of(subtopology: Subtopology) -> list[str]:
+    """Return the topics that a subtopology reads."""
+    return subtopology.source_topics + [each.name for each in subtopology.repartition_source_topics]
+
+
+def internal_topics_of(subtopology: Subtopology) -> list[TopicInfo]:
+    """Return the repartition topics that a subtopology reads, and its changelogs."""
+    return subtopology.repartition_source_topics + subtopology.state_changelog_topics
+
+
+def invalid(why: str) -> KafkaError:
+    """Return the error for a topology that cannot run."""
+    return KafkaError(ErrorCode.STREAMS_INVALID_TOPOLOGY, why)
+
+
+def checked(epoch: int, subtopologies: Sequence[Subtopology]) -> Work[Topology]:
+    """Return the topology that a member or a record describes. KafkaError if it is invalid or too large."""
+    _check_size(subtopologies)
+    by_id = {
+        each.subtopology_id: each for each in sorted(subtopologies, key=lambda each: each.subtopology_id)
+    }
+    if len(by_id) < len(subtopologies):
+        raise invalid("Two subtopologies have the same id.")
+    pace = Pace()
+    readers: dict[str, list[str]] = {}
+    topics: set[str] = set()
+    for subtopology in by_id.values():
+        _check_subtopology(subtopology)
+        for name in dict.fromkeys(inputs_of(subtopology)):
+            readers.setdefault(name, []).append(subtopology.subtopology_id)
+        for name in _mentions(subtopology):
+            _check_name(name)
+            topics.add(name)
+            if pace.over():
+                yield
+    sources = frozenset(name for each in subtopologies for name in each.source_topics)
+    ordered = _upstream_first(by_id, readers, sources)
+    yield
+    body = yield from encode_in_slices(TopologyValue(epoch=epoch, subtopologies=list(by_id.values())), 0)
+    return Topology(epoch, ordered, b"\0\0" + bytes(body), readers, sources, frozenset(topics))
+
+
+def _mentions(subtopology: Subtopology) -> Iterator[str]:
+    yield from subtopology.source_topics
+    yield from subtopology.repartition_sink_topics
+    yield from (each.name for each in internal_topics_of(subtopology))
+
+
+def _check_size(subtopologies: Sequence[Subtopology]) -> None:
+    if len(subtopologies) > SUBTOPOLOGIES_MAX:
+        raise invalid(f"The topology has over {SUBTOPOLOGIES_MAX} subtopologies: split the application.")
+    mentions = 0
+    for each in subtopologies:
+        mentions += len(each.source_topics) + len(each.repartition_sink_topics)
+        mentions += len(each.repartition_source_topics) + len(each.state_changelog_topics)
+        for group in each.copartition_groups[: TOPIC_MENTIONS_MAX + 1]:
+            mentions += len(group.source_topics) + len(group.repartition_source_topics) or 1
+        if mentions > TOPIC_MENTIONS_MAX:
+            raise invalid(
+                f"The topology names topics over {TOPIC_MENTIONS_MAX} times: split the application."
+            )
+
+
+def _check_name(name: str) -> None:
+    if name in INTERNAL_TOPICS:
+        raise invalid(f"A topology may not use {name}, which belongs to the brokers.")
+    try:
+        check_topic_name(name)
+    except KafkaError as error:
+        raise invalid(str(error.message)) from None
+
+
+def _check_subtopology(subtopology: Subtopology) -> None:
+    name = subtopology.subtopology_id
+    if subtopology.source_topic_regex:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            "A streams group cannot read topics by a pattern: name the topics, or set group.protocol=classic.",
+        )
+    if not subtopology.source_topics and not subtopology.repartition_source_topics:
+        raise invalid(f"Subtopology {name} reads no topic.")
+    for topic in subtopology.state_changelog_topics:
+        if topic.partitions:
+            raise invalid(
+                f"Changelog {topic.name} has a partition count: the number of its tasks decides that."
+            )
+    for topic in subtopology.repartition_source_topics:
+        if topic.partitions < 0:
+            raise invalid(f"Repartition topic {topic.name} has {topic.partitions} partitions.")
+    if not all(_is_within(group, subtopology) for group in subtopology.copartition_groups):
+        raise invalid(f"A copartition group of subtopology {name} names a topic that it does not read.")
+
+
+def _is_within(group: CopartitionGroup, subtopology: Subtopology) -> bool:
+    return (
+        not group.source_topic_regex
+        and all(0 <= at < len(subtopology.source_topics) for at in group.source_topics)
+        and all(
+            0 <= at < len(subtopology.repartition_source_topics) for at in group.repartition_source_topics
+        )
+    )
+
+
+def _upstream_first(
+    by_id: dict[str, Subtopology], readers: dict[str, list[str]], sources: frozenset[str]
+) -> dict[str, Subtopology]:
+    """Order subtopologies as rounds over their ids reach them: each once the count of one of its inputs is known.
+
+    Kafka counts in such rounds, so its topics fit. A loop is valid if a count comes from outside it, as in a join by a
+    foreign key.
+    """
+    repartitions = [topic for each in by_id.values() for topic in each.repartition_source_topics]
+    if both := sources.intersection(topic.name for topic in repartitions):
+        raise invalid(f"Topic {min(both)} is both a source topic and a repartition topic.")
+    known = {*sources, *(topic.name for topic in repartitions if topic.partitions)}
+    due = sorted({(0, reader) for name in known for reader in readers[name]})
+    ordered: dict[str, Subtopology] = {}
+    while due:
+        round, writer = heapq.heappop(due)
+        if writer in ordered:
+            continue
+        ordered[writer] = by_id[writer]
+        for name in by_id[writer].repartition_sink_topics:
+            if name not in known:
+                known.add(name)
+                for reader in readers.get(name, ()):
+                    heapq.heappush(due, (round + (reader < writer), reader))
+    if unknown := readers.keys() - known:
+        raise invalid(
+            f"No source topic leads to repartition topic {min(unknown)}, so it has no number of partitions: "
+            "no subtopology writes it, or it is part of a closed loop."
+        )
+    return ordered

@@ -1,0 +1,232 @@
+"""StreamsGroupHeartbeat: members of Kafka Streams join a streams group, get their tasks, and leave (KIP-1071)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from kbroker.cluster import features
+from kbroker.cooperative import Work
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.held import JOIN_EPOCH, STATIC_LEAVE_EPOCH
+from kbroker.groups.kinds import STREAMS
+from kbroker.groups.streams import topology as topologies
+from kbroker.groups.streams.endpoints import Host, Partitions, partitions_by_endpoint
+from kbroker.groups.streams.events import (
+    StatusCode,
+    StreamsHeartbeat,
+    StreamsHeartbeatResult,
+    TaskOffsets,
+)
+from kbroker.groups.streams.layout import TASKS_MAX
+from kbroker.groups.streams.member import Assignment, Endpoint
+from kbroker.groups.streams.records import tasks_of
+from kbroker.groups.streams.topology import Topology
+from kbroker.protocol.messages import streams_groups as m
+from kbroker.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
+from kbroker.server.call import Call
+from kbroker.server.handlers.levels import use_level
+from kbroker.server.handlers.shared import check_topics, shortened
+from kbroker.server.handlers.topics import DEFAULT, create_for_member
+from kbroker.server.large_requests import Awaited
+from kbroker.server.services import Services
+
+CLIENT_TAGS_FROM = 1  # older clients do not know the status
+# Tags of one member. Kafka Streams allows five.
+CLIENT_TAGS_MAX = 1000
+
+_RETRIED = (
+    ErrorCode.NOT_COORDINATOR,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+)
+
+
+def handle_streams_group_heartbeat(
+    services: Services, call: Call, request: m.StreamsGroupHeartbeatRequest
+) -> Work[m.StreamsGroupHeartbeatResponse]:
+    """StreamsGroupHeartbeat: v0-1.
+
+    Answered once the group's changes so far are on disk. Missing internal topics are created with the member's rights;
+    the status says why that failed. UNSUPPORTED_VERSION while an older broker is registered, or where
+    `group.coordinator.rebalance.protocols` lacks `streams`. No warm-up tasks are assigned, and no topology description
+    is asked for.
+    v1 the acceptable recovery lag is an int64, the status for missing client tags
+    """
+    try:
+        result = yield from _heartbeat(services, call, request)
+    except KafkaError as error:
+        result = StreamsHeartbeatResult(error.code, error.message)
+    if result.error:
+        if request.member_epoch == JOIN_EPOCH and result.error not in _RETRIED:
+            cure = shortened(result.message) or result.error.name
+            services.unsupported_clients.tell(
+                call, "streams member refused", group=request.group_id, cure=cure
+            )
+        return m.StreamsGroupHeartbeatResponse(
+            error_code=result.error, error_message=shortened(result.message)
+        )
+    failure = (
+        (yield from _create(services, call, request.group_id, result.to_create)) if result.to_create else ""
+    )
+    if result.assignment is not None or result.hosts:
+        yield  # one write releases the answers of all members
+    config = services.groups.config_of(request.group_id)
+    response = m.StreamsGroupHeartbeatResponse(
+        member_id=result.member_id,
+        member_epoch=result.epoch,
+        heartbeat_interval_ms=result.interval_ms,
+        task_offset_interval_ms=config.streams_task_offset_interval_ms,
+        acceptable_recovery_lag=config.streams_acceptable_recovery_lag,
+        status=[
+            m.Status(
+                status_code=code,
+                status_detail=shortened(detail + failure * (code is StatusCode.MISSING_INTERNAL_TOPICS))
+                or "",
+            )
+            for code, detail in result.statuses
+            if code is not StatusCode.MISSING_CLIENT_TAGS or call.version >= CLIENT_TAGS_FROM
+        ],
+        endpoint_information_epoch=result.endpoints_epoch,
+    )
+    if result.assignment is not None:
+        response.active_tasks, response.standby_tasks = map(task_ids, result.assignment)
+        response.warmup_tasks = []
+    if result.hosts is not None:
+        response.partitions_by_user_endpoint = yield from _endpoints(result.hosts)
+    return response
+
+
+def _heartbeat(
+    services: Services, call: Call, request: m.StreamsGroupHeartbeatRequest
+) -> Work[StreamsHeartbeatResult]:
+    if why := _why_invalid(request):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+    topology = None
+    if request.member_epoch == JOIN_EPOCH or not services.gate.is_in_use(features.STREAMS_GROUPS):
+        _check_enabled(services)
+    if request.member_epoch == JOIN_EPOCH and request.topology is not None:
+        topology = yield from topologies.checked(request.topology.epoch, request.topology.subtopologies)
+        yield from check_topics(call, topology.topics)
+        yield from use_level(services, features.STREAMS_GROUPS)
+        yield from services.groups.env.topics.look_up(topology.topics)
+    yield  # a step of a member with many tasks takes a millisecond, and all members may ask at once
+    ended: Awaited[StreamsHeartbeatResult] = Awaited()
+    services.groups.handle(request.group_id, _event(call, request, topology, ended), STREAMS)
+    return (yield from ended)
+
+
+def _check_enabled(services: Services) -> None:
+    if STREAMS not in services.settings.group_coordinator_rebalance_protocols:
+        raise KafkaError(
+            ErrorCode.UNSUPPORTED_VERSION,
+            "The streams protocol is off: add streams to the broker's group.coordinator.rebalance.protocols.",
+        )
+    services.gate.check(features.STREAMS_GROUPS)
+
+
+def _why_invalid(request: m.StreamsGroupHeartbeatRequest) -> str | None:
+    """Return the reason why a heartbeat is wrong whatever the state of its group."""
+    for name, text in (
+        ("MemberId", request.member_id),
+        ("GroupId", request.group_id),
+        ("InstanceId", request.instance_id),
+        ("RackId", request.rack_id),
+    ):
+        if text is not None and not text.strip():
+            return f"{name} is empty."
+    epoch, roles = request.member_epoch, (request.active_tasks, request.standby_tasks, request.warmup_tasks)
+    if epoch < STATIC_LEAVE_EPOCH or (epoch == STATIC_LEAVE_EPOCH and request.instance_id is None):
+        return f"MemberEpoch {epoch} is invalid: a member leaves with -1, and a static one also with -2."
+    if epoch == JOIN_EPOCH:
+        if request.rebalance_timeout_ms == -1 or request.topology is None or roles != ([], [], []):
+            return "A member joins with its rebalance timeout, its topology, and three empty lists of tasks."
+    elif request.topology is not None:
+        return "Only a member that joins may send a topology."
+    elif 0 < roles.count(None) < len(roles):
+        return "A member sends all three lists of its tasks, or none."
+    return _why_too_large(request)
+
+
+def _why_too_large(request: m.StreamsGroupHeartbeatRequest) -> str | None:
+    if len(request.client_tags or ()) > CLIENT_TAGS_MAX:
+        return f"A member may have {CLIENT_TAGS_MAX} client tags."
+    roles = request.active_tasks, request.standby_tasks, request.warmup_tasks
+    counts = [
+        sum(len(each.partitions) or 1 for each in listed[: TASKS_MAX + 1]) for listed in roles if listed
+    ]
+    counts += len(request.task_offsets or ()), len(request.task_end_offsets or ())
+    return f"A member may name {TASKS_MAX} tasks in each list." if max(counts) > TASKS_MAX else None
+
+
+def _event(
+    call: Call, request: m.StreamsGroupHeartbeatRequest, topology: Topology | None, to: Any
+) -> StreamsHeartbeat:
+    endpoint, tags, owned = request.user_endpoint, request.client_tags, None
+    if request.active_tasks is not None:
+        standbys = [*(request.standby_tasks or ()), *(request.warmup_tasks or ())]
+        owned = Assignment(tasks_of(request.active_tasks), tasks_of(standbys))
+    return StreamsHeartbeat(
+        to,
+        request.member_id,
+        request.member_epoch,
+        call.client_id or "",
+        call.client_host,
+        request.instance_id,
+        request.rack_id,
+        request.rebalance_timeout_ms,
+        topology,
+        request.process_id,
+        None if endpoint is None else Endpoint(endpoint.host, endpoint.port),
+        None if tags is None else tuple(sorted({each.key: each.value for each in tags}.items())),
+        owned,
+        _offsets(request.task_offsets),
+        _offsets(request.task_end_offsets),
+        request.endpoint_information_epoch,
+        request.shutdown_application,
+    )
+
+
+def _offsets(listed: list[m.TaskOffset] | None) -> TaskOffsets | None:
+    return None if listed is None else {(each.subtopology_id, each.partition): each.offset for each in listed}
+
+
+def _create(services: Services, call: Call, group_id: str, topics: Sequence[m.TopicInfo]) -> Work[str]:
+    """Create internal topics. Return a sentence about the first that is refused, or ""."""
+    wanted = (
+        CreatableTopic(
+            name=topic.name,
+            num_partitions=topic.partitions,
+            replication_factor=topic.replication_factor or DEFAULT,
+            configs=[CreatableTopicConfig(name=each.key, value=each.value) for each in topic.topic_configs],
+        )
+        for topic in topics
+    )
+    for name, error in (yield from create_for_member(services, call, wanted)).items():
+        cure = shortened(f"Topic {name} cannot be created: {error.message or error.code.name}") or ""
+        services.unsupported_clients.tell(call, "internal topic refused", group=group_id, cure=cure)
+        return f" {cure}"
+    return ""
+
+
+def task_ids(tasks: Mapping[str, Iterable[int]]) -> list[m.TaskIds]:
+    """Return tasks as responses have them."""
+    return [m.TaskIds(subtopology_id=id, partitions=sorted(some)) for id, some in sorted(tasks.items())]
+
+
+def _endpoints(hosts: Sequence[Host]) -> Work[list[m.EndpointToPartitions]]:
+    listed = []
+    for (host, port), served in (yield from partitions_by_endpoint(hosts)).items():
+        active, standby = map(_partitions, served)
+        endpoint = m.Endpoint(host=host, port=port)
+        listed.append(
+            m.EndpointToPartitions(
+                user_endpoint=endpoint, active_partitions=active, standby_partitions=standby
+            )
+        )
+        yield 1 + len(active) + len(standby)
+    return listed
+
+
+def _partitions(served: Partitions) -> list[m.EndpointPartitions]:
+    return [m.EndpointPartitions(topic=topic, partitions=sorted(some)) for topic, some in served.items()]

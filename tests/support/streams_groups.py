@@ -1,0 +1,96 @@
+"""Members of a streams group for a `GroupHouse`: each heartbeat is sent by hand."""
+
+from __future__ import annotations
+
+from kbroker.cooperative import run_now
+from kbroker.errors import ErrorCode
+from kbroker.groups.kinds import STREAMS
+from kbroker.groups.streams.events import StreamsHeartbeat
+from kbroker.groups.streams.member import NO_TASKS, Assignment
+from kbroker.groups.streams.topology import checked
+from tests.support.groups import GroupHouse
+from tests.support.raw_streams import subtopology
+
+AT_ONCE = {"group.streams.assignment.interval.ms": "0", "group.streams.initial.rebalance.delay.ms": "0"}
+SESSION_MS, REBALANCE_MS = 45_000, 30_000
+
+
+def topology_of(*subtopologies, epoch=0):
+    return run_now(checked(epoch, subtopologies))
+
+
+COUNTING = topology_of(subtopology("0", ["t"], changelogs=["log"]))
+
+
+def streams_house(partitions=6, standbys=0, settings=None, **more):
+    """Return a coordinator that assigns without delay, with the topics of COUNTING."""
+    given = AT_ONCE | {"group.streams.num.standby.replicas": str(standbys)} | (settings or {})
+    house = GroupHouse(settings=given, **more)
+    for name in ("t", "log"):
+        house.create(name, partitions)
+    return house
+
+
+def pairs(tasks):
+    return sorted((id, each) for id, some in tasks.items() for each in some)
+
+
+def as_assignment(held):
+    return Assignment(*({id: frozenset(some) for id, some in role.items()} for role in held))
+
+
+class Streamer:
+    """Remembers the epoch and the assignment of its last answer."""
+
+    def __init__(self, house, member_id, group="g", **joining):
+        self.house = house
+        self.id = member_id
+        self.group = group
+        self.joining = {
+            "topology": COUNTING,
+            "process_id": member_id,
+            "rebalance_timeout_ms": REBALANCE_MS,
+        } | joining
+        self.epoch = 0
+        self.assignment = NO_TASKS
+
+    @property
+    def active(self):
+        """The partitions of its active tasks."""
+        return [each for _, each in pairs(self.assignment.active)]
+
+    @property
+    def standby(self):
+        return [each for _, each in pairs(self.assignment.standby)]
+
+    def ask(self, epoch, **fields):
+        """Send a heartbeat, and return its answer without following it."""
+        answers = []
+        self.house.groups.handle(
+            self.group, StreamsHeartbeat(answers.append, self.id, epoch, **fields), STREAMS
+        )
+        self.house.settle()
+        return answers[0]
+
+    def beat(self, **fields):
+        """Send a heartbeat, and return its answer."""
+        answer = self.ask(fields.pop("epoch", self.epoch), **fields)
+        if not answer.error:
+            self.epoch = answer.epoch
+            self.assignment = (
+                self.assignment if answer.assignment is None else as_assignment(answer.assignment)
+            )
+        return answer
+
+    def try_to_join(self):
+        return self.beat(epoch=0, owned=NO_TASKS, **self.joining)
+
+    def join(self):
+        """Join, and return itself."""
+        answer = self.try_to_join()
+        assert ErrorCode.NONE == answer.error, answer
+        return self
+
+    def acknowledge(self):
+        """Say that it runs just its assignment."""
+        return self.beat(owned=self.assignment)
