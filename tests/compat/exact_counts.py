@@ -1,4 +1,4 @@
-"""Kafka Streams counts words with exactly_once_v2 while a producer feeds it. Knows no fault and no scenario."""
+"""Kafka Streams counts words, mostly exactly once, while a producer feeds it. Knows no fault and no scenario."""
 
 from __future__ import annotations
 
@@ -29,11 +29,21 @@ LINE_EVERY_S = 0.02  # often enough that an instance nearly always has a transac
 class ExactCounts:
     """Two topics, the producer, and instances by name. All of them end with `stack`."""
 
-    def __init__(self, stack: ExitStack, servers: str, name: str, folder: Path) -> None:
+    def __init__(
+        self,
+        stack: ExitStack,
+        servers: str,
+        name: str,
+        folder: Path,
+        *,
+        protocol: str = "classic",
+        exactly: bool = True,
+    ) -> None:
+        self.protocol, self._exactly = protocol, exactly
         self._stack, self._servers, self._name, self._folder = stack, servers, name, folder
         self._classes = registry.java_classes("streams", [PROGRAMS / "WordCount.java"])
         self._lines, self._counts = f"{name}-lines", f"{name}-counts"
-        self._instances: dict[str, Application] = {}
+        self.instances: dict[str, Application] = {}
         with ExternalBroker(servers) as broker:
             for topic in (self._lines, self._counts):
                 broker.create_topic(topic, PARTITIONS)
@@ -42,15 +52,31 @@ class ExactCounts:
         self._feeder.start()
         stack.callback(self._stop_feeding)
 
-    def start(self, name: str) -> None:
+    def start(self, name: str, *settings: str) -> None:
         """Start an instance, without any local state. One of the same name is killed first."""
-        if name in self._instances:
-            assert self._instances[name].alive, self._instances[name].log_tail()
-            self._instances[name].kill()
-        arguments = (self._servers, self._name, self._lines, self._counts, str(self._folder / name), name)
+        if name in self.instances:
+            assert self.instances[name].alive, self.instances[name].log_tail()
+            self.instances[name].kill()
+        settings += (f"group.protocol={self.protocol}",)
+        if self._exactly:
+            settings += ("processing.guarantee=exactly_once_v2",)
+        if self.protocol == "classic":  # a successor takes a killed instance's place at once
+            settings += (f"group.instance.id={name}",)
+        arguments = (
+            self._servers,
+            self._name,
+            self._lines,
+            self._counts,
+            str(self._folder / name),
+            *settings,
+        )
         started = java_application(name, "WordCount", *arguments, folder=self._folder, classes=self._classes)
         self._stack.callback(started.kill)
-        self._instances[name] = started
+        self.instances[name] = started
+
+    def end(self, name: str) -> None:
+        """Let an instance close."""
+        self.instances.pop(name).end()
 
     def wait_for_commits(self) -> None:
         """Wait for a new committed offset in each partition of the input and of the repartition topic."""
@@ -61,11 +87,13 @@ class ExactCounts:
                 offset > before.get(place, 0) for place, offset in asyncio.run(self._committed()).items()
             )
 
-        for instance in self._instances.values():
+        for instance in self.instances.values():
             instance.until("partitions with new commits", advanced, 2 * PARTITIONS)
 
     def check(self) -> tuple[int, int]:
         """Stop the producer, and assert that each word's committed counts are 1, 2, 3 and so on, up to its number.
+
+        Counted at least once, they may repeat and go beyond it.
 
         Return the number of words, and that of the counts in aborted transactions.
         """
@@ -83,11 +111,12 @@ class ExactCounts:
 
             def lagging() -> list[bytes]:
                 now = counts()
-                return [word for word, count in written.items() if len(now[word]) < count]
+                return [word for word, count in written.items() if max(now[word], default=0) < count]
 
-            for instance in self._instances.values():
+            for instance in self.instances.values():
                 instance.until("words that are not counted to the end", lagging, [])
-            assert {word: list(range(1, count + 1)) for word, count in written.items()} == counts()
+            if self._exactly:
+                assert {word: list(range(1, count + 1)) for word, count in written.items()} == counts()
             return written.total(), len(broker.records(self._counts)) - written.total()
 
     async def _committed(self) -> dict[tuple[str, int], int]:

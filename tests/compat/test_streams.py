@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,11 +14,15 @@ from tests.compat import registry
 from tests.compat.application import PROGRAMS, Application, Looker, java_application
 from tests.compat.driver import Client, Record
 from tests.compat.exact_counts import ExactCounts
-from tests.support.peers import Peer
+from tests.support.raw_share import until
+from tests.support.raw_streams import StreamsScene
+from tools import kafka
 
 PARTITIONS = 2
 LINES = ("the quick brown fox", "jumps over the lazy dog", "The fox, the dog!")
 ONCE = {"the": 4, "quick": 1, "brown": 1, "fox": 2, "jumps": 1, "over": 1, "lazy": 1, "dog": 2}
+GROUPS_TOOL = "org.apache.kafka.tools.streams.StreamsGroupCommand"
+PROTOCOLS = ["classic", pytest.param("streams", marks=pytest.mark.long)]
 
 
 @pytest.fixture(scope="session")
@@ -26,10 +31,12 @@ def classes() -> Path:
     return registry.java_classes("streams", [PROGRAMS / "WordCount.java"])
 
 
+@pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_words_are_counted_while_instances_come_are_ended_and_are_killed(
-    peer: Peer, helper: Client, topic: str, classes: Path, tmp_path: Path
+    peers: dict[str, Any], protocol: str, helper: Client, topic: str, classes: Path, tmp_path: Path
 ) -> None:
     """While they come and are ended every word is counted once; after a kill at least once, nothing is left out."""
+    peer = peers["usual" if protocol == "classic" else "streams"].get()
     at, looker = peer.plain, Looker(peer)
     lines, counts = f"{topic}-lines", f"{topic}-counts"
     application = f"{topic}-app"
@@ -37,7 +44,14 @@ def test_words_are_counted_while_instances_come_are_ended_and_are_killed(
         helper.create(at, name, partitions=PARTITIONS)
 
     def start(name: str) -> Application:
-        arguments = (at.servers, application, lines, counts, str(tmp_path / name))
+        arguments = (
+            at.servers,
+            application,
+            lines,
+            counts,
+            str(tmp_path / name),
+            f"group.protocol={protocol}",
+        )
         return java_application(name, "WordCount", *arguments, folder=tmp_path, classes=classes)
 
     def write() -> None:
@@ -82,15 +96,75 @@ def test_words_are_counted_while_instances_come_are_ended_and_are_killed(
     assert {f"{application}-counts-changelog", f"{application}-counts-repartition"} <= made
 
 
+@pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_words_are_counted_exactly_once_although_an_instance_is_killed(
-    peers: dict[str, Any], topic: str, tmp_path: Path
+    peers: dict[str, Any], protocol: str, topic: str, tmp_path: Path
 ) -> None:
     """The successor has another transactional id, so it waits until its predecessor's transaction has timed out."""
+    peer = peers["transactions" if protocol == "classic" else "streams"].get()
     with ExitStack() as stack:
-        counting = ExactCounts(stack, peers["transactions"].get().plain.servers, topic, tmp_path)
+        counting = ExactCounts(stack, peer.plain.servers, topic, tmp_path, protocol=protocol)
         counting.start("only")
         counting.wait_for_commits()
 
         counting.start("only")
 
+        counting.check()
+
+
+def hosts_seen_by(instance: Application) -> str:
+    return ["", *(line for line in instance.log_tail(1000).splitlines() if line.startswith("hosts "))][-1]
+
+
+@pytest.mark.parametrize("exactly", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_instances_of_a_streams_group_keep_standbys_find_each_other_and_take_over(
+    peers: dict[str, Any], exactly: bool, topic: str, tmp_path: Path
+) -> None:
+    at = peers["streams"].get().plain
+    with ExitStack() as stack:
+        stack.enter_context(StreamsScene(at, topic)).configure("streams.num.standby.replicas", "1")
+        counting = ExactCounts(stack, at.servers, topic, tmp_path, protocol="streams", exactly=exactly)
+        counting.start("first", "application.server=first.example:1")
+        counting.start("second", "application.server=second.example:1")
+        for instance in counting.instances.values():
+            seen = partial(hosts_seen_by, instance)
+            instance.until(
+                "each has a task and a standby", seen, "hosts first.example:1+1 second.example:1+1"
+            )
+        counting.wait_for_commits()
+
+        counting.end("first")
+
+        second = counting.instances["second"]
+        second.until("it has both tasks", partial(hosts_seen_by, second), "hosts second.example:2+0")
+        counting.wait_for_commits()
+        counting.check()
+
+
+@pytest.mark.long
+def test_a_stopped_application_changes_its_protocol_both_ways_and_kafkas_tool_knows_its_group(
+    peers: dict[str, Any], topic: str, tmp_path: Path
+) -> None:
+    at = peers["streams"].get().plain
+
+    def tool(*words: str) -> str:
+        return kafka.run(GROUPS_TOOL, "--bootstrap-server", at.servers, *words).stdout
+
+    with ExitStack() as stack:
+        scene = stack.enter_context(StreamsScene(at, topic))
+        counting = ExactCounts(stack, at.servers, topic, tmp_path)
+        for protocol in ("classic", "streams", "classic"):
+            counting.protocol = protocol
+            counting.start(
+                "only", "session.timeout.ms=6000" if protocol == "classic" else "num.stream.threads=2"
+            )
+            counting.wait_for_commits()
+            assert [(protocol, "Stable")] == [(kind, state) for kind, _, state in scene.listed()]
+            if protocol == "streams":
+                assert topic in tool("--list", "--state", "Stable")
+                assert f"{topic}-counts-repartition" in tool("--describe", "--group", topic)
+                assert "ACTIVE" in tool("--describe", "--group", topic, "--members", "--verbose")
+            counting.end("only")
+            until(scene.listed, lambda found: found[0][2] == "Empty")
+        counting.start("only")
         counting.check()

@@ -2,7 +2,11 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.Locale;
 import java.util.Properties;
+import java.util.Set;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
@@ -15,7 +19,7 @@ import org.apache.kafka.streams.kstream.Produced;
 /**
  * Kafka Streams' first example: counts the words of one topic into another. Stores are in memory.
  *
- * It counts at least once or, with an instance's name as the sixth argument, exactly once.
+ * Arguments after the fifth are settings: name=value. With application.server it prints what interactive queries see.
  */
 public class WordCount {
     public static void main(String[] args) throws InterruptedException {
@@ -30,12 +34,13 @@ public class WordCount {
         config.put(StreamsConfig.DEFAULT_VALUE_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         config.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, 200);
         config.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0); // every count is a record
-        config.put("session.timeout.ms", 20_000); // one that stands still for less is not left out, and nothing is counted twice
-        config.put("heartbeat.interval.ms", 500);
-        config.put("internal.leave.group.on.close", true); // the next start need not wait for the session's end
-        if (args.length > 5) {
-            config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
-            config.put("group.instance.id", args[5]); // a successor takes a killed instance's place at once
+        for (String setting : Arrays.copyOfRange(args, 5, args.length)) {
+            config.put(setting.split("=", 2)[0], setting.split("=", 2)[1]);
+        }
+        if (config.getProperty("group.protocol", "classic").equals("classic")) { // a streams group has its own
+            config.putIfAbsent("session.timeout.ms", 20_000); // one that stands still for less is not left out, and nothing is counted twice
+            config.put("heartbeat.interval.ms", 500);
+            config.put("internal.leave.group.on.close", true); // the next start need not wait for the session's end
         }
 
         StreamsBuilder builder = new StreamsBuilder();
@@ -60,6 +65,26 @@ public class WordCount {
         });
         Runtime.getRuntime().addShutdownHook(new Thread(() -> streams.close(Duration.ofSeconds(50))));
         streams.start();
-        ended.await();
+        while (!ended.await(200, TimeUnit.MILLISECONDS)) {
+            if (config.containsKey(StreamsConfig.APPLICATION_SERVER_CONFIG) && streams.state() == KafkaStreams.State.RUNNING) {
+                printHosts(streams);
+            }
+        }
+    }
+
+    private static String printed = "";
+
+    /** Prints each host of the store with its numbers of active and of standby partitions, when they have changed. */
+    private static void printHosts(KafkaStreams streams) {
+        String line = streams.streamsMetadataForStore("counts").stream()
+                .map(each -> each.host() + ":" + repartitions(each.topicPartitions()) + "+" + repartitions(each.standbyTopicPartitions()))
+                .sorted().collect(Collectors.joining(" ", "hosts ", ""));
+        if (!line.equals(printed)) {
+            System.out.println(printed = line);
+        }
+    }
+
+    private static long repartitions(Set<TopicPartition> partitions) {
+        return partitions.stream().filter(each -> each.topic().endsWith("-repartition")).count();
     }
 }
