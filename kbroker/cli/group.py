@@ -81,12 +81,14 @@ async def describe(session: Session, group: str) -> None:
                         "host": member.client_host,
                         "protocol": member.protocol,
                         "epoch": member.epoch,
+                        "tasks": member.tasks and member.tasks._asdict(),
                     }
                     for member in described.members
                 ],
                 "partitions": [
                     row._asdict() | {"held_by": _hold_as_json(held.get(_place(row)))} for row in rows
                 ],
+                "missing_topics": described.missing_topics,
                 "type": described.kind or None,
                 "epoch": described.epoch,
             }
@@ -94,10 +96,14 @@ async def describe(session: Session, group: str) -> None:
         return
     count = len(described.members)
     heading(f"{group}  {state}, {count} member{_plural_s(count)}, lag {lag_in_words(rows)}")
+    if described.missing_topics and described.members:
+        words = f"the group waits for topics that are missing: {', '.join(described.missing_topics)}"
+        click.echo(printable(words), err=not on_terminal())
     rows += _without_partitions(described)
     columns = ["topic", ">partition", ">committed", ">end", ">lag", "member", "client", "host"]
     if on_terminal():
         table(columns, rows)
+        _print_tasks(described)
         for (topic, partition), hold in sorted(held.items()):
             words = f"{topic}-{partition}: read_committed waits at offset {hold.offset} for {_hold_in_words(hold)}"
             click.echo(printable(words))
@@ -139,6 +145,18 @@ def _hold_in_words(hold: Hold) -> str:
     if found.status == Status.HANGING:
         return f"a hanging transaction of {owner}; see kbroker transaction find-hanging"
     return f"the transaction of {owner}"
+
+
+def _print_tasks(described: Description) -> None:
+    """Print the tasks of a streams group's members."""
+    rows = [
+        (member.client_id, " ".join(tasks.active) or None, " ".join(tasks.standby) or None, tasks.endpoint)
+        for member in described.members
+        if (tasks := member.tasks) is not None
+    ]
+    if rows:
+        click.echo()
+        table(["client", "active tasks", "standby tasks", "endpoint"], rows)
 
 
 def lag_in_words(rows: list[Progress]) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from kbroker.client.admin import Place
@@ -12,14 +12,25 @@ from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.protocol.messages import consumer_protocol
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from kbroker.protocol.messages.groups import DescribeGroupsRequest
+from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
 
 CLASSIC = "classic"
 CONSUMER = "consumer"  # a kind, and the protocol type of consumers in both kinds
 SHARE = "share"
+STREAMS = "streams"
 DEAD = "Dead"
 _NOT_OF_THE_KIND = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_GROUP_ID)
 _MEMBER_PROTOCOLS = {0: CLASSIC, 1: CONSUMER}
+
+
+class Tasks(NamedTuple):
+    """The tasks of a member of a streams group by their names, such as 0_3, and the process that runs them."""
+
+    active: Sequence[str]
+    standby: Sequence[str]
+    process: str
+    endpoint: str | None  # for interactive queries
 
 
 class Member(NamedTuple):
@@ -33,6 +44,7 @@ class Member(NamedTuple):
     protocol: str | None = None  # that it speaks: a consumer group may have classic members
     epoch: int | None = None
     target: Sequence[Place] | None = None  # the partitions that it is to have
+    tasks: Tasks | None = None
 
 
 class Description(NamedTuple):
@@ -46,6 +58,7 @@ class Description(NamedTuple):
     members: Sequence[Member] = ()
     epoch: int | None = None
     target_epoch: int | None = None
+    missing_topics: Sequence[str] | None = None  # of its topology
 
 
 # Asks a group's coordinator. None: it has no group of this kind and name.
@@ -133,4 +146,71 @@ def _places(topics: Iterable[Any]) -> list[Place]:
     return sorted((each.topic_name, index) for each in topics for index in each.partitions)
 
 
-DESCRIBERS: tuple[Describer, ...] = (_classic, _consumer, describe_share_group)
+async def _streams(coordinator: Connection, group: str) -> Description | None:
+    from kbroker.protocol.messages.streams_groups import StreamsGroupDescribeRequest
+
+    if not coordinator.offers(StreamsGroupDescribeRequest):
+        return None
+    [found] = (await coordinator.ask(StreamsGroupDescribeRequest(group_ids=[group]))).groups
+    if found.error_code in _NOT_OF_THE_KIND:
+        return None
+    raise_error(found)
+    subtopologies = (found.topology and found.topology.subtopologies) or []
+    inputs = {
+        each.subtopology_id: [*each.source_topics, *(topic.name for topic in each.repartition_source_topics)]
+        for each in subtopologies
+    }
+    names = {topic.name for each in subtopologies for topic in each.state_changelog_topics}.union(
+        *inputs.values()
+    )
+    asked = [MetadataRequestTopic(name=name) for name in sorted(names)]
+    topics = (await coordinator.ask(MetadataRequest(topics=asked, allow_auto_topic_creation=False))).topics
+    counts = {topic.name: len(topic.partitions) for topic in topics}
+    members = [
+        Member(
+            each.member_id,
+            each.instance_id,
+            each.client_id,
+            each.client_host,
+            _inputs_of(each.assignment.active_tasks, inputs, counts),
+            STREAMS,
+            each.member_epoch,
+            _inputs_of(each.target_assignment.active_tasks, inputs, counts),
+            _tasks_of(each),
+        )
+        for each in found.members
+    ]
+    missing = [name for name in sorted(names) if not counts.get(name)]
+    epochs = found.group_epoch, found.assignment_epoch
+    return Description(
+        group, STREAMS, found.group_state, STREAMS, found.assignor_name or "", members, *epochs, missing
+    )
+
+
+def _inputs_of(
+    tasks: Iterable[Any], inputs: Mapping[str, list[str]], counts: Mapping[str, int]
+) -> list[Place]:
+    """Return the partitions that tasks read. A topic may have fewer partitions than its subtopology has tasks."""
+    return sorted(
+        {
+            (topic, index)
+            for each in tasks
+            for topic in inputs.get(each.subtopology_id, ())
+            for index in each.partitions
+            if index < counts.get(topic, 0)
+        }
+    )
+
+
+def _tasks_of(member: Any) -> Tasks:
+    def names(tasks: Iterable[Any]) -> list[str]:
+        return [f"{each.subtopology_id}_{index}" for each in tasks for index in sorted(each.partitions)]
+
+    held, at = member.assignment, member.user_endpoint
+    endpoint = None if at is None else f"{at.host}:{at.port}"
+    return Tasks(
+        names(held.active_tasks), names(held.standby_tasks + held.warmup_tasks), member.process_id, endpoint
+    )
+
+
+DESCRIBERS: tuple[Describer, ...] = (_classic, _consumer, describe_share_group, _streams)

@@ -8,9 +8,11 @@ import time
 import pytest
 
 from kbroker.client.position_text import AS_A_TIME
+from kbroker.protocol.messages import streams_groups
 from tests.cli.conftest import LIMIT_S, ending, on_terminal
 from tests.support.peers import Endpoint
 from tests.support.raw_consumers import RawConsumer, Scene
+from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopology, word_count
 
 _numbers = itertools.count(1)
 
@@ -259,6 +261,39 @@ def test_a_group_of_the_consumer_protocol_is_described_with_its_members_and_has_
         (each["member"], each["committed"]) for each in described["partitions"]
     ]
     assert "6000\n" == cli("config", "get", "group", group, "consumer.heartbeat.interval.ms").out
+
+
+def test_a_streams_group_is_described_with_its_tasks_and_their_partitions(cli, broker, group):
+    cli("config", "set", "group", group, "streams.num.standby.replicas=1")
+    with StreamsScene(Endpoint(broker.bootstrap_servers), group) as scene:
+        endpoint = streams_groups.Endpoint(host="a.example", port=80)
+        a = RawStreamer(scene, "a", word_count(group), user_endpoint=endpoint).join()
+        settle(a, RawStreamer(scene, "b", word_count(group)).join())
+
+    described = cli("group", "describe", group, "-o", "json").json
+
+    active, standby = ([f"{id}_{at}" for id, at in tasks] for tasks in (a.active, a.standby))
+    assert ("streams", "Stable", "sticky", []) == tuple(
+        described[key] for key in ("type", "state", "protocol", "missing_topics")
+    )
+    assert {
+        "active": active,
+        "standby": standby,
+        "process": "process of a",
+        "endpoint": "a.example:80",
+    } == described["members"][0]["tasks"]
+    assert [({"0": group, "1": f"{group}-repartition"}[id], at) for id, at in a.active] == [
+        (each["topic"], each["partition"]) for each in described["partitions"] if each["member"] == "a"
+    ]
+
+
+def test_a_streams_group_that_is_not_ready_is_described_with_its_missing_topics(cli, broker, group):
+    with StreamsScene(Endpoint(broker.bootstrap_servers), group) as scene:
+        RawStreamer(scene, "a", [subtopology("0", [group, "not-yet"])]).join()
+
+    described = cli("group", "describe", group)
+
+    assert ("NotReady" in described.out, "missing: not-yet" in described.err) == (True, True)
 
 
 def test_consume_joins_a_group_of_the_consumer_protocol_as_a_classic_member(cli, broker, filled, group):

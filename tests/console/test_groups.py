@@ -13,6 +13,7 @@ from tests.support.console import KBROKER, LIMIT_S, Visitor, commit, console, ru
 from tests.support.peers import Endpoint
 from tests.support.prometheus import eventually
 from tests.support.raw_share import Queue
+from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopology
 from tests.support.transactions import leave_hanging
 
 
@@ -149,3 +150,14 @@ def test_a_share_group_shows_its_members_and_is_reset_to_a_start_offset(broker, 
         for words in ("share group", "Start offset", "queue-0 2 5 3", "Value job"):
             assert words in text
         assert "queue Empty 3" in visitor.get("/groups", q="queue").text
+
+
+def test_a_streams_group_shows_the_topics_that_it_lacks_and_then_its_tasks(broker, visitor, topic):
+    with StreamsScene(Endpoint(broker.bootstrap_servers), f"{topic}-app") as scene:
+        member = RawStreamer(scene, "a", [subtopology("<b>", [f"{topic}-later"])]).join()
+        assert f"These topics are missing: {topic}-later." in visitor.get(f"/groups/{scene.name}").text
+
+        broker.create_topic(f"{topic}-later", 2)
+        settle(member)
+
+    assert "active tasks: <b>_0 <b>_1 · standby: none" in visitor.get(f"/groups/{scene.name}").text

@@ -37,7 +37,12 @@ def _layouts_of(topic: str, key: bytes) -> tuple[type[Message], type[Message]]:
 @cache
 def _layouts() -> Mapping[str, Mapping[int, tuple[type[Message], type[Message]]]]:
     """Return the classes of keys and values by topic and type. Few people look at them, so they are imported late."""
-    from kbroker.protocol.messages import consumer_group_records, group_records, share_group_records
+    from kbroker.protocol.messages import (
+        consumer_group_records,
+        group_records,
+        share_group_records,
+        streams_group_records,
+    )
     from kbroker.protocol.messages.share_state_records import (
         ShareSnapshotValue,
         ShareStateKey,
@@ -46,8 +51,9 @@ def _layouts() -> Mapping[str, Mapping[int, tuple[type[Message], type[Message]]]
     from kbroker.protocol.messages.transaction_records import TransactionLogKey, TransactionLogValue
 
     groups, transactions, shares = TOPICS
+    of_kinds = consumer_group_records.TYPES | share_group_records.TYPES | streams_group_records.TYPES
     return {
-        groups: group_records.TYPES | consumer_group_records.TYPES | share_group_records.TYPES,
+        groups: group_records.TYPES | of_kinds,
         transactions: {0: (TransactionLogKey, TransactionLogValue)},
         shares: {0: (ShareStateKey, ShareSnapshotValue), 1: (ShareStateKey, ShareUpdateValue)},
     }
