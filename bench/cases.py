@@ -22,6 +22,7 @@ from bench import (
     replicated,
     scrape,
     shares,
+    streams_groups,
     transactions,
 )
 from bench.brokers import Peer
@@ -67,6 +68,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "fsync": fresh.fsync,
     "group-memory": groups.memory,
     "consumer-groups": consumer_groups.consumer_groups,
+    "streams-groups": streams_groups.streams_groups,
     "transactions": transactions.transactions,
     "shares": shares.shares,
     "keyed": keyed.keyed,

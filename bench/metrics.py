@@ -188,6 +188,7 @@ METRICS = (
         limit=50.0,
         digits=1,
     ),
+    _less("streams_join", "a member joins a streams group: until it has its tasks", "s", 0.5, digits=2),
     _less(
         "commit_cpu",
         "1,000 groups that commit 10 partitions each second: server CPU",

@@ -1,4 +1,4 @@
-"""Scenes of offsets, classic groups, consumer groups and share groups."""
+"""Scenes of offsets, classic groups, and the groups that the broker assigns."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from bench.stalls.stage import GROUP, LIFE_MS, Stage, Topic, commit, production, scenes, until
+from bench.streams_groups import Member
 from kbroker.protocol.messages import (
     consumer_groups,
     consumer_protocol,
@@ -14,11 +15,13 @@ from kbroker.protocol.messages import (
     share_fetch,
     share_groups,
     share_offsets,
+    streams_groups,
 )
 from kbroker.protocol.wire import Message
 
 WITHOUT_MEMBER_ID = 3  # the last version of JoinGroup that admits a new member at once
 ACCEPT = 1
+STREAMS_MEMBERS = 100
 MEMBERS = 10  # so many partitions for each member of a large group
 
 
@@ -210,6 +213,35 @@ class ShareSession:
         return [share_fetch.AcknowledgeTopic(topic_id=self._topic.id, partitions=partitions)]
 
 
+def streams_group(stage: Stage) -> None:
+    """Each input is also its changelog, so that all tasks have standbys. Four members are one process."""
+    stage.start_groups()
+    narrow = stage.create("streamed", min(stage.size, STREAMS_MEMBERS))
+    shapes = {"one subtopology": stage.wide, f"subtopologies of {len(narrow.partitions)}": narrow}
+    for group, topic in shapes.items():
+        stage.configure(
+            GROUP, group, {"streams.num.standby.replicas": "1", "streams.initial.rebalance.delay.ms": "0"}
+        )
+        changelogs = [streams_groups.TopicInfo(name=topic.name)]
+        topology = [
+            streams_groups.Subtopology(
+                subtopology_id=str(n), source_topics=[topic.name], state_changelog_topics=changelogs
+            )
+            for n in range(stage.size // len(topic.partitions))
+        ]
+        members = [Member(group, f"m{n}", topology, f"p{n // 4}") for n in range(len(narrow.partitions))]
+        for what, some in (("the first member", members[:1]), (f"{len(members)} members", members)):
+            with stage.measuring(f"StreamsGroupHeartbeat: {what}, # tasks in {group}", api_key=88):
+                until("the members have their tasks", partial(_have_tasks, stage, some))
+    stage.measure("those two groups", streams_groups.StreamsGroupDescribeRequest(group_ids=list(shapes)))
+
+
+def _have_tasks(stage: Stage, members: list[Member]) -> bool:
+    responses = stage.ask_all(each.request for each in members)
+    pauses = [member.take(response) for member, response in zip(members, responses, strict=True)]
+    return all(pauses) and all(each.tasks >= stage.size // len(members) for each in members)
+
+
 def join_share_group(
     stage: Stage, group: str, topic: Topic, config: dict[str, str] | None = None
 ) -> ShareSession:
@@ -229,4 +261,4 @@ def join_share_group(
     return ShareSession(stage, group, topic)
 
 
-SCENES = scenes(committed_offsets, classic_group, consumer_group, share_group)
+SCENES = scenes(committed_offsets, classic_group, consumer_group, share_group, streams_group)
