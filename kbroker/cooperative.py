@@ -247,6 +247,32 @@ class RoundRobin:
         return False
 
 
+class Places:
+    """A limit on the jobs that do something at a time. The others wait in the order of their arrival."""
+
+    __slots__ = ("_free", "_turns", "_waiting")
+
+    def __init__(self, count: int, turns: RoundRobin) -> None:
+        self._free = count
+        self._turns = turns
+        self._waiting: deque[Resume] = deque()
+
+    def take(self, resume: Resume) -> None:
+        """A `Wait` for a place. The job must not be cancelled meanwhile."""
+        if self._free:
+            self._free -= 1
+            resume(None, None)
+        else:
+            self._waiting.append(resume)
+
+    def leave(self) -> None:
+        """Give a place to the next job, in a later iteration of the loop."""
+        if self._waiting:
+            self._turns.next_turn(self._waiting.popleft())
+        else:
+            self._free += 1
+
+
 class Threads(Protocol):
     """Threads for blocking work."""
 

@@ -5,11 +5,10 @@ A search that is not over after one step takes turns with the others, and thread
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 
-from kbroker.cooperative import Job, Pace, Resume, RoundRobin, Steps, in_thread
+from kbroker.cooperative import Job, Pace, Places, Resume, RoundRobin, Steps, in_thread
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.net.regions import READ_THREADS_MAX, read_threads
 from kbroker.observe import logs
@@ -33,8 +32,7 @@ class TimeSearches:
         broken = partial(logger.exception, "search by time broke")
         self._turns = RoundRobin(clock, broken)
         self._unhurried = RoundRobin(clock, broken)
-        self._free = SEARCHES_MAX
-        self._waiting: deque[Resume] = deque()
+        self._places = Places(SEARCHES_MAX, self._turns)
 
     def find(self, partition: Partition, timestamp: int | None, up_to: int, done: Resume) -> None:
         """Begin the search that `lookup.find` describes. `done` gets the result or a KafkaError, at once or later."""
@@ -69,26 +67,13 @@ class TimeSearches:
                         yield self._turns.next_turn
                     continue
                 if not has_place:
-                    yield self._take_place
+                    yield self._places.take
                     has_place = True
                 yield in_thread(read_threads(self._threads), step)
         finally:
             search.close()
             if has_place:
-                self._leave_place()
-
-    def _take_place(self, resume: Resume) -> None:
-        if self._free:
-            self._free -= 1
-            resume(None, None)
-        else:
-            self._waiting.append(resume)
-
-    def _leave_place(self) -> None:
-        if self._waiting:
-            self._turns.next_turn(self._waiting.popleft())
-        else:
-            self._free += 1
+                self._places.leave()
 
 
 def _check_leader(partition: Partition, epoch: int) -> None:
