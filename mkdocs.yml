@@ -70,6 +70,7 @@ nav:
       - Metrics: metrics.md
       - Consumer groups: groups.md
       - Share groups: share-groups.md
+      - Dead letters: dead-letters.md
       - Streams groups: streams-groups.md
       - Differences from Kafka: differences.md
       - Not supported: not-supported.md

@@ -147,7 +147,8 @@ def test_the_configs_of_groups_are_taken_over_or_named(directory):
     append(
         directory,
         config(GROUP, "invoicing", "share.isolation.level", "read_committed"),
-        config(GROUP, "invoicing", "errors.deadletterqueue.topic.name", "dlq.invoicing"),
+        config(GROUP, "invoicing", "share.later.topic.name", "dlq.invoicing"),
+        config(GROUP, "mail", "errors.deadletterqueue.topic.name", "dlq.mail"),
         config(GROUP, "gone", "share.auto.offset.reset", "earliest"),
         config(GROUP, "gone", "share.auto.offset.reset", None),
         config(BROKER, "1", "log.retention.ms", "1"),
@@ -157,11 +158,12 @@ def test_the_configs_of_groups_are_taken_over_or_named(directory):
         command = [*COMMAND, "export", "-b", broker.address]
         exported = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=60).stdout)
 
-    assert [{"name": "invoicing", "configs": {"share.isolation.level": "read_committed"}}] == exported[
-        "groups"
-    ]
+    assert [
+        {"name": "invoicing", "configs": {"share.isolation.level": "read_committed"}},
+        {"name": "mail", "configs": {"errors.deadletterqueue.topic.name": "dlq.mail"}},
+    ] == exported["groups"]
     [lost] = [line for line in broker.log.read_text().splitlines() if "group not taken over" in line]
-    assert all(name in lost for name in ("invoicing", "errors.deadletterqueue.topic.name"))
+    assert all(name in lost for name in ("invoicing", "share.later.topic.name"))
 
 
 def test_the_acls_are_found_in_metadata_log_dir(directory, tmp_path):

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from kbroker.cooperative import Pace, Work
 from kbroker.observe import metrics as m
-from kbroker.observe.exposition import SeriesTable, label_value, render_labelled
+from kbroker.observe.exposition import SeriesTable, label_value, render, render_labelled
 from kbroker.server.services import Services
 
 REBALANCING = ("PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling")
@@ -31,6 +31,7 @@ class GroupMetrics:
         self._groups = SeriesTable((m.GROUP_MEMBERS, m.GROUP_REBALANCING), rows_max)
         self._offsets = SeriesTable((m.GROUP_OFFSET,), rows_max)
         self._lags = SeriesTable((m.GROUP_LAG,), rows_max)
+        self._letters = SeriesTable((m.DEAD_LETTERS_WAITING,), rows_max)
         self._by_state = Counter(dict.fromkeys(STATES, 0))
         self._pace = Pace()
 
@@ -47,7 +48,11 @@ class GroupMetrics:
             yield b""
         for _ in self._read_share_states():
             yield b""
+        for _ in self._read_dead_letters():
+            yield b""
         yield render_labelled(m.GROUPS, self._by_state)
+        yield render(m.DEAD_LETTERS, self._shares.letters_written)
+        yield from self._letters.render()
         yield from self._groups.render()
         yield from self._offsets.render()
         yield from self._lags.render()
@@ -89,6 +94,16 @@ class GroupMetrics:
                     self._lags.add(labels, state.lag(end))
             if self._pace.over(OFFSET_WEIGHT):
                 yield
+
+    def _read_dead_letters(self) -> Work[None]:
+        records = Counter[tuple[str, str]]()
+        for waiting in self._shares.waiting_letters():
+            if waiting is not None:
+                records[waiting.key.group_id, waiting.reason] += waiting.records
+            if self._pace.over(1 if waiting is None else OFFSET_WEIGHT):
+                yield
+        for (group_id, reason), count in records.items():
+            self._letters.add((label_value(group_id), reason), count)
 
     def _high_watermark(self, name: str, index: int) -> int | None:
         """Return None for a partition of other brokers."""

@@ -21,6 +21,7 @@ from kbroker.client.resets import NothingCommitted, plan_reset
 if TYPE_CHECKING:
     from kbroker.client.admin import Place
     from kbroker.client.cluster import Cluster
+    from kbroker.client.dead_letters import DeadLetters
     from kbroker.client.group_kinds import Description
 
 
@@ -57,13 +58,15 @@ async def list_(session: Session, state: str | None) -> None:
 @group_argument
 @remote
 async def describe(session: Session, group: str) -> None:
-    """Show a group's members, offsets and lag, and the transactions that read_committed readers wait for."""
+    """Show a group's members, offsets and lag, and the transactions or dead letters that it waits for."""
+    from kbroker.client.group_kinds import SHARE
     from kbroker.client.groups import describe_group
 
     async with session.cluster() as cluster:
         described = await describe_group(cluster, group)
         rows = await progress_of(cluster, described)
         held = await holds(cluster, {_place(row): row.end for row in rows if row.end is not None})
+        letters = await _dead_letters(cluster, group) if described.kind == SHARE else None
     name_silent_brokers(cluster)
     state = described.group_state
     if session.json:
@@ -91,6 +94,7 @@ async def describe(session: Session, group: str) -> None:
                 "missing_topics": described.missing_topics,
                 "type": described.kind or None,
                 "epoch": described.epoch,
+                "dead_letters": _letters_as_json(letters),
             }
         )
         return
@@ -107,9 +111,13 @@ async def describe(session: Session, group: str) -> None:
         for (topic, partition), hold in sorted(held.items()):
             words = f"{topic}-{partition}: read_committed waits at offset {hold.offset} for {_hold_in_words(hold)}"
             click.echo(printable(words))
+        if letters is not None:
+            click.echo(printable(f"dead letters go to {letters.topic}"))
     else:  # there is no heading: each row carries the state, and there is always one
         cells = [(*row, state, *_hold_as_cells(held.get(_place(row)))) for row in rows or [NOTHING]]
         table([*columns, "state", "held at", "held by"], cells)
+    for words in _waiting_in_words(letters):  # beside a table for programs, on stderr
+        click.echo(printable(words), err=not on_terminal())
 
 
 NOTHING = Progress(*[None] * len(Progress._fields))
@@ -117,6 +125,28 @@ NOTHING = Progress(*[None] * len(Progress._fields))
 
 def _place(row: Progress) -> Place:
     return row.topic or "", row.partition or 0
+
+
+async def _dead_letters(cluster: Cluster, group: str) -> DeadLetters | None:
+    from kbroker.client.dead_letters import dead_letters_of
+
+    return await dead_letters_of(cluster, group)
+
+
+def _letters_as_json(letters: DeadLetters | None) -> dict[str, Any] | None:
+    if letters is None:
+        return None
+    names = ("topic", "partition", "first_offset", "records", "reason", "message")
+    waiting = [{name: getattr(each, name) for name in names} for each in letters.waiting.values()]
+    return {"topic": letters.topic, "waiting": waiting}
+
+
+def _waiting_in_words(letters: DeadLetters | None) -> list[str]:
+    return [
+        f"{each.topic}-{each.partition}: {each.records} dead letter{_plural_s(each.records)} from offset "
+        f"{each.first_offset} on cannot be written: {each.message}"
+        for each in (letters.waiting.values() if letters else ())
+    ]
 
 
 def _hold_as_json(hold: Hold | None) -> dict[str, Any] | None:

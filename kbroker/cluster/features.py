@@ -11,6 +11,8 @@ from typing import NamedTuple
 from kbroker.cluster import commands as c
 from kbroker.cluster.entities import Broker
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.config.alter import DELETE
+from kbroker.config.options import DEAD_LETTER_TOPIC, ResourceType
 from kbroker.errors import ErrorCode, KafkaError
 
 CLUSTER = 1  # several brokers; each partition has one replica
@@ -26,6 +28,7 @@ SHARE_GROUPS = 9  # share groups (KIP-932), their records and their calls betwee
 NETWORK_ACLS = 10  # ACLs whose host is a network match (KIP-1276)
 VOTER_CHANGES = 11  # the voter set changes through the cluster's log
 KAFKA_4_4 = 13  # the features that came with Kafka 4.4
+DEAD_LETTERS = KAFKA_4_4  # dead-letter topics (KIP-1191), and their calls between brokers
 
 STREAMS_GROUPS = KAFKA_4_4  # streams groups (KIP-1071) and their records
 
@@ -90,8 +93,18 @@ def level_of(command: c.Command) -> int:
     if isinstance(command, c.CreateTopics | c.CreatePartitions):
         replicated = any(len(replicas) > 1 for topic in command.topics for replicas in topic.replicas)
         return REPLICATION if replicated else CLUSTER
+    if isinstance(command, c.AlterConfigs):
+        return max(map(level_of_change, command.changes), default=CLUSTER)
     if isinstance(command, c.UseLevel):
         return command.level
     if isinstance(command, c.RegisterBroker) and command.damaged:
         return DAMAGED_LOGS
     return _LEVELS.get(type(command), CLUSTER)
+
+
+def level_of_change(change: c.ConfigChange) -> int:
+    """Return the level that a change of configs needs. An older leader would archive records without their letters."""
+    names_topic = any(
+        op.name == DEAD_LETTER_TOPIC and (op.value or "").strip() for op in change.ops if op.op != DELETE
+    )
+    return DEAD_LETTERS if change.type == ResourceType.GROUP and names_topic else CLUSTER

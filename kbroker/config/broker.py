@@ -770,6 +770,14 @@ class BrokerOptions:
         "group.share.max.share.sessions", INT, 2000, at_least=1,
         doc="Most share consumers that fetch from this broker.",
     )  # fmt: skip
+    errors_deadletterqueue_auto_create_topics_enable: bool = option(
+        "errors.deadletterqueue.auto.create.topics.enable", BOOLEAN, False, dynamic=CLUSTER_WIDE,
+        doc="Whether a share group's missing dead-letter topic is created for its first letter.",
+    )  # fmt: skip
+    errors_deadletterqueue_topic_name_prefix: str = option(
+        "errors.deadletterqueue.topic.name.prefix", STRING, "dlq.", dynamic=CLUSTER_WIDE,
+        doc="Beginning that the name of a dead-letter topic must have; empty: any.",
+    )  # fmt: skip
     share_coordinator_state_topic_num_partitions: int = option(
         "share.coordinator.state.topic.num.partitions", INT, 50, at_least=1,
         doc="Partitions of a new __share_group_state.",

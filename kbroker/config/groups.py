@@ -11,6 +11,7 @@ from typing import Any, Protocol
 
 from kbroker.config.options import (
     BOOLEAN,
+    DEAD_LETTER_TOPIC,
     INT,
     LIST,
     LONG,
@@ -58,6 +59,11 @@ def _internal(name: str, kind: ConfigType, *, at_least: int | None = None) -> An
     return option(name, kind, None, at_least=at_least, internal=True, doc="Has no effect here.")
 
 
+def check_dead_letter_topic(name: str) -> str | None:
+    """Return why the name of a dead-letter topic is refused. The other rules are checked at each write."""
+    return "DLQ topic name must not start with '__'" if name.startswith("__") else None
+
+
 class GroupOptions:
     """The options of a group, one field each, ordered by the kind of group that they apply to."""
 
@@ -103,6 +109,14 @@ class GroupOptions:
     share_renew_acknowledge_enable = option(
         "share.renew.acknowledge.enable", BOOLEAN, True,
         doc="Whether a member may keep a record for longer.",
+    )  # fmt: skip
+    dead_letter_topic: str = option(
+        DEAD_LETTER_TOPIC, STRING, "", check=check_dead_letter_topic,
+        doc="Topic that gets a letter for each record that a share group rejects or gives up; empty: none.",
+    )  # fmt: skip
+    dead_letters_copy_record: bool = option(
+        "errors.deadletterqueue.copy.record.enable", BOOLEAN, False,
+        doc="Whether a dead letter has the key and value of its record, beside the headers that name it.",
     )  # fmt: skip
     streams_session_timeout_ms = _row(
         "streams.session.timeout.ms", at_least=1, doc="A member that is silent for longer is taken for dead."

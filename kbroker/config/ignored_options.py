@@ -167,8 +167,6 @@ group.consumer.assignor.offload.enable|boolean|true||ic
 group.share.assignor.offload.enable|boolean|true||ic
 group.share.assignors|list|simple
 group.share.dlq.manager.class.name|string|org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager||i
-errors.deadletterqueue.auto.create.topics.enable|boolean|false||c
-errors.deadletterqueue.topic.name.prefix|string|dlq.||c
 group.share.initialize.retry.interval.ms|int|30000|1..|i
 group.streams.assignors|list|sticky
 group.streams.assignor.offload.enable|boolean|true||ic

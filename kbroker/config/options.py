@@ -64,6 +64,8 @@ DOUBLE, LIST, CLASS, PASSWORD = ConfigType.DOUBLE, ConfigType.LIST, ConfigType.C
 
 READ_ONLY, CLUSTER_WIDE, PER_BROKER = "read-only", "cluster-wide", "per-broker"
 
+DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"  # of a group; setting it needs a feature level
+
 PLUGIN_DOC = "An option of a plug-in of Kafka's; has no effect here."
 
 LONG_MAX = (1 << 63) - 1

@@ -178,7 +178,7 @@ class TopicConfig:
     )  # fmt: skip
     errors_deadletterqueue_group_enable: bool = option(
         "errors.deadletterqueue.group.enable", BOOLEAN, False,
-        doc="Whether share groups may use the topic for their dead letters. Has no effect here.",
+        doc="Whether share groups may use the topic for their dead letters.",
     )  # fmt: skip
     remote_storage_enable: bool = option(
         "remote.storage.enable", BOOLEAN, False,

@@ -315,10 +315,12 @@ class Node:
         )
         calls = Calls(settings.node_id, self.membership.calls)
         shares = Shares(
+            settings=settings,
             cluster=storage.cluster.state,
             partitions=partitions,
             groups=groups,
             calls=calls,
+            create_topic=self._create_topic,
             turn=self._turn,
             clock=clock,
             threads=self._threads,
@@ -436,6 +438,13 @@ class Node:
         else:
             self.cluster.propose(command, ended.resume)
         return ended
+
+    def _create_topic(
+        self, name: str, configs: dict[str, str], done: Callable[[BaseException | None], None]
+    ) -> None:
+        from kbroker.server.handlers.topics import create_for_broker
+
+        create_for_broker(self.services, name, configs, done)
 
     def _new_producer_id(self) -> int:
         """Return an id for a transactional producer. Without one at hand, ask for a block and let the client retry."""

@@ -242,6 +242,15 @@ GROUP_LAG = _groups.add(
     help="High watermark minus committed offset, at least 0. Of a share group, without its processed records. "
     "Only for partitions with a replica on the coordinator.",
 )
+DEAD_LETTERS = _groups.add(
+    Counter, "kbroker_dead_letters_total",
+    help="Dead letters that share groups have written for the partitions that this broker leads.",
+)
+DEAD_LETTERS_WAITING = _groups.add(
+    Gauge, "kbroker_dead_letters_waiting", "group", "reason",
+    help="Records of led partitions whose dead letters cannot be written: no_topic, prefix, not_enabled, refused, "
+    "unavailable or unreadable. Only while there are some.",
+)
 
 _transactions = Section("Transactions")
 TRANSACTIONS = _transactions.add(

@@ -248,6 +248,9 @@ OWN_APIS: dict[int, Api] = {
     27500: _api("handlers.refusals.handle_describe_refusals", 0, 0, on_cluster(Op.DESCRIBE)),
     27501: _api("handlers.moves.handle_describe_moves", 0, 0, on_cluster(Op.DESCRIBE)),
     27502: _api("handlers.moves.handle_alter_moves", 0, 0, on_cluster(Op.ALTER, audited=True)),
+    27510: _api(
+        "handlers.dead_letters.handle_describe_dead_letters", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)
+    ),
 }
 
 

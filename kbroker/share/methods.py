@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import IntEnum
 
 import msgspec
 
+from kbroker.cooperative import Done
 from kbroker.coordination.calls import Method
 from kbroker.errors import ErrorCode
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState
@@ -40,9 +42,31 @@ class StateAnswer(msgspec.Struct, array_like=True):
     state: StoredState | None = None
 
 
+class AppendRequest(msgspec.Struct, array_like=True):
+    """A batch of dead letters for a partition of their topic."""
+
+    topic_id: bytes
+    partition: int
+    batch: bytes
+
+
+class AppendAnswer(msgspec.Struct, array_like=True):
+    """The answer to an `AppendRequest`. NONE: the batch is committed."""
+
+    error: ErrorCode
+    message: str = ""
+
+
+# Has the cluster create a topic with these configs and the brokers' defaults.
+CreateTopic = Callable[[str, dict[str, str], Done], None]
+
 # Each request comes with its partition of `__share_group_state`.
 ASK_STATES = Method(4, list[tuple[int, StateRequest]], list[StateAnswer])
 # To a group's coordinator: NONE if the group was ever assigned this partition.
 ASK_ASSIGNED = Method(5, ShareKey, StateAnswer)
 # To the leader of partitions, each by topic id and number: their high watermarks; -1 where it cannot tell.
 ASK_ENDS = Method(6, list[tuple[bytes, int]], list[int])
+# To the leader of a dead-letter topic's partition.
+APPEND_LETTERS = Method(10, AppendRequest, AppendAnswer)
+# To the leader of share partitions whose stored states have records that wait for their dead letters.
+RESUME_LETTERS = Method(11, list[ShareKey], StateAnswer)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from functools import partial
 from math import inf
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.config.groups import GroupConfig, duration_ms_of
 from kbroker.coordination.alarms import Alarms
@@ -22,10 +22,13 @@ from kbroker.share import reading
 from kbroker.share.methods import Action, StateAnswer, StateRequest
 from kbroker.share.state_client import StateClient
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
-from kbroker.share.window import RENEW, Acknowledgement, Acquired, Window
+from kbroker.share.window import RENEW, Acknowledgement, Acquired, Discarded, Window
 from kbroker.storage.segments.lookup import OffsetAtTime
 from kbroker.storage.segments.region import Region
 from kbroker.turn import Turn
+
+if TYPE_CHECKING:
+    from kbroker.share.dead_letters.copier import Copier, Source, Waiting
 
 logger = logs.get_logger("groups")
 
@@ -45,6 +48,7 @@ class PartitionContext(NamedTuple):
     searches: TimeSearches
     ask_assigned: Callable[[ShareKey, Done], None]
     forget: Callable[[ShareKey], None]
+    new_copier: Callable[[Source], Copier]
 
 
 class Delivery(NamedTuple):
@@ -56,7 +60,7 @@ class Delivery(NamedTuple):
 
 
 class SharePartition:
-    """Lives while a session follows it, a record is locked or a change is not stored."""
+    """Lives while a session follows it, a record is locked or waits for its dead letter, or a change is not stored."""
 
     def __init__(
         self, key: ShareKey, partition: Partition, config: GroupConfig, context: PartitionContext
@@ -76,13 +80,14 @@ class SharePartition:
         self._writing: list[Done] | None = None  # for the write under way
         self._unstored: list[Span] = []  # of that write, or of one that has failed
         self._write_requested = False
+        self._copier: Copier | None = None  # from the first dead letter on
 
     # -- opening and ending
 
     def open(self) -> None:
-        """Take the stored state over from the former leader."""
+        """Take the stored state over from the former leader. Without a session, only to write its dead letters."""
         self.partition.watch(self)
-        self._ask(Action.OPEN)
+        self._context.states.ask(StateRequest(Action.OPEN, self.key, self._leader_epoch), self._opened)
 
     def _ask(self, action: Action) -> None:
         self._end_if_unused()
@@ -90,6 +95,8 @@ class SharePartition:
             self._context.states.ask(StateRequest(action, self.key, self._leader_epoch), self._opened)
 
     def _opened(self, answer: StateAnswer) -> None:
+        if answer.state is None or not answer.state.has_archiving:
+            self._end_if_unused()
         if self.ended:
             return
         if answer.state is not None:
@@ -145,8 +152,10 @@ class SharePartition:
             stored.spans,
             delivery_limit=config.share_delivery_count_limit,
             locks_max=config.share_partition_max_record_locks,
+            dead_letters=bool(config.dead_letter_topic),
         )
         self._request_write()  # a later leader must not choose a later start
+        self._copy_discarded()
 
     def _later(self, call: Callable[[], None], seconds: float = OPEN_PAUSE_SECONDS) -> None:
         clock = self._context.clock
@@ -160,6 +169,9 @@ class SharePartition:
                 delivery_limit=config.share_delivery_count_limit,
                 locks_max=config.share_partition_max_record_locks,
             )
+            self._window.set_dead_letters(bool(config.dead_letter_topic))
+            self._store_changes(self._window)
+        self.retry_letters()
         self._wake()
 
     def end(self, why: ErrorCode) -> None:
@@ -171,13 +183,15 @@ class SharePartition:
         self.partition.unwatch(self)
         self._context.alarms.cancel(self)
         self._context.forget(self.key)
+        if self._copier is not None:
+            self._copier.end()
         if self._writing is not None or self._waiting:
             waiting, self._waiting, self._writing = (self._writing or []) + self._waiting, [], None
             _tell(waiting, why)
         self._wake()
 
     def _end_if_unused(self) -> None:
-        if self._followers or self._write_requested or self._writing is not None:
+        if self._followers or self._write_requested or self._writing is not None or self.archiving:
             return
         if self._window is None or self._window.next_deadline == inf:
             self.end(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -331,6 +345,48 @@ class SharePartition:
         if window.has_changes:
             self._request_write()
             self._wake()  # KAFKA-19227: records are free, or the window has room again
+            self._copy_discarded()
+
+    # -- dead letters
+
+    @property
+    def archiving(self) -> int:
+        """The number of records that wait for their dead letters."""
+        return 0 if self._window is None else self._window.archiving
+
+    @property
+    def waiting_letters(self) -> Waiting | None:
+        """The dead letters that cannot be written, with the cause."""
+        return None if self._copier is None else self._copier.waiting
+
+    @property
+    def only_waits(self) -> bool:
+        """Whether only such letters keep this open. The stored state has all that it knows, and may have been reset."""
+        window = self._window
+        if self._followers or self._unstored or window is None or window.has_changes:
+            return False
+        return window.next_deadline == inf and self.waiting_letters is not None
+
+    def discarded(self, records_max: int) -> list[Discarded]:
+        """Return the first records that wait for their dead letters."""
+        return [] if self._window is None else self._window.discarded(records_max)
+
+    def copied(self, offsets: list[int]) -> None:
+        """Archive the records whose dead letters are written."""
+        if self._window is not None:
+            self._window.copied(offsets)
+            self._locks_ended(self._window)
+
+    def retry_letters(self) -> None:
+        """Try at once to write the dead letters that wait."""
+        if self._copier is not None and not self.ended:
+            self._copier.hurry()
+
+    def _copy_discarded(self) -> None:
+        if self.archiving:
+            if self._copier is None:
+                self._copier = self._context.new_copier(self)
+            self._copier.run()
 
     # -- the stored state
 
@@ -367,7 +423,7 @@ class SharePartition:
         self._context.states.ask(request, self._written)
 
     def failed(self, error: BaseException) -> None:
-        """End after an error of our own in `write_out`. The next fetch opens the stored state again."""
+        """End after an error of our own. The next fetch opens the stored state again."""
         logger.exception("share partition stopped", error, partition=str(self.partition.tp))
         self.end(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 

@@ -16,7 +16,16 @@ from kbroker.protocol.messages.share_state_records import (
     StateBatch,
 )
 from kbroker.protocol.wire import Message
-from kbroker.share.stored import ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, Span, StoredState, merged
+from kbroker.share.stored import (
+    ACKNOWLEDGED,
+    ARCHIVED,
+    ARCHIVING,
+    AVAILABLE,
+    ShareKey,
+    Span,
+    StoredState,
+    merged,
+)
 
 VERSION = 0
 _SNAPSHOT, _UPDATE = range(2)
@@ -133,7 +142,7 @@ def _spans_of(batches: list[StateBatch]) -> list[Span]:
         Span(
             each.first_offset,
             each.last_offset,
-            each.delivery_state if each.delivery_state in (ACKNOWLEDGED, ARCHIVED) else AVAILABLE,
+            each.delivery_state if each.delivery_state in (ACKNOWLEDGED, ARCHIVING, ARCHIVED) else AVAILABLE,
             each.delivery_count,
         )
         for each in batches

@@ -6,12 +6,13 @@ A broker without share groups imports little more than this module.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Protocol, cast
 
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC
 from kbroker.cluster.state import Change, ClusterState
+from kbroker.config import Settings
 from kbroker.config.groups import GroupConfig
 from kbroker.cooperative import Pace, RoundRobin, Work
 from kbroker.coordination.alarms import AlarmOwner, Alarms
@@ -25,11 +26,13 @@ from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Threads
 from kbroker.share import methods
-from kbroker.share.methods import StateAnswer, StateRequest
+from kbroker.share.methods import AppendAnswer, AppendRequest, CreateTopic, StateAnswer, StateRequest
 from kbroker.share.stored import ShareKey, StoredState
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
+    from kbroker.share.dead_letters.copier import Copiers, Waiting
+    from kbroker.share.dead_letters.reminders import Reminders
     from kbroker.share.partition import PartitionContext, SharePartition
     from kbroker.share.state_client import StateClient
     from kbroker.share.state_shard import StateShard
@@ -53,19 +56,23 @@ class Shares:
     def __init__(
         self,
         *,
+        settings: Settings,
         cluster: ClusterState,
         partitions: Replicas,
         groups: ShareGroups,
         calls: Calls,
+        create_topic: CreateTopic,
         turn: Turn,
         clock: Clock,
         threads: Threads,
         leased: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._settings = settings
         self._cluster = cluster
         self._partitions = partitions
         self._groups = groups
         self._calls = calls
+        self._create_topic = create_topic
         self._turn = turn
         self._clock = clock
         self._threads = threads
@@ -89,6 +96,8 @@ class Shares:
         self._calls.serve(methods.ASK_STATES, self._handle_states)
         self._calls.serve(methods.ASK_ASSIGNED, self._tell_assigned)
         self._calls.serve(methods.ASK_ENDS, self._tell_ends)
+        self._calls.serve(methods.APPEND_LETTERS, self._append_letters)
+        self._calls.serve(methods.RESUME_LETTERS, self._resume_letters)
         self.shards.start()
 
     def stop(self) -> None:
@@ -97,6 +106,8 @@ class Shares:
             share.end(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if "states" in vars(self):
             self.states.stop()
+        if "_reminders" in vars(self):
+            self._reminders.stop()
         self.shards.stop()
         self._alarms.stop()
 
@@ -110,6 +121,12 @@ class Shares:
                 config = self._groups.config_of(group_id)
                 for share in list(led.values()):
                     share.configure(config)
+        if change.topics_created:
+            created = {topic.name for topic in change.topics_created}
+            for group_id, led in list(self._led.items()):
+                if self._groups.config_of(group_id).dead_letter_topic in created:
+                    for share in list(led.values()):
+                        share.retry_letters()
 
     def _drop_states(self, topic_ids: set[bytes]) -> Work[None]:
         pace = Pace()
@@ -126,15 +143,19 @@ class Shares:
     def follow(self, key: ShareKey) -> SharePartition:
         """Return a share partition for a session, opened if necessary. KafkaError unless its partition is led here."""
         share = self.if_open(key)
-        if share is not None:
-            share.follow()
-            return share
+        if share is not None and share.only_waits:  # an admin may have changed its start offset meanwhile
+            share.end(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if share is None or share.ended:
+            share = self._open(key)
+        share.follow()
+        return share
+
+    def _open(self, key: ShareKey) -> SharePartition:
         from kbroker.share.partition import SharePartition
 
         config = self._groups.config_of(key.group_id)
         share = SharePartition(key, self.led_partition(key.topic_id, key.partition), config, self._context)
         self._led.setdefault(key.group_id, {})[key] = share
-        share.follow()
         share.open()
         return share
 
@@ -153,9 +174,15 @@ class Shares:
     def _context(self) -> PartitionContext:
         from kbroker.share.partition import PartitionContext
 
-        searches = self._partitions.searches
         return PartitionContext(
-            self._turn, self._clock, self._alarms, self.states, searches, self._ask_assigned, self._forget
+            self._turn,
+            self._clock,
+            self._alarms,
+            self.states,
+            self._partitions.searches,
+            self._ask_assigned,
+            self._forget,
+            lambda source: self._copiers.new(source),
         )
 
     def _all_led(self) -> list[SharePartition]:
@@ -166,6 +193,63 @@ class Shares:
         del led[key]
         if not led:
             del self._led[key.group_id]
+
+    # -- dead letters
+
+    @property
+    def letters_written(self) -> int:
+        """The dead letters that the share partitions of this broker have written since its start."""
+        return self._copiers.written if "_copiers" in vars(self) else 0
+
+    def waiting_letters(self, group_id: str | None = None) -> Iterator[Waiting | None]:
+        """Yield for each share partition, of one group or of all, its letters that cannot be written, or None.
+
+        The caller may pause between them.
+        """
+        for share in self._all_led() if group_id is None else list(self._led.get(group_id, {}).values()):
+            yield share.waiting_letters
+
+    @cached_property
+    def _copiers(self) -> Copiers:
+        from kbroker.net.regions import read_threads
+        from kbroker.share.dead_letters.copier import Copiers
+        from kbroker.share.dead_letters.topics import LetterTopics
+
+        threads = read_threads(self._threads)
+        turns = RoundRobin(self._clock, partial(logger.exception, "writing dead letters broke"))
+        topics = LetterTopics(
+            cluster=self._cluster,
+            settings=self._settings,
+            partitions=self._partitions,
+            calls=self._calls,
+            create_topic=self._create_topic,
+            threads=threads,
+            pause=turns.next_turn,
+        )
+        return Copiers(topics, self._settings, clock=self._clock, threads=threads, turns=turns)
+
+    @cached_property
+    def _reminders(self) -> Reminders:
+        from kbroker.share.dead_letters.reminders import Reminders
+
+        return Reminders(
+            lambda: (key for shard in self.shards for key in shard.archiving()),
+            cluster=self._cluster,
+            partitions=self._partitions,
+            calls=self._calls,
+            clock=self._clock,
+            turns=self._loaders,
+        )
+
+    def _append_letters(self, request: AppendRequest, answer: Callable[[AppendAnswer], None]) -> None:
+        self._copiers.topics.append(request, answer)
+
+    def _resume_letters(self, keys: list[ShareKey], answer: Callable[[StateAnswer], None]) -> None:
+        for key in keys:
+            if self.if_open(key) is None:
+                with suppress(KafkaError):  # another broker leads it now, and is reminded next
+                    self._open(key)
+        answer(StateAnswer(ErrorCode.NONE))
 
     # -- stored states
 
@@ -193,9 +277,15 @@ class Shares:
     def _new_shard(self, partition: Partition) -> StateShard:
         from kbroker.share.state_shard import ShardContext, StateShard
 
-        return StateShard(
-            partition, ShardContext(self._cluster, self._turn, self._threads, self._clock, self._loaders)
+        context = ShardContext(
+            self._cluster,
+            self._turn,
+            self._threads,
+            self._clock,
+            self._loaders,
+            lambda: self._reminders.begin(),
         )
+        return StateShard(partition, context)
 
     def _handle_states(
         self, requests: list[tuple[int, StateRequest]], answer: Callable[[list[StateAnswer]], None]

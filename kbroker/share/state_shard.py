@@ -48,6 +48,7 @@ class ShardContext(NamedTuple):
     threads: Threads
     clock: Clock
     loaders: RoundRobin
+    on_archiving: Callable[[], None] = lambda: None  # a state has a record that waits for its dead letter
 
 
 class StateShard:
@@ -58,6 +59,7 @@ class StateShard:
     def __init__(self, partition: Partition, context: ShardContext) -> None:
         self.epoch = partition.leader_epoch
         self.states: dict[ShareKey, StoredState] = {}
+        self._archiving: dict[ShareKey, None] = {}  # states that had such a record at the last look
         self.state_log = StateMachineLog(
             partition,
             self,
@@ -69,6 +71,7 @@ class StateShard:
         )
         self._cluster = context.cluster
         self._clock = context.clock
+        self._on_archiving = context.on_archiving
         self._changing: set[ShareKey] = set()
         # While the log is pruned: the states that still depend on records which are about to be deleted.
         self._unsaved: dict[ShareKey, None] = {}
@@ -78,6 +81,18 @@ class StateShard:
         """Stop serving, and tell requests that wait to look for the coordinator again."""
         self.state_log.end()
         self.reset()
+
+    def archiving(self) -> list[ShareKey]:
+        """Return the share partitions whose stored states have records that wait for their dead letters."""
+        return list(self._archiving)
+
+    def _note_archiving(self, key: ShareKey) -> None:
+        state = self.states.get(key)
+        if state is not None and state.has_archiving:
+            self._archiving[key] = None
+            self._on_archiving()
+        else:
+            self._archiving.pop(key, None)
 
     # -- requests
 
@@ -152,6 +167,7 @@ class StateShard:
                 self.states.pop(key, None)
             else:
                 self.states[key] = state
+            self._note_archiving(key)
             self._prune_if_long()
 
         def done(error: ErrorCode) -> None:
@@ -168,6 +184,7 @@ class StateShard:
         for key in list(self.states):
             if key.topic_id in topic_ids:
                 self.states.pop(key, None)
+                self._archiving.pop(key, None)
             if pace.over():
                 yield
 
@@ -211,7 +228,7 @@ class StateShard:
         """Remove all states from memory."""
         if self._prune_timer is not None:
             self._prune_timer.cancel()
-        self.states, self._changing, self._unsaved = {}, set(), {}
+        self.states, self._changing, self._unsaved, self._archiving = {}, set(), {}, {}
         self._prune_timer = None
 
     def apply(self, entry: records.Entry, producer_id: int) -> None:
@@ -229,6 +246,7 @@ class StateShard:
         for key in list(self.states):
             if self._view_of(key) is None:
                 self.states.pop(key, None)
+            self._note_archiving(key)
             yield
 
     def loaded(self) -> None:

@@ -11,7 +11,9 @@ from typing import Final, NamedTuple
 AVAILABLE: Final = 0
 ACQUIRED: Final = 1
 ACKNOWLEDGED: Final = 2
+ARCHIVING: Final = 3  # never delivered again; its dead letter is not written yet
 ARCHIVED: Final = 4
+COMPLETE: Final = (ACKNOWLEDGED, ARCHIVED)
 
 NO_START: Final = -1  # `share.auto.offset.reset` decides at the first fetch
 
@@ -49,7 +51,12 @@ class StoredState(NamedTuple):
     @property
     def complete(self) -> int:
         """The records from `start` on that are acknowledged or archived."""
-        return sum([span.last - span.first + 1 for span in self.spans if span.state != AVAILABLE])
+        return sum([span.last - span.first + 1 for span in self.spans if span.state in COMPLETE])
+
+    @property
+    def has_archiving(self) -> bool:
+        """Whether a record waits for its dead letter."""
+        return any(span.state == ARCHIVING for span in self.spans)
 
     def lag(self, end: int) -> int:
         """Return the records below `end` that the group has yet to process."""

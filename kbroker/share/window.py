@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.share.stored import ACKNOWLEDGED, ACQUIRED, ARCHIVED, AVAILABLE, Span
+from kbroker.share.stored import ACKNOWLEDGED, ACQUIRED, ARCHIVED, ARCHIVING, AVAILABLE, Span
 
 # The types of acknowledgement, with Kafka's numbers.
 GAP: Final = 0
@@ -44,6 +44,14 @@ class Acquired(NamedTuple):
     deliveries: int
 
 
+class Discarded(NamedTuple):
+    """A record that waits for its dead letter."""
+
+    offset: int
+    deliveries: int
+    was_rejected: bool  # else it has used up its deliveries
+
+
 class Offer(NamedTuple):
     """The offsets that a fetch should acquire next. It may go on to the end of a batch, but not beyond `bound`."""
 
@@ -56,7 +64,7 @@ class Offer(NamedTuple):
 class _Run:
     """Neighbouring records that are alike."""
 
-    __slots__ = ("deadline", "deliveries", "first", "holder", "last", "state")
+    __slots__ = ("deadline", "deliveries", "first", "holder", "last", "state", "was_rejected")
 
     def __init__(self, first: int, last: int, state: int, deliveries: int) -> None:
         self.first = first
@@ -65,18 +73,39 @@ class _Run:
         self.deliveries = deliveries
         self.holder: Hashable = None  # the member, while the records are acquired
         self.deadline = 0.0  # the end of its lock
+        self.was_rejected = False  # while the records are ARCHIVING
 
 
 class Window:
     """The records from `start` to below `end`. Those before are done with, and those behind were never delivered."""
 
-    __slots__ = ("_available", "_changes", "_runs", "delivery_limit", "end", "locks_max", "start")
+    __slots__ = (
+        "_available",
+        "_changes",
+        "_runs",
+        "archiving",
+        "dead_letters",
+        "delivery_limit",
+        "end",
+        "locks_max",
+        "start",
+    )
 
-    def __init__(self, start: int, spans: list[Span], *, delivery_limit: int, locks_max: int) -> None:
+    def __init__(
+        self,
+        start: int,
+        spans: list[Span],
+        *,
+        delivery_limit: int,
+        locks_max: int,
+        dead_letters: bool = False,
+    ) -> None:
         self.start = start
         self.end = start
         self.delivery_limit = delivery_limit
         self.locks_max = locks_max
+        self.dead_letters = True  # a discarded record is ARCHIVING until `copied`
+        self.archiving = 0  # such records
         self._runs: list[_Run] = []  # in order, without holes
         self._available = 0  # records in `_runs` that can be acquired
         self._changes: list[Span] = []
@@ -84,12 +113,22 @@ class Window:
             # KAFKA-18494: the records between stored spans were acquired and never acknowledged
             self._extend(span.first - 1)
             self._extend(span.last, span.state, span.deliveries)
-        self._advance()
+            if span.state == ARCHIVING:
+                self.archiving += span.last - span.first + 1
+                self._runs[-1].was_rejected = span.deliveries < delivery_limit  # the cause is not stored
+        self.set_dead_letters(dead_letters)
 
     def set_limits(self, *, delivery_limit: int, locks_max: int) -> None:
         """Take new limits. Records that are in flight stay."""
         self.delivery_limit = delivery_limit
         self.locks_max = locks_max
+
+    def set_dead_letters(self, enabled: bool) -> None:
+        """Say whether the group has a dead-letter topic. Without one, records that wait for theirs are archived."""
+        self.dead_letters = enabled
+        if self.archiving and not enabled:
+            self._archive_copied(self._runs)
+        self._advance()
 
     @property
     def has_changes(self) -> bool:
@@ -208,6 +247,8 @@ class Window:
                     run.deadline = deadline
                 elif each.type == RELEASE:
                     self._release(run)
+                elif each.type == REJECT:
+                    self._discard(run, was_rejected=True)
                 else:
                     self._change(run, ACKNOWLEDGED if each.type == ACCEPT else ARCHIVED)
         self._advance()
@@ -241,10 +282,45 @@ class Window:
 
     def _release(self, run: _Run) -> None:
         if run.deliveries >= self.delivery_limit:
-            self._change(run, ARCHIVED)
+            self._discard(run, was_rejected=False)
         else:
             self._available += run.last - run.first + 1
             self._change(run, AVAILABLE)
+
+    # -- dead letters
+
+    def _discard(self, run: _Run, *, was_rejected: bool) -> None:
+        if self.dead_letters:
+            run.was_rejected = was_rejected
+            self.archiving += run.last - run.first + 1
+        self._change(run, ARCHIVING if self.dead_letters else ARCHIVED)
+
+    def discarded(self, records_max: int) -> list[Discarded]:
+        """Return the first records that wait for their dead letters."""
+        found: list[Discarded] = []
+        wanted = min(records_max, self.archiving)
+        for run in self._runs:
+            if len(found) == wanted:
+                break
+            if run.state == ARCHIVING:
+                offsets = range(run.first, min(run.last + 1, run.first + wanted - len(found)))
+                found += [Discarded(offset, run.deliveries, run.was_rejected) for offset in offsets]
+        return found
+
+    def copied(self, offsets: list[int]) -> None:
+        """Archive the records whose dead letters are written. The offsets are in order."""
+        begin = 0
+        for at in range(len(offsets)):
+            if at + 1 == len(offsets) or offsets[at + 1] != offsets[at] + 1:
+                self._archive_copied(self._cut(offsets[begin], offsets[at]))
+                begin = at + 1
+        self._advance()
+
+    def _archive_copied(self, runs: list[_Run]) -> None:
+        for run in runs:
+            if run.state == ARCHIVING:
+                self.archiving -= run.last - run.first + 1
+                self._change(run, ARCHIVED)
 
     # -- runs
 
@@ -273,13 +349,14 @@ class Window:
         run = runs[at]
         rest = _Run(offset, run.last, run.state, run.deliveries)
         rest.holder, rest.deadline = run.holder, run.deadline
+        rest.was_rejected = run.was_rejected
         run.last = offset - 1
         runs.insert(at + 1, rest)
         return at + 1
 
     def _advance(self) -> None:
         runs, done = self._runs, 0
-        while done < len(runs) and runs[done].state >= ACKNOWLEDGED:
+        while done < len(runs) and runs[done].state in (ACKNOWLEDGED, ARCHIVED):
             done += 1
         if done:
             self.start = runs[done - 1].last + 1

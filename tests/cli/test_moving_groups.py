@@ -55,13 +55,13 @@ def test_a_config_of_a_group_is_replaced_only_with_the_flag_and_none_is_deleted(
 
 
 def test_a_config_that_kbroker_lacks_is_named_and_left_out_only_on_request(cli, imported):
-    groups = [("a", COMMITTED), ("b", COMMITTED | {"errors.deadletterqueue.topic.name": "dlq.b"})]
+    groups = [("a", COMMITTED), ("b", COMMITTED | {"share.later.topic.name": "dlq.b"})]
 
     refusal = imported(groups, code=1).err
 
-    assert all(part in refusal for part in ("group b", "errors.deadletterqueue.topic.name", "--skip-config"))
+    assert all(part in refusal for part in ("group b", "share.later.topic.name", "--skip-config"))
     assert {} == exported(cli)
-    imported(groups, "--skip-config", "errors.*")
+    imported(groups, "--skip-config", "share.later.*")
     assert {"a": COMMITTED, "b": COMMITTED} == exported(cli)
 
 

@@ -5,8 +5,17 @@ from random import Random
 import pytest
 
 from kbroker.errors import KafkaError
-from kbroker.share.stored import ACKNOWLEDGED, ACQUIRED, ARCHIVED, AVAILABLE, Span, StoredState, merged
-from kbroker.share.window import ACCEPT, RELEASE, RENEW, Acknowledgement, Window
+from kbroker.share.stored import (
+    ACKNOWLEDGED,
+    ACQUIRED,
+    ARCHIVED,
+    ARCHIVING,
+    AVAILABLE,
+    Span,
+    StoredState,
+    merged,
+)
+from kbroker.share.window import ACCEPT, GAP, REJECT, RELEASE, RENEW, Acknowledgement, Window
 
 LIMIT, LOCKS, LOCK_S = 5, 30, 10
 
@@ -104,6 +113,34 @@ def test_merged_spans_keep_the_further_state_and_join_their_neighbours():
         (7, 9, ACKNOWLEDGED, 1),
         (10, 12, AVAILABLE, 1),
     ] == result
+
+
+def test_discarded_records_hold_the_start_until_their_dead_letters_are_written():
+    window = Window(0, [], delivery_limit=1, locks_max=LOCKS, dead_letters=True)
+    window.acquire("a", 0, 5, 1.0)
+    verdicts = [(0, 1, REJECT), (2, 2, ACCEPT), (3, 3, GAP), (4, 4, RELEASE)]
+    window.acknowledge("a", [Acknowledgement(*each) for each in verdicts], 1.0)
+    window.expire(1.0)
+
+    assert [(0, 1, True), (1, 1, True), (4, 1, False), (5, 1, False)] == window.discarded(9)
+    assert (0, [], [(0, 1, True)]) == (window.start, window.acquire("b", 0, 5, 2.0), window.discarded(1))
+    stored = StoredState(0, 0, 0, []).updated(window.start, window.take_changes())
+    assert (True, 4) == (stored.has_archiving, stored.lag(6))
+
+    window.copied([0, 1, 5])
+
+    assert (4, [(4, 1, False)]) == (window.start, window.discarded(9))
+    assert 1 == stored.updated(window.start, window.take_changes()).updated(0, stored.spans).lag(6)
+
+
+@pytest.mark.parametrize(("dead_letters", "start", "waiting"), [(True, 0, 2), (False, 2, 0)])
+def test_a_stored_record_that_waits_for_its_letter_is_never_delivered_again(dead_letters, start, waiting):
+    spans = [Span(0, 0, ARCHIVING, 1), Span(1, 1, ARCHIVING, LIMIT)]
+
+    window = Window(0, spans, delivery_limit=LIMIT, locks_max=LOCKS, dead_letters=dead_letters)
+
+    assert (start, 2) == (window.start, window.offer(1).first)
+    assert [(0, 1, True), (1, LIMIT, False)][:waiting] == window.discarded(9)
 
 
 def test_records_that_were_never_sent_count_no_delivery():

@@ -24,6 +24,7 @@ from tests.support.raw_client import LIMIT_S, RawClient, address_of, produce_req
 from tests.support.routing import coordinator_of, leader_of
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
+TAKES_LETTERS = {"errors.deadletterqueue.group.enable": "true"}
 UNDER_WAY = (14, 15, 16)  # the coordinator is not there yet
 
 _numbers = itertools.count(1)
@@ -80,10 +81,22 @@ def delete_offsets_request(group, topic):
     return share_offsets.DeleteShareGroupOffsetsRequest(group_id=group, topics=[named])
 
 
+def _option(name):
+    return ("" if name.startswith("errors_") else "share.") + name.replace("_", ".")
+
+
+def letters_to(topic, *, copy=True):
+    """Return the options of a group with a dead-letter topic."""
+    return {
+        "errors_deadletterqueue_topic_name": topic,
+        "errors_deadletterqueue_copy_record_enable": str(copy).lower(),
+    }
+
+
 def configure_request(group, **options):
     """Return the request that sets a group's options: names without "share.", underscores for dots."""
     changes = [
-        configs.IncrementalAlterableConfig(name=f"share.{name.replace('_', '.')}", value=str(value))
+        configs.IncrementalAlterableConfig(name=_option(name), value=str(value))
         for name, value in options.items()
     ]
     resource = configs.IncrementalAlterConfigsResource(
@@ -100,7 +113,7 @@ def configure(at, group, **options):
         asked = configs.DescribeConfigsResource(
             resource_type=ResourceType.GROUP, resource_name=group, configuration_keys=None
         )
-        wanted = {(f"share.{name.replace('_', '.')}", str(value)) for name, value in options.items()}
+        wanted = {(_option(name), str(value)) for name, value in options.items()}
         until(
             lambda: client.ask(configs.DescribeConfigsRequest(resources=[asked]), 4).results[0].configs,
             lambda told: wanted <= {(each.name, each.value) for each in told},

@@ -87,6 +87,7 @@ APIS: dict[int, tuple[str, str]] = {
     27500: ("own", "DescribeRefusals"),
     27501: ("own", "DescribeMoves"),
     27502: ("own", "AlterMoves"),
+    27510: ("own", "DescribeDeadLetters"),
 }
 
 

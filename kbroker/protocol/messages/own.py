@@ -84,3 +84,27 @@ class AlterMovesResponse(Message, key=27502, valid="0", flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", default=None)
+
+
+class DescribeDeadLettersRequest(Message, key=27510, valid="0", flexible=0):
+    """A share group whose dead letters are asked for."""
+
+    group_id: str = string()
+
+
+class WaitingLetters(Struct):
+    topic: str = string()  # of the records
+    partition: int = int32()
+    first_offset: int = int64()
+    records: int = int64()
+    reason: str = string()
+    message: str = string()
+
+
+class DescribeDeadLettersResponse(Message, key=27510, valid="0", flexible=0):
+    """The group's dead-letter topic, empty without one, and the letters that this broker cannot write."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    topic: str = string()
+    waiting: list[WaitingLetters] = array(WaitingLetters)

@@ -31,7 +31,7 @@ FOLLOWING_BROKERS = {
     "transaction.version": (2, features.TRANSACTIONS),
     "group.version": (1, features.CONSUMER_GROUPS),
     "streams.version": (1, features.STREAMS_GROUPS),
-    "share.version": (1, features.SHARE_GROUPS),
+    "share.version": (2, features.DEAD_LETTERS),
 }
 LEVEL_ZERO_FROM = 4  # earlier versions of the response cannot name a supported feature that begins at 0
 
@@ -99,6 +99,8 @@ def finalized_levels(services: Services) -> dict[str, int]:
     """Return the level of each feature that all registered brokers have."""
     known = services.cluster.state.feature_level
     reached = {name: level for name, (level, needed) in FOLLOWING_BROKERS.items() if known >= needed}
+    if features.SHARE_GROUPS <= known < features.DEAD_LETTERS:
+        reached["share.version"] = 1
     metadata = METADATA_VERSION_MAX if known >= features.KAFKA_4_4 else METADATA_VERSION_OF_4_3
     return {METADATA_VERSION: metadata, **reached}
 

@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from kbroker.cluster import features
 from kbroker.cluster.commands import AlterConfigs, ConfigChange
 from kbroker.cluster.names import check_topic_name
 from kbroker.config.alter import SET, ConfigOp, altered
@@ -383,7 +384,10 @@ def _change(
         if replace:
             touched.update(current)
         _check_tls(services.settings, touched, altered({} if replace else current, checked))
-    return ConfigChange(kind, name, checked, replace=replace)
+    change = ConfigChange(kind, name, checked, replace=replace)
+    if (level := features.level_of_change(change)) > features.CLUSTER:
+        services.gate.check(level)  # here, so that the request's other resources are changed
+    return change
 
 
 def _check_tls(settings: Settings, touched: Iterable[str], after: Mapping[str, str]) -> None:

@@ -15,7 +15,7 @@ from kbroker.cluster.names import check_topic_name
 from kbroker.cluster.placement import check_assignment, check_replication_factor, place_in
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config.checks import check_topic
-from kbroker.cooperative import Work, counted
+from kbroker.cooperative import Done, Work, counted
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, new_uuid
 from kbroker.protocol.messages.topics import (
@@ -159,6 +159,21 @@ def _create_unasked(
             call.changed("TOPIC", name, code, {"partitions": len(plan.replicas)})
         yield 1
     return failed
+
+
+def create_for_broker(services: Services, name: str, configs: dict[str, str], done: Done) -> None:
+    """Create a topic that the broker itself needs, with its defaults. `done` gets the error. No quota or ACL applies."""
+    try:
+        _check_name(services.cluster.state, name, _spellings(services) or {})
+        new = NewTopic(name, new_uuid(services.random), _place(services, DEFAULT, DEFAULT), configs)
+    except KafkaError as error:
+        return done(error)
+    ended = services.propose(CreateTopics([new]))
+    ended.then(lambda: done(ended.error or next(filter(_is_error, ended.value), None)))
+
+
+def _is_error(result: object) -> bool:
+    return isinstance(result, KafkaError)
 
 
 def _create(

@@ -51,14 +51,14 @@ def test_the_features_are_the_versions_of_metadata_transactions_groups_and_share
         ("transaction.version", 0, 2),
         ("group.version", 0, 1),
         ("streams.version", 0, 1),
-        ("share.version", 0, 1),
+        ("share.version", 0, 2),
     ] == [(each.name, each.min_version, each.max_version) for each in answer.supported_features]
     assert [
         ("metadata.version", 33, 33),
         ("transaction.version", 2, 2),
         ("group.version", 1, 1),
         ("streams.version", 1, 1),
-        ("share.version", 1, 1),
+        ("share.version", 2, 2),
     ] == [(each.name, each.min_version_level, each.max_version_level) for each in answer.finalized_features]
     assert answer.finalized_features_epoch >= 0
     assert ["metadata.version"] == [each.name for each in ask(version=3).supported_features]  # KAFKA-17011

@@ -86,7 +86,7 @@ async def listed(house, *types, version=1):
 async def test_any_group_has_the_brokers_values(house):
     rows = await described(house, GROUP, "nobody-knows-it")
 
-    assert 19 == len(rows)
+    assert 21 == len(rows)
     expected = ("45000", OF_DEFAULT, [("group.consumer.session.timeout.ms", "45000")])
     assert expected == rows["consumer.session.timeout.ms"]
     names = [
@@ -123,6 +123,9 @@ async def test_a_groups_config_is_set_and_deleted(house):
         ("consumer.assignment.interval.ms", "20000", ErrorCode.INVALID_CONFIG),
         ("share.record.lock.duration.ms", "14000", ErrorCode.INVALID_CONFIG),
         ("share.delivery.count.limit", "11", ErrorCode.INVALID_CONFIG),
+        ("errors.deadletterqueue.topic.name", "any", ErrorCode.UNSUPPORTED_VERSION),  # a broker of level 2
+        ("errors.deadletterqueue.topic.name", "", ErrorCode.NONE),
+        ("errors.deadletterqueue.topic.name", "__consumer_offsets", ErrorCode.INVALID_CONFIG),
         ("share.assignor.offload.enable", "false", ErrorCode.NONE),
         ("streams.assignor.name", "sticky", ErrorCode.NONE),
         ("streams.assignor.name", "other", ErrorCode.INVALID_CONFIG),

@@ -1,0 +1,91 @@
+"""A share group's dead letters: its topic for them, those that wait, and the newest that were written."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kbroker.client.admin import Place
+from kbroker.client.batches import ConsumedRecord
+from kbroker.client.browsing import Browser, Entry
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import raise_error
+from kbroker.client.log_reader import LogReader
+from kbroker.protocol import dead_letter_headers as names
+from kbroker.protocol.messages.own import (
+    DescribeDeadLettersRequest,
+    DescribeDeadLettersResponse,
+    WaitingLetters,
+)
+
+
+class DeadLetters(NamedTuple):
+    """The dead-letter topic of a group, and the letters that cannot be written, by the partition of their records."""
+
+    topic: str
+    waiting: dict[Place, WaitingLetters]
+
+
+class Letter(NamedTuple):
+    """A record of a dead-letter topic, with what its headers say. None: the header is missing or no number."""
+
+    entry: Entry
+    topic: str
+    partition: int | None
+    offset: int | None
+    deliveries: int | None
+    message: str
+
+
+async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
+    """Ask all brokers. None: the group has no dead-letter topic, or the brokers do not tell it."""
+
+    async def ask(node: int) -> DescribeDeadLettersResponse:
+        connection = await cluster.broker(node)
+        if not connection.offers(DescribeDeadLettersRequest):
+            return DescribeDeadLettersResponse()
+        answer: DescribeDeadLettersResponse = await connection.ask(DescribeDeadLettersRequest(group_id=group))
+        raise_error(answer)
+        return answer
+
+    brokers = [each.node_id for each in (await cluster.metadata([])).brokers]
+    answers = [each for each in (await cluster.ask_each(brokers, ask)).values() if each.topic]
+    if not answers:
+        return None
+    waiting = {(each.topic, each.partition): each for answer in answers for each in answer.waiting}
+    return DeadLetters(answers[0].topic, dict(sorted(waiting.items())))
+
+
+async def newest_letters(
+    cluster: Cluster, topic: str, group: str, count: int, seconds: float
+) -> tuple[list[Letter], bool]:
+    """Return a group's newest letters that are found within a time, and whether the topic may have more."""
+    partitions = range(len((await cluster.topic(topic)).partitions))
+    reader = await LogReader.open(cluster, topic, partitions)
+    browser = Browser(reader, backwards=True, wanted=_OfGroup(group))
+    found = await browser.page({index: each.end for index, each in reader.bounds.items()}, count, seconds)
+    has_more = bool(browser.offsets_left(found.cursor)) or len(reader.bounds) < len(partitions)
+    return [_letter(entry) for entry in found.entries], has_more
+
+
+class _OfGroup:
+    """The filter for the letters of one group: several may share a topic."""
+
+    def __init__(self, group: str) -> None:
+        self._group = group.encode()
+
+    def may_match(self, body: bytes) -> bool:
+        return self._group in body
+
+    def matches(self, partition: int, record: ConsumedRecord) -> bool:
+        return (names.GROUP, self._group) in record.headers
+
+
+def _letter(entry: Entry) -> Letter:
+    texts = {name: (value or b"").decode(errors="replace") for name, value in entry.record.headers}
+
+    def number(name: str) -> int | None:
+        text = texts.get(name, "")
+        return int(text) if text.isascii() and text.isdigit() else None
+
+    numbers = number(names.PARTITION), number(names.OFFSET), number(names.DELIVERY_COUNT)
+    return Letter(entry, texts.get(names.TOPIC, ""), *numbers, texts.get(names.MESSAGE, ""))

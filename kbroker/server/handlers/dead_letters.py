@@ -1,0 +1,42 @@
+"""DescribeDeadLetters: a share group's dead-letter topic, and the letters that this broker cannot write."""
+
+from __future__ import annotations
+
+from kbroker.cooperative import Work
+from kbroker.protocol.messages.own import (
+    DescribeDeadLettersRequest,
+    DescribeDeadLettersResponse,
+    WaitingLetters,
+)
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
+from kbroker.server.services import Services
+
+# The characters of a message. Its parts may be a client's text.
+MESSAGE_MAX = 1000
+
+
+def handle_describe_dead_letters(
+    services: Services, call: Call, request: DescribeDeadLettersRequest
+) -> Work[DescribeDeadLettersResponse]:
+    """DescribeDeadLetters: v0.
+
+    Any broker answers, for the partitions that it leads. Topics that the client may not describe are left out.
+    """
+    response = DescribeDeadLettersResponse(
+        topic=services.groups.config_of(request.group_id).dead_letter_topic
+    )
+    for each in services.shares.waiting_letters(request.group_id):
+        if each is not None and call.shows(Resource.TOPIC, each.topic):
+            response.waiting.append(
+                WaitingLetters(
+                    topic=each.topic,
+                    partition=each.key.partition,
+                    first_offset=each.first_offset,
+                    records=each.records,
+                    reason=each.reason,
+                    message=each.message[:MESSAGE_MAX],
+                )
+            )
+        yield 1
+    return response

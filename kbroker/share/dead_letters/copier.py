@@ -1,0 +1,265 @@
+"""`Copier`: writes the dead letters of one share partition, and tries again for as long as it leads.
+
+`Copiers` holds what all of a broker share: the limit on their work, and the causes for which they wait.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple, Protocol
+
+from kbroker.cluster.names import SHARE_STATE_TOPIC
+from kbroker.config import Settings
+from kbroker.config.groups import GroupConfig
+from kbroker.cooperative import Job, Places, RoundRobin, Steps, Threads
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.observe import logs
+from kbroker.replication.partition import Partition
+from kbroker.seams import Clock, Timer
+from kbroker.share.dead_letters.letters import Letters, Obstacle, Reason
+from kbroker.share.dead_letters.originals import KeyAndValue, Malformed, Originals
+from kbroker.share.dead_letters.topics import LetterTopics, resume_with_code
+from kbroker.share.stored import ShareKey
+from kbroker.share.window import Discarded
+
+logger = logs.get_logger("groups")
+
+# Letters in one batch: some milliseconds of the loop.
+LETTERS_MAX = 250
+# Share partitions that read and send at a time. Each may hold a decompressed batch. Further ones wait.
+COPYING_MAX = 16
+# The pause after a failed attempt doubles between these bounds. A change of a config or a new topic ends it.
+BACKOFF_SECONDS_MIN = 0.05
+BACKOFF_SECONDS_MAX = 5.0
+# A topic that is unavailable is reported from this pause on: a change of its leader is over before.
+REPORTED_FROM_SECONDS = 1.0
+
+
+class Source(Protocol):
+    """The `SharePartition` whose records are copied."""
+
+    key: ShareKey
+    partition: Partition
+    config: GroupConfig
+    ended: ErrorCode
+
+    @property
+    def archiving(self) -> int: ...
+
+    def discarded(self, records_max: int) -> list[Discarded]: ...
+
+    def copied(self, offsets: list[int]) -> None: ...
+
+    def when_written(self, done: Callable[[ErrorCode], None]) -> None: ...
+
+    def failed(self, error: BaseException) -> None: ...
+
+
+class Waiting(NamedTuple):
+    """The dead letters of one share partition that cannot be written."""
+
+    key: ShareKey
+    topic: str
+    first_offset: int
+    records: int
+    reason: str
+    message: str
+
+
+class Copiers:
+    """The services that the copiers of one broker use, and their account."""
+
+    def __init__(
+        self, topics: LetterTopics, settings: Settings, *, clock: Clock, threads: Threads, turns: RoundRobin
+    ) -> None:
+        self.topics = topics
+        self.settings = settings
+        self.clock = clock
+        self.threads = threads
+        self.turns = turns
+        self.places = Places(COPYING_MAX, turns)
+        self.written = 0  # letters, since the start
+        self._blocked: Counter[tuple[str, Reason]] = Counter()  # share partitions, by group and reason
+
+    def new(self, source: Source) -> Copier:
+        """Return the copier of a share partition."""
+        return Copier(source, self)
+
+    def block(self, waiting: Waiting, reason: Reason) -> None:
+        """Count a share partition that waits. The first of its group with this reason is logged."""
+        group = waiting.key.group_id
+        self._blocked[group, reason] += 1
+        if self._blocked[group, reason] == 1:
+            logger.warning(
+                "dead letters wait",
+                group=group,
+                partition=f"{waiting.topic}-{waiting.key.partition}",
+                offset=waiting.first_offset,
+                reason=waiting.reason,
+                why=waiting.message,
+            )
+
+    def unblock(self, group: str, reason: Reason, *, is_over: bool) -> None:
+        """Take `block` back. `is_over`: the records have been archived."""
+        self._blocked[group, reason] -= 1
+        if not self._blocked[group, reason]:
+            del self._blocked[group, reason]
+            if is_over:
+                logger.info("dead letters no longer wait", group=group, reason=reason.value)
+
+
+class Copier:
+    """Has one batch of letters under way at most, so they keep the order of their offsets."""
+
+    def __init__(self, source: Source, copiers: Copiers) -> None:
+        self._source = source
+        self._copiers = copiers
+        self._leader_epoch = source.partition.leader_epoch
+        self._is_running = False
+        self._timer: Timer | None = None  # of the next attempt
+        self._backoff = BACKOFF_SECONDS_MIN
+        self._obstacle: Obstacle | None = None  # that is reported
+        self._refused_to = -1  # the last offset of a batch that the topic has refused
+
+    @property
+    def waiting(self) -> Waiting | None:
+        """The letters that cannot be written, with the cause."""
+        return None if self._obstacle is None else self._waiting_for(self._obstacle)
+
+    def _waiting_for(self, obstacle: Obstacle) -> Waiting | None:
+        source = self._source
+        for first in source.discarded(1):
+            cause = obstacle.reason.value, obstacle.message
+            return Waiting(source.key, source.partition.tp.topic, first.offset, source.archiving, *cause)
+        return None
+
+    def run(self) -> None:
+        """Copy the records that are ARCHIVING, unless that is under way or has just failed."""
+        if not self._is_running and self._timer is None:
+            self._is_running = True
+            Job(self._copy_all(), self._ended, expected=(Exception,)).start()
+
+    def hurry(self) -> None:
+        """End the pause after a failed attempt."""
+        self._cancel_timer()
+        self._backoff = BACKOFF_SECONDS_MIN
+        self.run()
+
+    def end(self) -> None:
+        """Make no more attempts. One that is under way ends at its next step."""
+        self._cancel_timer()
+        self._report(None, is_over=False)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _ended(self, error: BaseException | None) -> None:
+        self._is_running = False
+        if self._source.ended:
+            return
+        if error is None or not self._source.archiving:
+            return self._report(None, is_over=True)
+        if not isinstance(error, Obstacle):
+            return self._source.failed(error)
+        if error.reason is not Reason.UNAVAILABLE or self._backoff >= REPORTED_FROM_SECONDS:
+            self._report(error.with_traceback(None), is_over=False)
+        clock = self._copiers.clock
+        self._timer = clock.call_at(clock.monotonic() + self._backoff, self._try_again)
+        self._backoff = min(2 * self._backoff, BACKOFF_SECONDS_MAX)
+
+    def _try_again(self) -> None:
+        self._timer = None
+        self.run()
+
+    def _report(self, obstacle: Obstacle | None, *, is_over: bool) -> None:
+        before, self._obstacle = self._obstacle, obstacle
+        if obstacle is not None and (waiting := self._waiting_for(obstacle)) is not None:
+            self._copiers.block(waiting, obstacle.reason)
+        if before is not None:
+            self._copiers.unblock(self._source.key.group_id, before.reason, is_over=is_over)
+
+    # -- the steps
+
+    def _copy_all(self) -> Steps[None]:
+        source, copiers = self._source, self._copiers
+        while discarded := source.discarded(LETTERS_MAX):
+            if discarded[0].offset <= self._refused_to:  # find the one letter that the topic cannot take
+                del discarded[1:]
+            yield from self._wait_until_stored()
+            yield copiers.places.take
+            try:
+                yield from self._copy(discarded)
+            except Obstacle as obstacle:
+                if obstacle.reason is Reason.REFUSED:
+                    self._refused_to = max(self._refused_to, discarded[-1].offset)
+                raise
+            finally:
+                copiers.places.leave()
+            self._backoff = BACKOFF_SECONDS_MIN
+            self._report(None, is_over=True)
+
+    def _wait_until_stored(self) -> Steps[None]:
+        """Wait until no later leader can deliver the records again. The write also notices a reset or a deletion."""
+        try:
+            yield lambda resume: self._source.when_written(partial(resume_with_code, resume))
+        except KafkaError as error:
+            why = f"{SHARE_STATE_TOPIC} takes no writes: see kbroker cluster status"
+            raise Obstacle(Reason.UNAVAILABLE, why) from error
+
+    def _copy(self, discarded: list[Discarded]) -> Steps[None]:
+        source, copiers = self._source, self._copiers
+        if source.ended or not source.config.dead_letter_topic:
+            return
+        topic = yield from copiers.topics.find(source.config.dead_letter_topic)
+        letters = Letters(
+            source.key.group_id,
+            source.partition.tp,
+            now_ms=copiers.clock.wall_ms(),
+            bytes_max=copiers.topics.batch_bytes_max(topic),
+        )
+        originals = self._originals() if source.config.dead_letters_copy_record else None
+        for each in discarded:
+            found = None if originals is None else (yield from self._read(originals, each.offset))
+            if not letters.add(each, *found or ()):
+                break
+        del originals  # a decompressed batch is not kept while the letters are under way
+        if source.ended:
+            return
+        yield from copiers.topics.send(topic, source.key.partition, letters.records)
+        copiers.written += len(letters.records)
+        source.copied([each.offset for each in discarded[: len(letters.records)]])
+
+    def _originals(self) -> Originals:
+        copiers = self._copiers
+        return Originals(
+            self._source.partition,
+            threads=copiers.threads,
+            pause=copiers.turns.next_turn,
+            check=self._check_leading,
+            decompressed_max=copiers.settings.kbroker_batch_decompressed_bytes_max,
+        )
+
+    def _check_leading(self) -> None:
+        if self._source.ended:
+            raise KafkaError(self._source.ended)
+        self._source.partition.check_epoch(self._leader_epoch)
+
+    def _read(self, originals: Originals, offset: int) -> Steps[KeyAndValue | None]:
+        """Return a record's key and value; None if there are none to copy."""
+        tp = self._source.partition.tp
+        try:
+            return (yield from originals.read(offset))
+        except Malformed as error:
+            logger.debug("dead letter without its record", partition=str(tp), offset=offset, why=str(error))
+            return None
+        except KafkaError as error:
+            passes = error.code not in (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.MESSAGE_TOO_LARGE)
+            raise Obstacle(
+                Reason.UNAVAILABLE if passes else Reason.UNREADABLE,
+                f"offset {offset} of {tp} cannot be read ({error.message or error.code.name}): see kbroker "
+                "cluster status, or set the group's errors.deadletterqueue.copy.record.enable to false",
+            ) from error

@@ -1,0 +1,93 @@
+"""The content of dead letters, and the rules for the topic that takes them. Pure."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from kbroker.cluster.state import ClusterState, Topic
+from kbroker.config import Settings
+from kbroker.model import TopicPartition
+from kbroker.protocol import dead_letter_headers as names
+from kbroker.protocol.records import HEADER_BYTES, Record, record
+from kbroker.share.window import Discarded
+
+ENABLE = "errors.deadletterqueue.group.enable"
+
+# The bytes of a batch of several letters. Building, checking and compressing it take some milliseconds.
+BATCH_BYTES = 128 * 1024
+# The bytes of a record, and those of a header, beside their contents, at most.
+_RECORD_OVERHEAD, _HEADER_OVERHEAD = 23, 4
+_NAME_SHOWN = 249  # no topic has a longer one
+
+
+class Reason(StrEnum):
+    """The kinds of causes for which dead letters wait. They are the values of a metric's label."""
+
+    NO_TOPIC = "no_topic"
+    PREFIX = "prefix"
+    NOT_ENABLED = "not_enabled"
+    REFUSED = "refused"
+    UNAVAILABLE = "unavailable"
+    UNREADABLE = "unreadable"
+
+
+class Obstacle(Exception):
+    """The cause for which dead letters cannot be written now. `message` names the fix."""
+
+    def __init__(self, reason: Reason, message: str) -> None:
+        super().__init__(reason, message)
+        self.reason = reason
+        self.message = message
+
+
+def find_topic(name: str, cluster: ClusterState, settings: Settings) -> Topic | None:
+    """Return a dead-letter topic; None if it is to be created. Obstacle if it may not take letters."""
+    prefix, topic, shown = (
+        settings.errors_deadletterqueue_topic_name_prefix,
+        cluster.topics.get(name),
+        name[:_NAME_SHOWN],
+    )
+    if not name.startswith(prefix):
+        raise Obstacle(
+            Reason.PREFIX,
+            f"the name {shown} does not begin with {prefix[:_NAME_SHOWN]}: change the group's "
+            "errors.deadletterqueue.topic.name, or the brokers' errors.deadletterqueue.topic.name.prefix",
+        )
+    if topic is None and not settings.errors_deadletterqueue_auto_create_topics_enable:
+        raise Obstacle(Reason.NO_TOPIC, f"the topic {shown} does not exist: create it with {ENABLE}=true")
+    if (
+        topic is not None
+        and not settings.topic_config(cluster.topic_config(name)).errors_deadletterqueue_group_enable
+    ):
+        raise Obstacle(
+            Reason.NOT_ENABLED, f"the topic {shown} takes no dead letters: set its {ENABLE} to true"
+        )
+    return topic
+
+
+class Letters:
+    """The letters of one batch, in the order of their offsets."""
+
+    def __init__(self, group_id: str, source: TopicPartition, *, now_ms: int, bytes_max: int) -> None:
+        self.records: list[Record] = []
+        self._group = group_id.encode()
+        self._source = source
+        self._now_ms = now_ms
+        self._room = min(bytes_max, BATCH_BYTES) - HEADER_BYTES
+
+    def add(self, discarded: Discarded, key: bytes | None = None, value: bytes | None = None) -> bool:
+        """Add the letter of a record. False: the batch has no room. The first letter always has."""
+        headers = (
+            (names.TOPIC, self._source.topic.encode()),
+            (names.PARTITION, b"%d" % self._source.partition),
+            (names.OFFSET, b"%d" % discarded.offset),
+            (names.GROUP, self._group),
+            (names.DELIVERY_COUNT, b"%d" % discarded.deliveries),
+            (names.MESSAGE, names.REJECTED if discarded.was_rejected else names.EXHAUSTED),
+        )
+        self._room -= _RECORD_OVERHEAD + len(key or b"") + len(value or b"")
+        self._room -= sum([_HEADER_OVERHEAD + len(name) + len(text) for name, text in headers])
+        if self._room < 0 and self.records:
+            return False
+        self.records.append(record(value, key=key, timestamp=self._now_ms, headers=headers))
+        return True

@@ -1,0 +1,184 @@
+"""`Originals`: reads the keys and values of single records from a partition, for their dead letters.
+
+Threads read the disk and decompress. Damage is never taken for a deleted record.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+
+from kbroker.cooperative import Pace, Steps, Threads, Wait, in_thread
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.protocol import compression
+from kbroker.protocol.records import RecordBatch, read_varint, split_batches
+from kbroker.protocol.walking import length_at
+from kbroker.replication.partition import Partition
+from kbroker.storage.segments import scan
+from kbroker.storage.segments.region import Region
+
+# The bytes that one read takes, unless its first batch is larger.
+READ_BYTES = 64 * 1024
+# Loads of batch headers for one read. After them the loop waits for the disk.
+LOADS_MAX = 3
+
+KeyAndValue = tuple[bytes | None, bytes | None]
+
+
+class Malformed(Exception):
+    """A whole batch holds a record that cannot be decoded: its producer has sent it so."""
+
+
+class Originals:
+    """Reads records in the order of their offsets. `check` raises once the partition may no longer be read."""
+
+    def __init__(
+        self,
+        partition: Partition,
+        *,
+        threads: Threads,
+        pause: Wait,
+        check: Callable[[], None],
+        decompressed_max: int,
+    ) -> None:
+        self._partition = partition
+        self._threads = threads
+        self._pause = pause
+        self._check = check
+        self._decompressed_max = decompressed_max
+        self._pace = Pace()
+        self._batches: deque[RecordBatch] = deque()  # that were read and not passed yet
+        self._records: _Records | None = None  # of the first of them
+
+    def read(self, offset: int) -> Steps[KeyAndValue | None]:
+        """Return a record's key and value; None if retention or compaction has removed it.
+
+        KafkaError if the log cannot be read, and Malformed.
+        """
+        batches, log = self._batches, self._partition.log
+        while batches and batches[0].last_offset < offset:
+            batches.popleft()
+            self._records = None
+        if not batches:
+            yield from self._read_batches(offset)
+        if offset < log.start:
+            return None
+        if not batches or offset < batches[0].base_offset:
+            if not log.may_have_gaps:
+                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log.tp} lacks offset {offset}")
+            return None
+        if self._records is None:
+            self._records = _Records(batches[0], (yield from self._decompressed(batches[0])))
+        for _ in self._records.skip_to(offset):
+            if self._pace.over():
+                yield self._pause
+        return self._records.at(offset)
+
+    def _read_batches(self, offset: int) -> Steps[None]:
+        log = self._partition.log
+        region = yield from self._find(offset)
+        if region is None:
+            return
+        try:
+            found = yield in_thread(self._threads, _checked_batches, region)
+        except (scan.Damaged, OSError) as error:
+            # Retention or compaction may have taken the file away. Only a fault of the present one is reported.
+            now = yield from self._find(offset)
+            if now is None:
+                return
+            if now.file is not region.file:
+                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"{log.tp} was compacted meanwhile") from error
+            raise (log.unreadable(error) if isinstance(error, OSError) else log.damaged(error)) from error
+        self._check()
+        self._batches.extend(found)
+
+    def _find(self, offset: int) -> Steps[Region | None]:
+        partition, loads = self._partition, 0
+        while True:
+            self._check()
+            if offset < partition.log.start:
+                return None
+            if offset >= partition.high_watermark:  # rule 20: a new leader's may be behind
+                raise KafkaError(
+                    ErrorCode.OFFSET_NOT_AVAILABLE, f"{partition.tp} ends before offset {offset}"
+                )
+            try:
+                return partition.read(offset, READ_BYTES, at_least_one=True, wait=loads >= LOADS_MAX)
+            except scan.NotCached as headers:
+                loads += 1
+                with suppress(OSError):  # the loop meets the error again
+                    yield in_thread(self._threads, headers.load)
+
+    def _decompressed(self, batch: RecordBatch) -> Steps[bytes | memoryview]:
+        if batch.codec == compression.NONE or batch.is_emptied:
+            return batch.records
+        self._check()
+        try:
+            plain: bytes = yield in_thread(
+                self._threads, compression.decompress, batch.codec, batch.records, self._decompressed_max
+            )
+        except KafkaError as error:
+            if error.code is not ErrorCode.MESSAGE_TOO_LARGE:
+                raise Malformed(error.message) from error
+            raise
+        return plain
+
+
+def _checked_batches(region: Region) -> list[RecordBatch]:
+    """Read a region, and check its CRCs. A thread calls this."""
+    data = memoryview(bytearray(region.size))
+    size = region.file.read_into(data, region.at)
+    try:
+        batches = split_batches(data[:size])
+    except ProtocolError as error:
+        raise scan.Damaged(region.at, str(error)) from error
+    if size < region.size or not all(batch.crc_ok for batch in batches):
+        raise scan.Damaged(region.at, "a batch does not match its CRC")
+    return batches
+
+
+class _Records:
+    """A position among the records of a batch. Only the wanted ones are decoded, and never their headers."""
+
+    def __init__(self, batch: RecordBatch, data: bytes | memoryview) -> None:
+        self._base = batch.base_offset
+        self._data = data
+        self._position = 0
+
+    def skip_to(self, offset: int) -> Iterator[None]:
+        """Step over the records below `offset`. Yields after each."""
+        while self._position < len(self._data):
+            found, _, end = self._next()
+            if found >= offset:
+                return
+            self._position = end
+            yield
+
+    def at(self, offset: int) -> KeyAndValue | None:
+        """Return the next record if it has this offset."""
+        if self._position >= len(self._data):
+            return None
+        found, at, end = self._next()
+        if found != offset:
+            return None
+        key, at = self._field(at, end)
+        return key, self._field(at, end)[0]
+
+    def _next(self) -> tuple[int, int, int]:
+        """Return the next record's offset, the position of its key, and its end."""
+        try:
+            length, begin = length_at(self._data, self._position)
+            delta, at = read_varint(self._data, read_varint(self._data, begin + 1)[1])
+        except (IndexError, ValueError, KafkaError) as error:
+            raise Malformed("the lengths of its batch do not add up") from error
+        return self._base + delta, at, min(begin + length, len(self._data))
+
+    def _field(self, at: int, end: int) -> tuple[bytes | None, int]:
+        try:
+            length, at = read_varint(self._data, at)
+        except (IndexError, ValueError) as error:
+            raise Malformed("a length is cut off") from error
+        if not -1 <= length <= end - at:
+            raise Malformed(f"a field of {length} bytes does not fit the record")
+        return (None, at) if length < 0 else (bytes(self._data[at : at + length]), at + length)

@@ -1,0 +1,141 @@
+"""`LetterTopics`: one broker's way to dead-letter topics. Finds or creates them, and appends at their leaders."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from kbroker.cluster.state import ClusterState, Topic
+from kbroker.config import Settings
+from kbroker.cooperative import Done, Job, Resume, Steps, Threads, Wait, in_thread, wait
+from kbroker.coordination.calls import Calls
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import NO_BROKER
+from kbroker.protocol import compression
+from kbroker.protocol.records import Record, RecordBatch, build_batch, recompress
+from kbroker.replication.partition import COMMITTED
+from kbroker.replication.replicas import Replicas
+from kbroker.share.dead_letters.letters import ENABLE, Obstacle, Reason, find_topic
+from kbroker.share.methods import APPEND_LETTERS, AppendAnswer, AppendRequest, CreateTopic
+
+# Letters that are not committed by then are sent again.
+COMMIT_MS = 5000
+
+# The fixes for the errors with which a topic refuses a batch for its content.
+_REFUSALS = {
+    ErrorCode.MESSAGE_TOO_LARGE: "raise that limit",
+    ErrorCode.RECORD_LIST_TOO_LARGE: "raise that limit",
+    ErrorCode.INVALID_RECORD: "change that config of the topic",
+    ErrorCode.INVALID_TIMESTAMP: "set the brokers' clocks right",
+}
+
+
+class LetterTopics:
+    """Both ends of the way of a batch of letters. No ACL is asked: the topic's name and config allow the write."""
+
+    def __init__(
+        self,
+        *,
+        cluster: ClusterState,
+        settings: Settings,
+        partitions: Replicas,
+        calls: Calls,
+        create_topic: CreateTopic,
+        threads: Threads,
+        pause: Wait,
+    ) -> None:
+        self._cluster = cluster
+        self._settings = settings
+        self._partitions = partitions
+        self._calls = calls
+        self._create_topic = create_topic
+        self._threads = threads
+        self._pause = pause
+        self._creating: dict[str, list[Done]] = {}  # by topic, the jobs that wait for it
+
+    # -- at the leader of a share partition
+
+    def find(self, name: str) -> Steps[Topic]:
+        """Return a dead-letter topic, created if the brokers' options ask for that. Obstacle if there is none."""
+        topic = find_topic(name, self._cluster, self._settings)
+        if topic is not None:
+            return topic
+        why = "the cluster has not decided"
+        try:
+            yield wait(self._create, name)
+        except KafkaError as error:  # another broker may have created it
+            why = error.message or error.code.name
+        topic = find_topic(name, self._cluster, self._settings)
+        if topic is None:
+            raise Obstacle(
+                Reason.NO_TOPIC, f"the topic cannot be created ({why}): create it with {ENABLE}=true"
+            )
+        return topic
+
+    def _create(self, name: str, done: Done) -> None:
+        def ended(error: BaseException | None) -> None:
+            for each in self._creating.pop(name):
+                each(error)
+
+        waiting = self._creating.setdefault(name, [])
+        waiting.append(done)
+        if len(waiting) == 1:
+            self._create_topic(name, {ENABLE: "true"}, ended)
+
+    def batch_bytes_max(self, topic: Topic) -> int:
+        """Return a topic's `max.message.bytes`."""
+        return self._settings.topic_config(self._cluster.topic_config(topic.name)).max_message_bytes
+
+    def send(self, topic: Topic, source_partition: int, letters: list[Record]) -> Steps[None]:
+        """Append letters as with acks=all. Obstacle if that fails; they may have been appended all the same."""
+        batch = build_batch(letters)
+        if len(batch) > self.batch_bytes_max(topic):  # its original may have been compressed
+            whole = RecordBatch(memoryview(batch))
+            batch = bytes((yield in_thread(self._threads, recompress, whole, compression.GZIP)))
+        index = source_partition % len(topic.partitions)
+        view, place = self._partitions.view_of(topic.id.bytes, index), f"{topic.name}-{index}"
+        if view is None or view.leader == NO_BROKER:
+            raise Obstacle(Reason.UNAVAILABLE, f"{place} has no leader: see kbroker cluster status")
+        request = AppendRequest(topic.id.bytes, index, batch)
+        answer: AppendAnswer | None = yield lambda resume: self._calls.call(
+            view.leader, APPEND_LETTERS, request, lambda told: resume(told, None)
+        )
+        if answer is None:
+            why = f"broker {view.leader}, the leader of {place}, does not answer: see kbroker cluster status"
+            raise Obstacle(Reason.UNAVAILABLE, why)
+        if fix := _REFUSALS.get(answer.error):
+            raise Obstacle(Reason.REFUSED, f"{place} refuses the letter ({answer.message}): {fix}")
+        if answer.error:
+            why = f"{place} takes no writes ({answer.error.name}): see kbroker cluster status"
+            raise Obstacle(Reason.UNAVAILABLE, why)
+
+    # -- at the leader of a dead-letter topic's partition
+
+    def append(self, request: AppendRequest, answer: Callable[[AppendAnswer], None]) -> None:
+        """Check and append a batch as a producer's, and answer once it is committed."""
+
+        def ended(error: BaseException | None) -> None:
+            if isinstance(error, KafkaError):
+                answer(AppendAnswer(error.code, error.message or ""))
+            else:
+                answer(AppendAnswer(ErrorCode.NONE if error is None else ErrorCode.UNKNOWN_SERVER_ERROR))
+
+        Job(self._append(request), ended, expected=(KafkaError,)).start()
+
+    def _append(self, request: AppendRequest) -> Steps[None]:
+        partition = self._partitions.hosted(request.topic_id, request.partition)
+        if partition.internal:
+            raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
+        appending = partition.append_in_slices(memoryview(bytearray(request.batch)), COMMITTED)
+        try:
+            while True:
+                work = next(appending)
+                yield self._pause if work is None else in_thread(self._threads, work)
+        except StopIteration as end:
+            appended = end.value
+        yield lambda resume: partition.when(appended, COMMITTED, COMMIT_MS, partial(resume_with_code, resume))
+
+
+def resume_with_code(resume: Resume, error: ErrorCode) -> None:
+    """End a job's wait, with a KafkaError unless the code is NONE."""
+    resume(None, KafkaError(error) if error else None)
