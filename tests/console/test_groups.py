@@ -12,7 +12,7 @@ from kbroker.testing import Broker
 from tests.support.console import KBROKER, LIMIT_S, Visitor, commit, console, run_command_of
 from tests.support.peers import Endpoint
 from tests.support.prometheus import eventually
-from tests.support.raw_share import Queue
+from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
 from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopology
 from tests.support.transactions import leave_hanging
 
@@ -131,6 +131,27 @@ def test_a_group_with_an_odd_name_has_its_pages_and_its_command(broker, visitor,
     run_command_of(visitor.get(page.link("Delete")))
 
     assert 404 == visitor.get(page.link("Reset offsets")).status
+
+
+def test_a_share_group_shows_why_its_dead_letters_wait_and_then_the_newest_of_its_own(broker, visitor):
+    with Queue(Endpoint(broker.bootstrap_servers), "mail", **letters_to("dlq.mail")) as queue:
+        for number in range(12):
+            broker.produce("mail", f"<b>{number}</b>")
+        worker = queue.worker()
+        worker.take()
+        worker.acknowledge((0, 11, REJECT))
+        waiting = "12 dead letters from offset 0 on cannot be written: the topic dlq.mail does not exist"
+        eventually(lambda: waiting in visitor.get("/groups/mail").text, "the page names the cause")
+
+        broker.create_topic("dlq.mail", config=TAKES_LETTERS)
+        eventually(lambda: queue.lag() == 0, "the letters are written")
+        broker.produce("dlq.mail", "of another group", headers={"__dlq.errors.group": "mail-2"})
+
+        page = visitor.get("/groups/mail")
+        assert "mail-0 at 11 Offset rejected by client. 1 null <b>11</b>" in page.text
+        assert not any(words in page.text for words in ("mail-0 at 1 ", "another group", "cannot be written"))
+        search = html.unescape(re.search(r'href="([^"]*)">Search the topic', page.body.decode())[1])
+        assert list(range(12)) == sorted(visitor.get(search).offsets)
 
 
 def test_a_share_group_shows_its_members_and_is_reset_to_a_start_offset(broker, visitor):

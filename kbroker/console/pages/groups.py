@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 import time
 from collections.abc import Mapping, Sequence
@@ -12,8 +13,9 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from kbroker.client.admin import Place
+from kbroker.client.dead_letters import DeadLetters, Letter, dead_letters_of, newest_letters
 from kbroker.client.errors import ClientError
-from kbroker.client.group_kinds import Description
+from kbroker.client.group_kinds import SHARE, Description
 from kbroker.client.groups import describe_group, list_groups
 from kbroker.client.lag import Progress, progress_of
 from kbroker.client.open_transactions import Hold, holds
@@ -22,6 +24,7 @@ from kbroker.client.unread import Spot, Unread, first_unread
 from kbroker.console.page import Missing, Page
 from kbroker.console.tables import Keys, Order
 from kbroker.errors import KafkaError
+from kbroker.protocol.dead_letter_headers import GROUP as GROUP_HEADER
 from kbroker.protocol.messages.groups import ListedGroup
 
 OFFSETS_TOPIC = "__consumer_offsets"
@@ -31,6 +34,7 @@ LAGS_SECONDS, RECORDS_SECONDS, HOLDS_SECONDS = 3.0, 1.5, 2.0
 ALL_LAGS_SECONDS = 5.0
 GROUPS_AT_ONCE = 16
 EXPLAINED_MAX = 5  # partitions of a group, the furthest behind first
+LETTERS_SHOWN, LETTERS_SECONDS = 10, 1.0
 
 
 class Standing(NamedTuple):
@@ -81,6 +85,15 @@ class GroupRow(NamedTuple):
     def kind(self) -> str:
         """The group's kind, such as classic or share."""
         return self.described.kind if self.described else self.listed.group_type.lower()
+
+
+class Discards(NamedTuple):
+    """A share group's dead letters. `newest` is None where their topic was not read."""
+
+    told: DeadLetters
+    newest: list[Letter] | None = None
+    has_more: bool = True
+    search: str = ""  # the expression that finds the group's letters in the topic
 
 
 def _age(each: Standing | Total) -> float | None:
@@ -197,9 +210,25 @@ async def show(page: Page) -> Response:
         behind=behind[:EXPLAINED_MAX],
         behind_count=len(behind),
         held=held,
+        discards=await _discards(page) if described.kind == SHARE else None,
         chart=watch.lag.chart(),
         still_seconds=watch.still_seconds(now),
     )
+
+
+async def _discards(page: Page) -> Discards | None:
+    """Ask for the group's dead letters. The page goes without what does not come in time, or may not be read."""
+    discards = None
+    with suppress(TimeoutError, KafkaError, ClientError):
+        async with asyncio.timeout(LAGS_SECONDS):
+            if told := await dead_letters_of(page.cluster, page.name):
+                discards = Discards(told)
+                found = await newest_letters(
+                    page.cluster, told.topic, page.name, LETTERS_SHOWN, LETTERS_SECONDS
+                )
+                name = json.dumps(page.name, ensure_ascii=False).replace("`", "\\u0060")
+                discards = Discards(told, *found, f'to_string(headers."{GROUP_HEADER}") == `{name}`')
+    return discards
 
 
 async def group_of(page: Page) -> Description:
