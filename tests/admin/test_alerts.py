@@ -29,6 +29,7 @@ from tests.support.inside import Broker
 from tests.support.peers import ROOT, Endpoint
 from tests.support.prometheus import RULES, eventually, scraping
 from tests.support.raw_client import RawClient
+from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
 from tests.support.routing import coordinator_of
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, fdatasync and namespaces")
@@ -263,6 +264,20 @@ def test_a_group_with_lag_is_stalled_until_it_commits_and_its_name_stays_text(wa
     raw_groups.commit(client, group, {("orders", 0): 1}, joined)
     assert group == prometheus.wait_for("kbroker_group_lag == 1")[0]["metric"]["group"]
     assert prometheus.is_quiet("KbrokerConsumerStalled")
+
+
+def test_dead_letters_wait_until_their_topic_exists(watched):
+    broker, _, prometheus = watched()
+    with Queue(Endpoint(broker.bootstrap_servers), "jobs", **letters_to("dlq.jobs")) as queue:
+        queue.produce(2)
+        worker = queue.worker()
+        worker.take()
+        worker.acknowledge((0, 1, REJECT))
+
+        assert '2 records of group "jobs" wait' in prometheus.fired("KbrokerDeadLettersWait")
+        broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
+        prometheus.wait_for("kbroker_dead_letters_total == 2")
+        assert prometheus.is_quiet("KbrokerDeadLettersWait")
 
 
 def test_a_group_is_stalled_in_a_partition_of_another_broker_than_its_coordinator(watched_cluster):

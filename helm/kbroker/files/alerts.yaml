@@ -283,6 +283,18 @@ groups:
             `kbroker group describe` names each partition's member, whose log says why. If the group no longer reads the
             topic, delete these offsets.
 
+      - alert: KbrokerDeadLettersWait
+        expr: kbroker_dead_letters_waiting > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A share group's dead letters cannot be written
+          description: >-
+            {{ $value }} records of group {{ $labels.group | printf "%q" }} wait for their dead letters ({{ $labels.reason }}).
+          runbook: >-
+            `kbroker group describe` gives the reason and the fix. The partition stops once its window of records is full.
+
       - alert: KbrokerGroupRebalancing
         expr: avg_over_time(kbroker_group_rebalancing[10m]) > 0.5
         for: 10m
