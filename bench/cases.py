@@ -23,6 +23,7 @@ from bench import (
     replicated,
     scrape,
     shares,
+    streams_groups,
     transactions,
 )
 from bench.brokers import Peer
@@ -69,6 +70,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "fsync": fresh.fsync,
     "group-memory": groups.memory,
     "consumer-groups": consumer_groups.consumer_groups,
+    "streams-groups": streams_groups.streams_groups,
     "transactions": transactions.transactions,
     "shares": shares.shares,
     "keyed": keyed.keyed,

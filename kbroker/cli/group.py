@@ -21,6 +21,7 @@ from kbroker.client.resets import NothingCommitted, plan_reset
 if TYPE_CHECKING:
     from kbroker.client.admin import Place
     from kbroker.client.cluster import Cluster
+    from kbroker.client.dead_letters import DeadLetters
     from kbroker.client.group_kinds import Description
 
 
@@ -57,13 +58,15 @@ async def list_(session: Session, state: str | None) -> None:
 @group_argument
 @remote
 async def describe(session: Session, group: str) -> None:
-    """Show a group's members, offsets and lag, and the transactions that read_committed readers wait for."""
+    """Show a group's members, offsets and lag, and the transactions or dead letters that it waits for."""
+    from kbroker.client.group_kinds import SHARE
     from kbroker.client.groups import describe_group
 
     async with session.cluster() as cluster:
         described = await describe_group(cluster, group)
         rows = await progress_of(cluster, described)
         held = await holds(cluster, {_place(row): row.end for row in rows if row.end is not None})
+        letters = await _dead_letters(cluster, group) if described.kind == SHARE else None
     name_silent_brokers(cluster)
     state = described.group_state
     if session.json:
@@ -81,29 +84,40 @@ async def describe(session: Session, group: str) -> None:
                         "host": member.client_host,
                         "protocol": member.protocol,
                         "epoch": member.epoch,
+                        "tasks": member.tasks and member.tasks._asdict(),
                     }
                     for member in described.members
                 ],
                 "partitions": [
                     row._asdict() | {"held_by": _hold_as_json(held.get(_place(row)))} for row in rows
                 ],
+                "missing_topics": described.missing_topics,
                 "type": described.kind or None,
                 "epoch": described.epoch,
+                "dead_letters": _letters_as_json(letters),
             }
         )
         return
     count = len(described.members)
     heading(f"{group}  {state}, {count} member{_plural_s(count)}, lag {lag_in_words(rows)}")
+    if described.missing_topics and described.members:
+        words = f"the group waits for topics that are missing: {', '.join(described.missing_topics)}"
+        click.echo(printable(words), err=not on_terminal())
     rows += _without_partitions(described)
     columns = ["topic", ">partition", ">committed", ">end", ">lag", "member", "client", "host"]
     if on_terminal():
         table(columns, rows)
+        _print_tasks(described)
         for (topic, partition), hold in sorted(held.items()):
             words = f"{topic}-{partition}: read_committed waits at offset {hold.offset} for {_hold_in_words(hold)}"
             click.echo(printable(words))
+        if letters is not None:
+            click.echo(printable(f"dead letters go to {letters.topic}"))
     else:  # there is no heading: each row carries the state, and there is always one
         cells = [(*row, state, *_hold_as_cells(held.get(_place(row)))) for row in rows or [NOTHING]]
         table([*columns, "state", "held at", "held by"], cells)
+    for words in _waiting_in_words(letters):  # beside a table for programs, on stderr
+        click.echo(printable(words), err=not on_terminal())
 
 
 NOTHING = Progress(*[None] * len(Progress._fields))
@@ -111,6 +125,28 @@ NOTHING = Progress(*[None] * len(Progress._fields))
 
 def _place(row: Progress) -> Place:
     return row.topic or "", row.partition or 0
+
+
+async def _dead_letters(cluster: Cluster, group: str) -> DeadLetters | None:
+    from kbroker.client.dead_letters import dead_letters_of
+
+    return await dead_letters_of(cluster, group)
+
+
+def _letters_as_json(letters: DeadLetters | None) -> dict[str, Any] | None:
+    if letters is None:
+        return None
+    names = ("topic", "partition", "first_offset", "records", "reason", "message")
+    waiting = [{name: getattr(each, name) for name in names} for each in letters.waiting.values()]
+    return {"topic": letters.topic, "waiting": waiting}
+
+
+def _waiting_in_words(letters: DeadLetters | None) -> list[str]:
+    return [
+        f"{each.topic}-{each.partition}: {each.records} dead letter{_plural_s(each.records)} from offset "
+        f"{each.first_offset} on cannot be written: {each.message}"
+        for each in (letters.waiting.values() if letters else ())
+    ]
 
 
 def _hold_as_json(hold: Hold | None) -> dict[str, Any] | None:
@@ -139,6 +175,18 @@ def _hold_in_words(hold: Hold) -> str:
     if found.status == Status.HANGING:
         return f"a hanging transaction of {owner}; see kbroker transaction find-hanging"
     return f"the transaction of {owner}"
+
+
+def _print_tasks(described: Description) -> None:
+    """Print the tasks of a streams group's members."""
+    rows = [
+        (member.client_id, " ".join(tasks.active) or None, " ".join(tasks.standby) or None, tasks.endpoint)
+        for member in described.members
+        if (tasks := member.tasks) is not None
+    ]
+    if rows:
+        click.echo()
+        table(["client", "active tasks", "standby tasks", "endpoint"], rows)
 
 
 def lag_in_words(rows: list[Progress]) -> str:

@@ -22,7 +22,14 @@ from kbroker.config.options import (
     option,
     options_of,
 )
-from kbroker.config.topics import CODECS, HOUR_MS, MINUTE_MS, TIMESTAMP_TYPES, check_retention
+from kbroker.config.topics import (
+    CODECS,
+    HOUR_MS,
+    MINUTE_MS,
+    RECORD_BYTES_MAX,
+    TIMESTAMP_TYPES,
+    check_retention,
+)
 
 PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 VOTERS_MAX = 9  # each command waits for the disks of a majority, and every broker has a link to each voter
@@ -277,6 +284,10 @@ class BrokerOptions:
         "message.max.bytes", INT, (1 << 20) + 12, at_least=0, dynamic=CLUSTER_WIDE,
         doc="Largest record batch that is taken, after compression.",
     )  # fmt: skip
+    max_decompressed_message_bytes: int = option(
+        "max.decompressed.message.bytes", INT, RECORD_BYTES_MAX, at_least=1, at_most=RECORD_BYTES_MAX,
+        dynamic=CLUSTER_WIDE, doc="Largest record that is taken in a compressed batch, after decompression.",
+    )  # fmt: skip
     compression_type: str = option(
         "compression.type", STRING, "producer", choices=CODECS, dynamic=CLUSTER_WIDE,
         doc="Codec in which batches are stored; producer: as they come.",
@@ -392,6 +403,14 @@ class BrokerOptions:
         "log.local.retention.bytes", LONG, -2, at_least=-2, dynamic=CLUSTER_WIDE, inert=True,
         doc="Part of tiered storage. Has no effect here.",
     )  # fmt: skip
+    log_remote_copy_lag_ms: int = option(
+        "log.remote.copy.lag.ms", LONG, 0, at_least=-1, dynamic=CLUSTER_WIDE, inert=True,
+        doc="Part of tiered storage. Has no effect here.",
+    )  # fmt: skip
+    log_remote_copy_lag_bytes: int = option(
+        "log.remote.copy.lag.bytes", LONG, -1, at_least=-1, dynamic=CLUSTER_WIDE, inert=True,
+        doc="Part of tiered storage. Has no effect here.",
+    )  # fmt: skip
     log_cleaner_enable: bool = option(
         "log.cleaner.enable", BOOLEAN, True, doc="Whether logs are compacted at all."
     )
@@ -496,7 +515,7 @@ class BrokerOptions:
     group_coordinator_rebalance_protocols: tuple[str, ...] = option(
         "group.coordinator.rebalance.protocols", LIST, ("classic", "consumer", "streams"),
         choices=("consumer", "classic", "share", "streams"),
-        doc="Without `consumer`, members of the consumer protocol cannot join. Only that entry counts.",
+        doc="Without `consumer` or `streams`, members of that protocol cannot join. Only these two entries count.",
     )  # fmt: skip
     group_consumer_session_timeout_ms: int = option(
         "group.consumer.session.timeout.ms", INT, 45_000, at_least=1,
@@ -550,6 +569,74 @@ class BrokerOptions:
     group_consumer_regex_refresh_interval_ms: int = option(
         "group.consumer.regex.refresh.interval.ms", INT, 10 * MINUTE_MS, at_least=10_000, internal=True,
         doc="Time after which patterns are matched again although no topic was created or deleted.",
+    )  # fmt: skip
+    group_streams_session_timeout_ms: int = option(
+        "group.streams.session.timeout.ms", INT, 45_000, at_least=1,
+        doc="A member of a streams group that is silent for longer is removed.",
+    )  # fmt: skip
+    group_streams_min_session_timeout_ms: int = option(
+        "group.streams.min.session.timeout.ms", INT, 45_000, at_least=1,
+        doc="Lowest `streams.session.timeout.ms` of a group.",
+    )  # fmt: skip
+    group_streams_max_session_timeout_ms: int = option(
+        "group.streams.max.session.timeout.ms", INT, 60_000, at_least=1,
+        doc="Highest `streams.session.timeout.ms` of a group.",
+    )  # fmt: skip
+    group_streams_heartbeat_interval_ms: int = option(
+        "group.streams.heartbeat.interval.ms", INT, 5000, at_least=1,
+        doc="Time between two heartbeats of a member of a streams group.",
+    )  # fmt: skip
+    group_streams_min_heartbeat_interval_ms: int = option(
+        "group.streams.min.heartbeat.interval.ms", INT, 5000, at_least=1,
+        doc="Lowest `streams.heartbeat.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_max_heartbeat_interval_ms: int = option(
+        "group.streams.max.heartbeat.interval.ms", INT, 15_000, at_least=1,
+        doc="Highest `streams.heartbeat.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_assignment_interval_ms: int = option(
+        "group.streams.assignment.interval.ms", INT, 1000, at_least=0, dynamic=CLUSTER_WIDE,
+        doc="Least time between two target assignments of a streams group.",
+    )  # fmt: skip
+    group_streams_min_assignment_interval_ms: int = option(
+        "group.streams.min.assignment.interval.ms", INT, 0, at_least=0,
+        doc="Lowest `streams.assignment.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_max_assignment_interval_ms: int = option(
+        "group.streams.max.assignment.interval.ms", INT, 15_000, at_least=0,
+        doc="Highest `streams.assignment.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_initial_rebalance_delay_ms: int = option(
+        "group.streams.initial.rebalance.delay.ms", INT, 3000, at_least=0,
+        doc="How long an empty streams group waits for more members once the first has joined.",
+    )  # fmt: skip
+    group_streams_max_size: int = option(
+        "group.streams.max.size", INT, INT_MAX, at_least=1,
+        doc="Most members of a streams group.",
+    )  # fmt: skip
+    group_streams_num_standby_replicas: int = option(
+        "group.streams.num.standby.replicas", INT, 0, at_least=0,
+        doc="Standby tasks for each stateful task of a streams group.",
+    )  # fmt: skip
+    group_streams_max_standby_replicas: int = option(
+        "group.streams.max.standby.replicas", INT, 2, at_least=0,
+        doc="Highest `streams.num.standby.replicas` of a group.",
+    )  # fmt: skip
+    group_streams_rack_aware_assignment_tags: tuple[str, ...] = option(
+        "group.streams.rack.aware.assignment.tags", LIST, (),
+        doc="Client tags that members of a streams group are told to have. The assignor does not look at them.",
+    )  # fmt: skip
+    group_streams_task_offset_interval_ms: int = option(
+        "group.streams.task.offset.interval.ms", INT, 60_000, at_least=1, internal=True,
+        doc="Time between two reports of the offsets of a member's tasks.",
+    )  # fmt: skip
+    group_streams_min_task_offset_interval_ms: int = option(
+        "group.streams.min.task.offset.interval.ms", INT, 15_000, at_least=1, internal=True,
+        doc="Lowest `streams.task.offset.interval.ms` of a group.",
+    )  # fmt: skip
+    group_streams_acceptable_recovery_lag: int = option(
+        "group.streams.acceptable.recovery.lag", LONG, 10_000, at_least=0, internal=True,
+        doc="The lag up to which members are told to take the state of a task for current.",
     )  # fmt: skip
     offset_metadata_max_bytes: int = option(
         "offset.metadata.max.bytes", INT, 4096, doc="Longest metadata that is kept with a committed offset."
@@ -693,6 +780,14 @@ class BrokerOptions:
     group_share_max_share_sessions: int = option(
         "group.share.max.share.sessions", INT, 2000, at_least=1,
         doc="Most share consumers that fetch from this broker.",
+    )  # fmt: skip
+    errors_deadletterqueue_auto_create_topics_enable: bool = option(
+        "errors.deadletterqueue.auto.create.topics.enable", BOOLEAN, False, dynamic=CLUSTER_WIDE,
+        doc="Whether a share group's missing dead-letter topic is created for its first letter.",
+    )  # fmt: skip
+    errors_deadletterqueue_topic_name_prefix: str = option(
+        "errors.deadletterqueue.topic.name.prefix", STRING, "dlq.", dynamic=CLUSTER_WIDE,
+        doc="Beginning that the name of a dead-letter topic must have; empty: any.",
     )  # fmt: skip
     share_coordinator_state_topic_num_partitions: int = option(
         "share.coordinator.state.topic.num.partitions", INT, 50, at_least=1,
@@ -844,6 +939,14 @@ class BrokerOptions:
     sasl_oauthbearer_expected_issuer: str | None = option(
         "sasl.oauthbearer.expected.issuer", STRING, None, doc="Issuer that a token must name."
     )
+    sasl_oauthbearer_allow_unverified_audience: bool = option(
+        "sasl.oauthbearer.allow.unverified.audience", BOOLEAN, False,
+        doc="Whether a token may name any audience where none is expected.",
+    )  # fmt: skip
+    sasl_oauthbearer_allow_unverified_issuer: bool = option(
+        "sasl.oauthbearer.allow.unverified.issuer", BOOLEAN, False,
+        doc="Ends the warning that no issuer is expected. A token may name any issuer then, with or without it.",
+    )  # fmt: skip
     sasl_oauthbearer_sub_claim_name: str = option(
         "sasl.oauthbearer.sub.claim.name", STRING, "sub", doc="Claim of a token that holds the user name."
     )

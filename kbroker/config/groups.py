@@ -1,6 +1,5 @@
 """A group's configuration: the options of the resource GROUP. Each field is an option.
 
-The options of streams groups are kept and checked, and have no effect.
 Knows the options; does not know where values come from.
 """
 
@@ -10,7 +9,19 @@ import re
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from kbroker.config.options import BOOLEAN, INT, STRING, BadValue, Option, option, options_of
+from kbroker.config.options import (
+    BOOLEAN,
+    DEAD_LETTER_TOPIC,
+    INT,
+    LIST,
+    LONG,
+    STRING,
+    BadValue,
+    ConfigType,
+    Option,
+    option,
+    options_of,
+)
 
 _DURATION = re.compile(
     r"([-+]?)P(?=.)(?:([-+]?\d+)D)?(?:T(?=.)(?:([-+]?\d+)H)?(?:([-+]?\d+)M)?(?:([-+]?\d+(?:[.,]\d{0,9})?)S)?)?",
@@ -40,8 +51,17 @@ def duration_ms_of(reset: str) -> int:
 
 def _row(name: str, *, at_least: int, doc: str) -> Any:
     """A number whose default is the broker's option of the same name behind "group."."""
-    words = f"{doc} Has no effect: there are no streams groups." if name.startswith("streams.") else doc
-    return option(name, INT, None, at_least=at_least, falls_back_to=[(f"group.{name}", 1)], doc=words)
+    return option(name, INT, None, at_least=at_least, falls_back_to=[(f"group.{name}", 1)], doc=doc)
+
+
+def _internal(name: str, kind: ConfigType, *, at_least: int | None = None) -> Any:
+    """An option that Kafka takes and neither lists nor documents."""
+    return option(name, kind, None, at_least=at_least, internal=True, doc="Has no effect here.")
+
+
+def check_dead_letter_topic(name: str) -> str | None:
+    """Return why the name of a dead-letter topic is refused. The other rules are checked at each write."""
+    return "DLQ topic name must not start with '__'" if name.startswith("__") else None
 
 
 class GroupOptions:
@@ -90,6 +110,14 @@ class GroupOptions:
         "share.renew.acknowledge.enable", BOOLEAN, True,
         doc="Whether a member may keep a record for longer.",
     )  # fmt: skip
+    dead_letter_topic: str = option(
+        DEAD_LETTER_TOPIC, STRING, "", check=check_dead_letter_topic,
+        doc="Topic that gets a letter for each record that a share group rejects or gives up; empty: none.",
+    )  # fmt: skip
+    dead_letters_copy_record: bool = option(
+        "errors.deadletterqueue.copy.record.enable", BOOLEAN, False,
+        doc="Whether a dead letter has the key and value of its record, beside the headers that name it.",
+    )  # fmt: skip
     streams_session_timeout_ms = _row(
         "streams.session.timeout.ms", at_least=1, doc="A member that is silent for longer is taken for dead."
     )
@@ -105,6 +133,29 @@ class GroupOptions:
     streams_assignment_interval_ms = _row(
         "streams.assignment.interval.ms", at_least=0, doc="Least time between two assignments of tasks."
     )
+    streams_assignor_name = option(
+        "streams.assignor.name", STRING, "sticky", choices=("sticky",),
+        doc="The assignor of tasks.",
+    )  # fmt: skip
+    streams_rack_aware_assignment_tags = option(
+        "streams.rack.aware.assignment.tags", LIST, (),
+        falls_back_to=[("group.streams.rack.aware.assignment.tags", 1)],
+        doc="Client tags that members are told to have. The assignor does not look at them.",
+    )  # fmt: skip
+    streams_task_offset_interval_ms = option(
+        "streams.task.offset.interval.ms", INT, None, at_least=1, internal=True,
+        falls_back_to=[("group.streams.task.offset.interval.ms", 1)],
+        doc="Time between two reports of the offsets of a member's tasks.",
+    )  # fmt: skip
+    streams_num_warmup_replicas = _internal("streams.num.warmup.replicas", INT, at_least=0)
+    streams_acceptable_recovery_lag = option(
+        "streams.acceptable.recovery.lag", LONG, None, at_least=0, internal=True,
+        falls_back_to=[("group.streams.acceptable.recovery.lag", 1)],
+        doc="The lag up to which members are told to take the state of a task for current.",
+    )  # fmt: skip
+    consumer_assignor_offload_enable = _internal("consumer.assignor.offload.enable", BOOLEAN)
+    share_assignor_offload_enable = _internal("share.assignor.offload.enable", BOOLEAN)
+    streams_assignor_offload_enable = _internal("streams.assignor.offload.enable", BOOLEAN)
 
 
 GROUP_OPTIONS: dict[str, Option] = options_of(GroupOptions)
@@ -147,6 +198,8 @@ def bounds_of(name: str) -> tuple[str, str]:
     kind, _, rest = name.partition(".")
     if name == "streams.num.standby.replicas":
         return "", "group.streams.max.standby.replicas"
+    if name == "streams.num.warmup.replicas":
+        return "", "group.streams.max.warmup.replicas"
     if name == "share.partition.max.record.locks":
         return "group.share.min.partition.max.record.locks", "group.share.max.partition.max.record.locks"
     return f"group.{kind}.min.{rest}", f"group.{kind}.max.{rest}"

@@ -6,7 +6,7 @@ Each request carries `to`, where its answer goes. The group never looks at it, a
 from __future__ import annotations
 
 import typing
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from kbroker.cooperative import Work
@@ -89,6 +89,10 @@ class Tick(NamedTuple):
     """The time that the group asked for in `alarm_at` has come, perhaps a little early."""
 
 
+class Recall(NamedTuple):
+    """Event: every member must give up all partitions or tasks that the broker assigned, and then gets them again."""
+
+
 class Written(NamedTuple):
     """Outcome of the `Write` with this token: NONE once it is committed."""
 
@@ -151,6 +155,7 @@ class Write(NamedTuple):
 
     token: int
     record: GroupRecord
+    encode: Callable[[GroupRecord], Work[Record]]
 
 
 class Save(NamedTuple):

@@ -80,6 +80,7 @@ from kbroker.protocol.messages.security import (
     SaslHandshakeRequest,
     ScramCredentialUpsertion,
 )
+from kbroker.protocol.messages.streams_groups import StreamsGroupDescribeRequest
 from kbroker.protocol.messages.topics import (
     CreatableTopic,
     CreatePartitionsRequest,
@@ -96,7 +97,7 @@ from kbroker.protocol.records import Record, build_batch
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
 from tests.compat import group_requests, share_requests, transaction_requests
-from tests.support import raw_client
+from tests.support import raw_client, raw_streams
 from tests.support.peers import Endpoint
 from tests.support.raw import RawClient, error_codes
 
@@ -111,7 +112,7 @@ REFUSED = {
     **dict.fromkeys((80, 81), ErrorCode.INCONSISTENT_CLUSTER_ID),
     **dict.fromkeys((17, 36), ILLEGAL_SASL_STATE),  # the listener has no SASL
     **dict.fromkeys((29, 30, 31), SECURITY_DISABLED),  # no authorizer is configured
-    69: ErrorCode.GROUP_ID_NOT_FOUND,  # no member has joined
+    **dict.fromkeys((69, 89), ErrorCode.GROUP_ID_NOT_FOUND),  # no member has joined
 }
 # LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE,
 # NOT_COORDINATOR: ask again
@@ -265,7 +266,7 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
         topics=[TopicData(topic_name="__cluster_metadata", partitions=[PartitionData(partition_index=0)])]
     ),
     57: lambda version, at: UpdateFeaturesRequest(
-        feature_updates=[FeatureUpdateKey(feature="metadata.version", max_version_level=30)]
+        feature_updates=[FeatureUpdateKey(feature="metadata.version", max_version_level=33)]
     ),
     60: lambda version, at: DescribeClusterRequest(),
     64: lambda version, at: UnregisterBrokerRequest(broker_id=99),
@@ -279,6 +280,8 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
         topic_partitions=[],
     ),
     69: lambda version, at: ConsumerGroupDescribeRequest(group_ids=[at.name]),
+    88: lambda version, at: raw_streams.join_request(at.name, "m", [raw_streams.subtopology("0", [at.name])]),
+    89: lambda version, at: StreamsGroupDescribeRequest(group_ids=[at.name]),
     74: lambda version, at: ListConfigResourcesRequest(resource_types=[TOPIC] if version else []),
     75: lambda version, at: DescribeTopicPartitionsRequest(topics=[TopicRequest(name=at.name)]),
     **group_requests.REQUESTS,
@@ -395,6 +398,21 @@ def test_each_advertised_range_is_kafkas(ask: RawClient, peer_kind: str) -> None
     assert {key: api.advertised for key, api in APIS.items()} == {key: told[key] for key in APIS}
     if peer_kind != "kafka":
         assert set(APIS) == set(told)
+
+
+def test_a_client_that_means_another_cluster_or_broker_is_told_to_bootstrap_again(ask: RawClient) -> None:
+    """KIP-1242."""
+    told = ask(MetadataRequest(topics=[]), 12)
+
+    def error(**meant: Any) -> int:
+        request = ApiVersionsRequest(client_software_name="a", client_software_version="1", **meant)
+        return int(ask(request, 5).error_code)
+
+    by_broker = sorted(error(cluster_id=told.cluster_id, node_id=each.node_id) for each in told.brokers)
+    assert [0] + [129] * (len(told.brokers) - 1) == by_broker
+    assert 129 == error(cluster_id=told.cluster_id, node_id=77)
+    assert {129} == {error(cluster_id="another", node_id=each.node_id) for each in told.brokers}
+    assert [0, 42, 42] == [error(), error(cluster_id=told.cluster_id), error(node_id=77)]
 
 
 def test_an_unknown_version_of_api_versions_is_answered_in_version_0(ask: RawClient) -> None:

@@ -12,11 +12,12 @@ from kbroker.cooperative import run_now
 from kbroker.coordination.record_building import size_of
 from kbroker.errors import ErrorCode as E
 from kbroker.groups import refusals
+from kbroker.groups.classic.kind import GROUP_BATCHES_MAX
 from kbroker.groups.consumer import records as consumer_records
 from kbroker.groups.consumer import state
-from kbroker.groups.consumer.member import Current, held_from
+from kbroker.groups.consumer.member import Current
 from kbroker.groups.events import Protocol
-from kbroker.groups.group_shard import GROUP_BATCHES_MAX
+from kbroker.groups.held import held_from
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.records import value_of
 from kbroker.groups.share import records as share_records
@@ -253,12 +254,12 @@ def test_records_of_partitions_have_the_bytes_of_the_general_encoder_and_their_s
         ]
         for each in (assigned, revoking)
     ]
-    target = consumer_records.target("g", "m", one)
+    target = consumer_records.TARGETS.part("g", "m", one)
 
     assert (
         value_of(c.TargetValue(topic_partitions=topics))
         == target[1]
-        == share_records.target("g", "m", one)[1]
+        == share_records.TARGETS.part("g", "m", one)[1]
     )
     assert (
         value_of(

@@ -6,15 +6,14 @@ Empty, Stable ───────────────────► Assig
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.answers import refusal
-from kbroker.groups.classic import CONSUMER_PROTOCOL_TYPE
+from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE
 from kbroker.groups.consumer import classic_members, heartbeats, migration
-from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult, RecallPartitions
+from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult
 from kbroker.groups.consumer.member import Member
-from kbroker.groups.consumer.planning import Planned
 from kbroker.groups.consumer.state import GroupState, Matched
 from kbroker.groups.events import (
     Answer,
@@ -26,17 +25,15 @@ from kbroker.groups.events import (
     Leave,
     Listed,
     Now,
+    Recall,
     Reply,
     Sync,
     Tick,
 )
-from kbroker.groups.group_logging import REASON_LENGTH_MAX
 from kbroker.groups.kinds import CLASSIC, CONSUMER
+from kbroker.groups.limits import REASON_LENGTH_MAX
 from kbroker.groups.records import Record
-from kbroker.groups.target import NOTHING, Assignment
-
-# Late members that are removed in one go: some milliseconds. The others follow in the next iteration of the loop.
-REMOVALS_PER_TICK = 100
+from kbroker.groups.target import NOTHING, Assignment, Planned
 
 _SETTLED = ("Empty", "Stable")
 
@@ -91,7 +88,7 @@ class ConsumerGroup:
             if answer is None or not answer.error:
                 state.advance_epoch()
             self._follow_state()
-        effects = state.take_effects()
+        effects = state.changes.take()
         if downgrade is not None:
             effects += downgrade
         if answer is not None and (downgrade is None or successor is None):
@@ -117,10 +114,10 @@ class ConsumerGroup:
                 case Tick():
                     self._remove_late_members(now)
                 case Planned():
-                    state.take_target(event, now)
+                    state.take_target(cast("Planned[Assignment]", event), now)
                 case Matched():
                     state.take_matches(event)
-                case RecallPartitions():
+                case Recall():
                     state.recall_partitions()
         except KafkaError as error:
             if isinstance(event, ConsumerHeartbeat):
@@ -134,13 +131,12 @@ class ConsumerGroup:
             (state.sessions, "its session timed out"),
             (state.rebalances, "it did not take part in the rebalance within its rebalance timeout"),
         ):
-            due = deadlines.take_due(now.monotonic)
-            for member_id in due[REMOVALS_PER_TICK:]:
-                deadlines.set(member_id, now.monotonic)
-            for member_id in due[:REMOVALS_PER_TICK]:
+            for member_id in deadlines.take_some_due(now.monotonic):
                 member = state.roster.members[member_id]
                 state.remove(member)
-                state.log("member removed", member=member_id, client_id=member.profile.client_id, why=why)
+                state.changes.log(
+                    "member removed", member=member_id, client_id=member.profile.client_id, why=why
+                )
 
     def _follow_state(self) -> None:
         """Take the new state. Log when a rebalance begins and when it has ended."""
@@ -149,9 +145,13 @@ class ConsumerGroup:
         if self.state == was:
             return
         if self.state in _SETTLED:
-            state.log(f"group {self.state.lower()}", epoch=state.target.group_epoch, members=self.members)
+            state.changes.log(
+                f"group {self.state.lower()}", epoch=state.target.group_epoch, members=self.members
+            )
         elif was in _SETTLED:
-            state.log("group rebalances", epoch=state.target.group_epoch, why=state.cause[:REASON_LENGTH_MAX])
+            state.changes.log(
+                "group rebalances", epoch=state.target.group_epoch, why=state.cause[:REASON_LENGTH_MAX]
+            )
 
     def close(self, error: ErrorCode, now: Now) -> list[Effect]:
         """Return no effects: no request waits in a consumer group."""
@@ -174,7 +174,7 @@ class ConsumerGroup:
             return ErrorCode.UNSUPPORTED_VERSION
         if commit.generation == member.current.epoch or (not is_classic and _held_all(member, commit)):
             return ErrorCode.NONE
-        return ErrorCode.ILLEGAL_GENERATION if is_classic or in_transaction else ErrorCode.STALE_MEMBER_EPOCH
+        return ErrorCode.ILLEGAL_GENERATION if is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
         """Return the error for an OffsetFetch. One that names a member needs its exact epoch."""
