@@ -7,7 +7,7 @@ voterCount: 3
 # A lower replicaCount first empties the brokers that leave.
 resizing:
   balance: true  # even out the replicas after each change of replicaCount, and give the topics of a single broker three
-  waitSeconds: 120  # Helm waits this long for the balance, which then goes on by itself
+  waitSeconds: 120  # Helm waits this long for new brokers to be filled; the balance then goes on by itself
 # true: go on with an upgrade that would cost the majority or a partition.
 forceUpgrade: false
 # Stops all brokers, and gives each volume a pod without a broker: deploy/FULLNAME-maintenance-N.

@@ -86,3 +86,26 @@ def test_fewer_brokers_must_stay_in_three_racks_if_the_cluster_has_them():
 def test_only_the_first_three_brokers_must_not_share_a_rack():
     assert "brokers 0 and 2 are both in a" == ROLLOUT["shared_rack"](in_racks("abacbc"))
     assert [None] * 2 == [ROLLOUT["shared_rack"](in_racks(each)) for each in ("abcaaa", "   ")]
+
+
+def plan(partitions, size, stuck):
+    return {
+        "partitions_left": partitions,
+        "bytes_left": size,
+        "obstacles": [{"partition_count": stuck}] * bool(stuck),
+    }
+
+
+@pytest.mark.parametrize(
+    "before, now, expected",
+    [
+        (plan(1, 50, 1), plan(1, 50, 1), True),
+        (plan(1, 50, 1), plan(1, 70, 1), True),  # it is being written
+        (plan(2, 50, 1), plan(2, 70, 1), False),
+        (plan(1, 50, 1), plan(1, 40, 1), False),  # another one moves, and the stuck one is not planned
+        (plan(1, 50, 0), plan(1, 50, 0), False),
+        (None, None, False),
+    ],
+)
+def test_an_emptying_is_stuck_when_only_partitions_with_an_obstacle_are_left(before, now, expected):
+    assert expected == ROLLOUT["is_stuck"](before, now)

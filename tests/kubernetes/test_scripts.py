@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import json
 import os
+import re
 import sys
 import time
 
@@ -38,7 +39,19 @@ def load(tmp_path, monkeypatch):
             )
         importlib.invalidate_caches()
         kube = importlib.import_module("kube")
-        kube.request = lambda path, *_: next((body for part, body in api.items() if part in path), {})
+
+        def request(path, method="GET", body=None):
+            found = next((each for part, each in api.items() if part in path), {})
+            if method == "PATCH":
+                notes = (
+                    found.setdefault("metadata", {}).get("annotations", {}) | body["metadata"]["annotations"]
+                )
+                found["metadata"]["annotations"] = {
+                    name: text for name, text in notes.items() if text is not None
+                }
+            return found
+
+        kube.request = request
         return importlib.import_module(script)
 
     yield loaded
@@ -162,15 +175,70 @@ def test_provisioning_creates_a_topic_with_all_its_replicas_while_a_broker_is_do
         brokers.kill()
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("is_forced", [False, True])
-def test_a_stuck_emptying_is_refused_with_its_obstacle_unless_the_upgrade_is_forced(load, is_forced):
-    installed = {"data": {"cluster.json": json.dumps({"brokers": 4, "voters": 3, "links": ["SSL"]})}}
-    api = {
+def installed(brokers, voters=3, **notes):
+    cluster = json.dumps({"brokers": brokers, "voters": voters, "links": ["SSL"]})
+    config = {"data": {"cluster.json": cluster}, "metadata": {"annotations": notes}}
+    return {
         "pods": {"items": []},
-        "configmaps": installed,
+        "configmaps": config,
         "secrets": {"metadata": {}, "data": {"tls.crt": "-"}},
     }
+
+
+def test_force_lets_no_majority_of_the_voters_leave(load):
+    with Cluster(3) as brokers:
+        brokers.create_topic("orders", 1, replication_factor=3)
+        preflight = load(
+            "preflight",
+            "kbroker-hooks",
+            "replicaCount=1,forceUpgrade=true",
+            api=installed(3),
+            brokers=brokers,
+        )
+
+        with pytest.raises(preflight.Failure, match="forceUpgrade does not override this"):
+            preflight.main()
+        brokers.kill()
+
+
+def test_other_voters_are_refused_for_an_image_that_cannot_change_them(load, monkeypatch):
+    preflight = load("preflight", "kbroker-hooks", "replicaCount=5,voterCount=5", api=installed(5))
+    preflight.main()
+
+    monkeypatch.setattr("kbroker.__version__", "0.5.0")
+
+    with pytest.raises(preflight.Failure, match="cannot change its voters"):
+        preflight.main()
+
+
+def test_a_growth_that_lacks_a_broker_is_noted_and_the_next_upgrade_gives_all_topics_replicas(load):
+    api = installed(3, **{"kbroker/resized": "1"})
+    with Cluster(3, {"kbroker.move.disk.percent.max": 100}) as brokers:
+        brokers.create_topic("-x", 1, replication_factor=1)
+        balance = load(
+            "balance", "kbroker-hooks", "replicaCount=4,resizing.waitSeconds=0", api=api, brokers=brokers
+        )
+        importlib.import_module("commands").BROKER_WAIT_S = 0
+
+        balance.main()
+        assert (
+            "broker 3 is not registered" in api["configmaps"]["metadata"]["annotations"]["kbroker/obstacle"]
+        )
+
+        balance.wanted()["brokers"] = 3
+        balance.main()
+        assert {} == api["configmaps"]["metadata"]["annotations"]
+        eventually(
+            "three replicas",
+            lambda: 3 == json.loads(balance.kbroker("export"))["topics"][0]["replication_factor"],
+        )
+        brokers.kill()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_stuck_emptying_is_refused_with_its_obstacle_unless_the_upgrade_is_forced(load, capsys, is_forced):
+    api = installed(4)
     slowly = {"kbroker.move.bytes.per.second": 1024, "kbroker.move.disk.percent.max": 100}
     with Cluster(4, slowly) as brokers:
         preflight = load(
@@ -188,6 +256,7 @@ def test_a_stuck_emptying_is_refused_with_its_obstacle_unless_the_upgrade_is_for
 
         if is_forced:
             preflight.main()
+            assert re.search(r"forceUpgrade overrides: broker 3 .*single-", capsys.readouterr().out)
         else:
             with pytest.raises(preflight.Failure, match=r"broker 3 cannot be emptied: .*single-"):
                 preflight.main()

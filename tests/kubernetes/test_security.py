@@ -112,6 +112,16 @@ def test_the_declared_quota_and_the_prefixed_acl_exist(release, servers):
     assert "prefixed" in line.lower()
 
 
+def test_helm_test_logs_in_at_both_listeners_and_leaves_no_topic_and_no_acl(release):
+    def state():
+        return release.as_admin("topic", "list"), release.as_admin("acl", "list")
+
+    before, findings = state(), release.test()
+
+    assert all(f"ok\t{listener}: broker 2: consume" in findings for listener in ("client", "external"))
+    assert before == state()
+
+
 def test_the_schema_registry_gives_each_user_the_rights_that_they_have_on_the_topic(release):
     def register(user):
         script = f"""

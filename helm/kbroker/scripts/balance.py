@@ -1,32 +1,49 @@
 """The hook after an upgrade or a rollback: does the work that preflight.py has noted.
 
-Work that cannot be done now stays noted for the next upgrade. A failed hook would make --atomic take serving brokers away
-again, and would make Helm reuse the values from before this upgrade.
+Work that cannot be done now stays noted for the next upgrade, and `helm test` reports it. A failed hook would make
+--atomic take serving brokers away again, and Helm reuse the values from before this upgrade.
 """
 
 import json
 import sys
+import time
 
 import notes
 from commands import attempt, cluster_status, described, kbroker, wait_for_brokers, wanted
 from kube import Failure
 
+OBSTACLE_CHARACTERS_MAX = 1000
+
 
 def main() -> None:
     noted = notes.read(wanted())
+    if noted.keys() & {notes.RESIZED, notes.RECOUNTED}:
+        try:
+            settle(noted)
+        except Failure as failure:
+            print(f"the cluster is not settled, and the next upgrade tries again: {failure}")
+            notes.write(wanted(), notes.OBSTACLE, str(failure)[:OBSTACLE_CHARACTERS_MAX])
+        else:
+            notes.write(wanted(), notes.OBSTACLE, None)
+    # This comes last: if Helm's time ends before, it goes on reusing the values of the maintenance.
     if notes.MAINTENANCE_ENDS in noted:
         notes.write(wanted(), notes.MAINTENANCE_ENDS, None)
-    if not noted.keys() & {notes.RESIZED, notes.RECOUNTED}:
-        return
-    try:
-        absent = wait_for_brokers(joining=notes.RESIZED in noted)
-        if notes.RECOUNTED in noted:
-            set_voters()
-            notes.write(wanted(), notes.RECOUNTED, None)
-        if notes.RESIZED in noted:
-            balance(absent, was_single=noted[notes.RESIZED] == "1")
-    except Failure as failure:
-        print(f"the cluster is not settled, and the next upgrade tries again: {failure}")
+
+
+def settle(noted: dict[str, str]) -> None:
+    deadline = time.monotonic() + wanted()["waitSeconds"]
+    absent = wait_for_brokers(joining=notes.RESIZED in noted)
+    if notes.RECOUNTED in noted:
+        set_voters()
+        notes.write(wanted(), notes.RECOUNTED, None)
+    if notes.RESIZED in noted:
+        begin_balance(absent, was_single=noted[notes.RESIZED] == "1")
+        notes.write(wanted(), notes.RESIZED, None)
+        if wanted()["balance"] and not absent and (seconds := int(deadline - time.monotonic())) > 0:
+            print(
+                attempt("kbroker", "cluster", "balance", f"--timeout={seconds}", shows_progress=True).stdout,
+                end="",
+            )
 
 
 def set_voters() -> None:
@@ -42,36 +59,35 @@ def set_voters() -> None:
             raise
 
 
-def balance(absent: dict[int, str], *, was_single: bool) -> None:
+def begin_balance(absent: dict[int, str], *, was_single: bool) -> None:
     """Keep the brokers that an abandoned upgrade began to empty, and even out the replicas."""
     if staying := [str(id) for id in cluster_status()["plan"]["leaving"] if id < wanted()["brokers"]]:
         print(kbroker("cluster", "remove", *staying, "--cancel"), end="")
     if "not registered" in absent.values():
         raise Failure(f"{described(absent)}: `kubectl logs POD --all-containers` says what it waits for")
     if wanted()["balance"]:
-        if was_single:
-            add_replicas()
+        refusals = add_replicas() if was_single else []
         print(kbroker("cluster", "balance", "--no-wait"), end="", flush=True)
-    notes.write(wanted(), notes.RESIZED, None)
-    if absent:
-        print(f"the balance goes on later: {described(absent)}")
-    elif wanted()["balance"] and (seconds := wanted()["waitSeconds"]):
-        print(
-            attempt("kbroker", "cluster", "balance", f"--timeout={seconds}", shows_progress=True).stdout,
-            end="",
-        )
+        if refusals:
+            raise Failure(f"{len(refusals)} topic(s) got no further replicas: {refusals[0]}")
 
 
-def add_replicas() -> None:
-    """Give the topics of a single broker the replicas of a new topic, unless the values name their number."""
-    factor = min(wanted()["replicas"], wanted()["brokers"])
+def add_replicas() -> list[str]:
+    """Give the topics of a single broker more replicas, unless the values name their number. Return the errors."""
+    factor, refusals = min(wanted()["replicas"], wanted()["brokers"]), []
     exported = kbroker("export", "--without=acls", "--without=quotas", "--without=users")
     for topic in json.loads(exported)["topics"]:
         if topic["replication_factor"] < factor and topic["name"] not in wanted()["fixedTopics"]:
-            print(
-                kbroker("topic", "alter", topic["name"], f"--replication-factor={factor}", "--no-wait"),
-                end="",
-            )
+            try:
+                print(
+                    kbroker(
+                        "topic", "alter", f"--replication-factor={factor}", "--no-wait", "--", topic["name"]
+                    ),
+                    end="",
+                )
+            except Failure as failure:
+                refusals.append(str(failure))
+    return refusals
 
 
 if __name__ == "__main__":

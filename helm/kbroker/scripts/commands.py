@@ -48,7 +48,8 @@ def attempt(
 
     `login` has the options for another listener than the client listener.
     """
-    words = [*arguments, *(login or _client_login())]
+    options_end = arguments.index("--") if "--" in arguments else len(arguments)
+    words = [*arguments[:options_end], *(login or _client_login()), *arguments[options_end:]]
     # Some commands write bytes.
     stdout, stderr = io.TextIOWrapper(io.BytesIO(), "utf-8"), io.StringIO()
     with (

@@ -21,12 +21,12 @@ from kube import Failure, find, own, request
 WANTED = Path("/mnt/chart/wanted.json")
 # Helm gives up earlier, unless its --timeout is raised. The cluster goes on either way.
 EMPTYING_S_MAX = 24 * 3600
-# An emptying is stuck if it has an obstacle and moves nothing for so long.
+# The time between two looks at an emptying, to see whether it is stuck.
 STUCK_S = 15
 # A refusal waits for a pod that is just starting. Where all are ready, it outlasts an address that DNS has cached.
 PATIENCE_S, PATIENCE_ALL_READY_S = 8, 45
-WAYS_ON = """\
-To go on nevertheless, set forceUpgrade=true; a rollback takes --no-hooks.
+FORCE = "To go on nevertheless, set forceUpgrade=true; a rollback takes --no-hooks."
+PENDING = """\
 Helm leaves a refused rollback pending, and takes no upgrade until you run:
   kubectl -n {namespace} delete secret -l owner=helm,name={release},status=pending-rollback"""
 
@@ -47,13 +47,13 @@ def main() -> None:
     steps = [check_name, check_older_volumes]
     if config:
         check_maintenance(wanted)
-        steps += [check_links, empty_leaving_brokers, check_rollout]
+        steps += [check_image, check_links, shrink, check_rollout]
     for step in steps:
         try:
             step(wanted, installed)
         except Refusal as refusal:
             if not wanted["force"]:
-                raise Failure(f"{refusal}.\n{WAYS_ON.format_map(wanted)}") from None
+                raise Failure(f"{refusal}.\n{FORCE}\n{PENDING.format_map(wanted)}") from None
             print(f"forceUpgrade overrides: {refusal}", flush=True)
     credentials.ensure(wanted["secrets"])
     if config:
@@ -95,7 +95,8 @@ def check_maintenance(wanted: Json) -> None:
         raise Failure(
             "maintenance.enabled=true would stop all brokers. The upgrade that ended the last maintenance has failed, so "
             "Helm reuses the values from before it.\nAdd --set maintenance.enabled=false to keep the brokers running, or "
-            f"--set maintenance.confirm={word} to stop them. A rollback takes --no-hooks."
+            f"--set maintenance.confirm={word} to stop them. A rollback takes --no-hooks.\n"
+            + PENDING.format_map(wanted)
         )
 
 
@@ -136,6 +137,17 @@ def names_with_volumes(wanted: Json) -> set[str]:
     return names
 
 
+def check_image(wanted: Json, installed: Json) -> None:
+    """Refuse other founders for an image whose voters are its founders. This job runs that image."""
+    if wanted["founders"] != installed.get("founders", installed["voters"]):
+        from kbroker import __version__
+
+        if [int(part) for part in __version__.split(".")[:2]] < [0, 7]:
+            raise Refusal(
+                f"the image has version {__version__}, which cannot change its voters: upgrade it first"
+            )
+
+
 def check_links(wanted: Json, installed: Json) -> None:
     new, old = wanted["links"], installed.get("accepts") or installed["links"]
     if wanted["brokers"] == 1:
@@ -151,11 +163,24 @@ def check_links(wanted: Json, installed: Json) -> None:
         )
 
 
-def empty_leaving_brokers(wanted: Json, installed: Json) -> None:
+def shrink(wanted: Json, installed: Json) -> None:
     # `kubectl scale` may have added pods.
     count = max([installed["brokers"], *(int(pod.rpartition("-")[2]) + 1 for pod in broker_pods(wanted))])
     if not (leaving := [str(id) for id in range(wanted["brokers"], count)]):
         return
+    try:
+        empty(leaving, wanted, installed)
+    except Refusal as refusal:
+        voters = (status_if_known() or {}).get("voters") or []
+        if voters and 2 * sum(id < wanted["brokers"] for id in voters) <= len(voters):
+            raise Failure(
+                f"{refusal}.\nforceUpgrade does not override this: the brokers that stay are no majority of the voters.\n"
+                + PENDING.format_map(wanted)
+            ) from None
+        raise
+
+
+def empty(leaving: list[str], wanted: Json, installed: Json) -> None:
     from commands import attempt, cluster_status  # an install does not wait for kbroker's imports
 
     listed = ", ".join(leaving)
@@ -181,12 +206,14 @@ def empty_leaving_brokers(wanted: Json, installed: Json) -> None:
     while (emptied := attempt(*remove, f"--timeout={STUCK_S}")).failed:
         why = emptied.stderr.strip().splitlines()[-1].removeprefix("Error: ")
         print(why, flush=True)
-        plan = (status_if_known() or {}).get("plan") or {}
-        left = plan.get("partitions_left"), plan.get("bytes_left")
-        is_stuck = left == before and (not plan or plan["obstacles"] or not plan["leaving"])
-        if is_stuck or time.monotonic() > deadline:
+        plan = (status_if_known() or {}).get("plan")
+        if time.monotonic() > deadline or (plan and not plan["leaving"]):
+            raise Failure(
+                f"broker {listed} is not empty: {why}. See `kbroker cluster status`, and repeat the upgrade"
+            )
+        if rollout.is_stuck(before, plan):
             raise Refusal(f"broker {listed} cannot be emptied: {why}")
-        before = left
+        before = plan
         time.sleep(1)
     print(emptied.stdout, end="", flush=True)
 

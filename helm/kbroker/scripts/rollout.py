@@ -44,6 +44,19 @@ def cost(pods: list[Pod], founders: int, status: dict[str, Any] | None) -> str |
     return None
 
 
+def is_stuck(before: dict[str, Any] | None, now: dict[str, Any] | None) -> bool:
+    """Tell whether only partitions with an obstacle are left of an emptying. The plans are those of two statuses, if known.
+
+    The bytes that are left of a stuck partition rise while it is written.
+    """
+    if not (before and now and before["obstacles"] and now["obstacles"]):
+        return False
+    has_moved = any(now[left] < before[left] for left in ("partitions_left", "bytes_left"))
+    return (
+        not has_moved and sum(each["partition_count"] for each in now["obstacles"]) >= now["partitions_left"]
+    )
+
+
 def lost_racks(status: dict[str, Any] | None, staying: int) -> str | None:
     """Return the harm if the first `staying` brokers stand in fewer than three racks, and in fewer than all do."""
     racks = _racks(status)

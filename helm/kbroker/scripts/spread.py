@@ -5,7 +5,7 @@ from typing import Any
 
 Verdict = tuple[str, str, str | None]  # status, detail, cure
 
-MOVE = "move a broker by deleting its pod and its claim, one at a time"
+MOVE = "move a broker: cordon the nodes of the fuller zones, and delete its pod and its claim"
 
 
 def judge(zones: dict[int, str], status: dict[str, Any], *, insists: bool) -> Verdict:
@@ -21,7 +21,7 @@ def judge(zones: dict[int, str], status: dict[str, Any], *, insists: bool) -> Ve
     if len(zones) < len(brokers):
         return "warning", f"{said}, and the others' zones are not known", "start all brokers"
     if len(counts) < 3:
-        cure = f"add nodes in three zones, {MOVE}, and set zoneSpreadPreset=hard"
+        cure = f"add nodes in three zones, and {MOVE}"
         return harm, f"{said}: the loss of a zone can stop the cluster", cure
     if max(counts.values()) > 1 and not any(each["rack"] for each in brokers):
         cure = "set brokerRackAwareness.enabled=true, and then run `kbroker cluster balance`"

@@ -15,6 +15,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import notes
 import outside
 import spread
 from commands import CHART, attempt, cluster_status, kbroker, login_options, wait_for_brokers
@@ -80,6 +81,9 @@ def findings() -> Iterator[Finding]:
     for id, state in absent.items():
         cure = f"see `kubectl describe pod {pod(id)}` and `kubectl logs {pod(id)} --all-containers`"
         yield Finding(f"broker {id}", "failed", f"it is {state}", cure)
+    if ACCOUNT.exists() and (obstacle := notes.read(plan()).get(notes.OBSTACLE)):
+        cure = "remove that cause, and run `helm upgrade` with the same values"
+        yield Finding("resizing", "failed", f"the last one is unfinished: {' '.join(obstacle.split())}", cure)
     for each in doctor():
         yield in_terms_of_the_chart(
             each, "client", "check clusterDomain, the cluster's DNS, and networkPolicy"

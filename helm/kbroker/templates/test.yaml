@@ -11,7 +11,7 @@
     "mechanism" (without $plan.mechanisms "OAUTHBEARER" | first)
     "user" $plan.sasl.adminUser) }}
 {{- end }}
-{{- include "kbroker.scripts" (list . "verify.py" "outside.py" "spread.py") }}
+{{- include "kbroker.scripts" (list . "verify.py" "notes.py" "outside.py" "spread.py") }}
 verify.json: {{ dict
   "name" (include "kbroker.fullname" .)
   "external" $external
@@ -72,6 +72,7 @@ metadata:
 rules:
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
   - {apiGroups: [""], resources: [services], verbs: [get], resourceNames: {{ append $services (print $name "-external") | toJson }}}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ quote $name }}]}
   - {apiGroups: [""], resources: [pods], verbs: [patch], resourceNames: [{{ $own }}]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
