@@ -69,15 +69,16 @@ def backup() -> None:
 
 @backup.command("list")
 @_url_argument
+@click.option("-t", "--topic", metavar="TOPIC", help="List only the points that have this topic.")
 @_output_option
-def list_points(bucket: Bucket, output: str) -> None:
+def list_points(bucket: Bucket, topic: str | None, output: str) -> None:
     """List the restore points at URL, the oldest first. `kbroker start --at` takes their times."""
     with _failures_told(), Progress("listing") as progress:
         numbers, listed = points.point_numbers(bucket), []
-        for number, found in _side_by_side(partial(points.read_summary, bucket), numbers, SUMMARIES_AT_ONCE):
+        for number, found in _side_by_side(partial(_summary, bucket, topic), numbers, SUMMARIES_AT_ONCE):
             if found is not None:
                 listed.append(_described(number, found))
-            progress.tell(f"{len(listed):,} of {len(numbers):,} points")
+            progress.tell(f"point {number} of {numbers[0]} to {numbers[-1]}")
     with stdout_written():
         if output == "json":
             return click.echo(json_text(json.dumps(listed, indent=2, ensure_ascii=False)))
@@ -93,6 +94,19 @@ def list_points(bucket: Bucket, output: str) -> None:
             ),
             folding=["WHY"],
         )
+
+
+def _summary(bucket: Bucket, topic: str | None, number: int) -> Summary | ObjectDamaged | None:
+    """Return a point's summary or its damage; None if the point is gone, or lacks `topic`."""
+    if topic is None:
+        return points.read_summary(bucket, number)
+    try:
+        point = read_point(bucket, number)
+        return point.summary if any(topic == each[0] for each in points.state_of(point).topics) else None
+    except ObjectMissing:
+        return None
+    except ObjectDamaged as damage:
+        return damage
 
 
 def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:

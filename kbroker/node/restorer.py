@@ -34,7 +34,7 @@ from kbroker.seams import Clock, Threads
 from kbroker.server.services import Services
 from kbroker.storage.directory import Opened
 
-logger = logs.get_logger("bucket")
+logger = logs.get_logger("backup")
 
 LINE_SECONDS = 5.0  # between two log lines of progress
 POLL_SECONDS = 0.05  # while other brokers are waited for
@@ -333,7 +333,9 @@ def _time_of(settings: Settings, clock: Clock) -> int | None:
     try:
         return position_text.parse_time(text, clock.wall_ms())
     except ValueError as error:
-        raise StartError(f"--at (kbroker.restore.at): {error}") from None
+        raise StartError(
+            f"--at (kbroker.restore.at): {error}; `kbroker backup list` has each point's time"
+        ) from None
 
 
 def _warn_of(choice: points.Choice, fitted: restored_state.Fitted) -> None:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from kbroker.cluster.commands import Command
 from kbroker.config import Settings
+from kbroker.observe import logs
 from kbroker.seams import Clock, Threads
 from kbroker.server.services import Services
 from kbroker.storage.directory import Opened
@@ -15,6 +16,8 @@ from kbroker.storage.directory import Opened
 if TYPE_CHECKING:
     from kbroker.node.backups import OpenBucket
     from kbroker.node.restorer import Restorer
+
+logger = logs.get_logger("backup")
 
 
 class Restoring:
@@ -51,6 +54,10 @@ class Restoring:
         state = services.cluster.state
         if state.is_restoring or (self._is_asked and state.restored is None):
             return await self._restorer.run(services, opened, propose, founders)
+        if self._is_asked and state.restored is not None:
+            logger.info(
+                "restore complete before this start: nothing is restored now", point=state.restored.point
+            )
         return None
 
     @cached_property

@@ -1,10 +1,13 @@
 """`kbroker backup list` and `verify`, and `doctor --bucket`, on a folder."""
 
+from uuid import UUID
+
 import pytest
 from msgspec.structs import replace
 
 from kbroker.bucket import layout
 from kbroker.cli.diagnosis.bucket import probe
+from kbroker.cluster import commands as c
 from tests.faults.clusters import contents
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.points import HandMade, batch_at
@@ -28,6 +31,24 @@ def test_list_shows_whole_partial_and_damaged_points(cli, backup):
     assert ["whole", "partial", "damaged"] == [
         each["state"] for each in cli("backup", "list", backup.url, "-o", "json").json
     ]
+
+
+def test_list_finds_the_points_that_have_a_topic(cli, backup):
+    backup.point()
+    backup.scene.apply(c.CreateTopics([c.NewTopic("orders", UUID(int=2), [(0,)])]))
+    backup.point()
+    backup.scene.apply(c.DeleteTopics([UUID(int=2)]))
+    backup.point()
+
+    assert ["2"] == [row[0] for row in cli("backup", "list", backup.url, "--topic", "orders").rows]
+
+
+def test_the_parent_of_a_prefix_and_too_early_a_time_lead_to_the_right_ones(cli, backup):
+    backup.point()
+
+    assert f"such as {backup.url}" in cli("backup", "list", f"file://{backup.folder.parent}", code=1).err
+    refused = cli("backup", "verify", backup.url, "--at", "2020-01-01", code=1)
+    assert "the oldest is of 2027-01-15T08:00:00.000Z" in refused.err
 
 
 def test_verify_reads_the_point_of_a_listed_time_and_writes_nothing(cli, backup):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from datetime import UTC, datetime, timedelta
 from functools import cache, partial
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -16,6 +18,11 @@ from kbroker.cluster import features, snapshot
 from kbroker.cluster.names import check_topic_name
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.errors import KafkaError
+
+# Below a prefix without points, so many objects are looked at for the prefixes of backups.
+SEARCHED_OBJECTS_MAX = 20_000
+PREFIXES_NAMED_MAX = 5
+_OF_A_BACKUP_BELOW = re.compile(rf"(.+)/(?:{layout.POINTS}|{layout.DATA})/[0-9]{{12}}[.-]")
 
 
 class Choice(NamedTuple):
@@ -36,7 +43,10 @@ def point_numbers(bucket: Bucket) -> list[int]:
     numbers = (layout.point_number(each.name) for each in bucket.list(layout.POINTS))
     if found := sorted(number for number in numbers if number is not None):
         return found
-    raise BucketRefused(f"{bucket.url} has no restore point: give the URL that kbroker.bucket.url had")
+    names = (each.name for each in islice(bucket.list(), SEARCHED_OBJECTS_MAX))
+    below = sorted({f"{bucket.url}/{found[1]}" for found in map(_OF_A_BACKUP_BELOW.match, names) if found})
+    hint = f", such as {' or '.join(below[:PREFIXES_NAMED_MAX])}" if below else ""
+    raise BucketRefused(f"{bucket.url} has no restore point: give the URL that kbroker.bucket.url had{hint}")
 
 
 def read_summary(bucket: Bucket, number: int) -> Summary | ObjectDamaged | None:
@@ -110,6 +120,8 @@ def choose(bucket: Bucket, at_ms: int | None, *, allow_partial: bool = False) ->
             return Choice(found, passed_over)
     when = "" if at_ms is None else f" of {time_text(at_ms)} or earlier"
     why = f" ({passed_over[0]})" if passed_over else ""
+    if not passed_over and isinstance(oldest := summary_of(numbers[0]), Summary):
+        why = f" (the oldest is of {time_text(oldest.time_ms)})"
     fix = "; --allow-partial takes a partial one" if has_partial else ""
     raise BucketRefused(
         f"{bucket.url} has no whole point{when}{why}: `kbroker backup list` shows the points{fix}"

@@ -14,7 +14,7 @@ from kbroker.bucket.store import Bucket, BucketUnavailable, ObjectDamaged
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads
 
-logger = logs.get_logger("bucket")
+logger = logs.get_logger("backup")
 
 T = TypeVar("T")
 
