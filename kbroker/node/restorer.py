@@ -6,7 +6,7 @@ the bucket, and says so (`ReportRestored`). No broker is unfenced before all hav
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import aclosing
 from functools import partial
 from uuid import UUID
@@ -192,7 +192,7 @@ class Restorer:
         if point.summary.token != restore.token:
             raise ObjectDamaged(f"point {restore.point} was replaced by that of another cluster")
         fillings = await self._open_logs(services, point)
-        wanted = [(each.row, each.next_offset) for each in fillings.values()]
+        wanted = [(each.row, each.log.end) for each in fillings.values()]
         planned = await source.call(partial(reads.plan, wanted=wanted))
         total = sum(part.extent.size for read in planned for part in read.parts)
         if total > (free := directory.disk.free_bytes(directory.path)):
@@ -244,9 +244,16 @@ class Restorer:
             expected = directory.expected(tp, topic.id, config, replaceable=True)
             for size in directory.opening(tp, topic.id, config, expected=expected):
                 await progress.at(number, size)
-            fillings[topic.id, row.partition] = Filling(directory.logs[tp], row)
+            filling = fillings[row.key] = Filling(directory.logs[tp], row)
+            filling.begin()
             await progress.at(number)
+        await self._until_starts_saved(fillings.values())
         return fillings
+
+    async def _until_starts_saved(self, fillings: Collection[Filling]) -> None:
+        await waiting.until(self._clock, lambda: all(each.is_start_saved for each in fillings))
+        for each in fillings:
+            each.check()
 
     async def _until_room(self, filling: Filling, size: int) -> None:
         filling.log.context.turn.run()  # hands the appended batches to a thread
@@ -267,9 +274,7 @@ class Restorer:
                     f"{each.log.tp} was not written to its end: the next start goes on with the restore"
                 )
             each.save_start()
-        await waiting.until(self._clock, lambda: all(each.is_start_saved for each in fillings))
-        for each in fillings:
-            each.check()
+        await self._until_starts_saved(fillings)
         # Every replica will have these records before any is read.
         directory.checkpoint({each.log.tp: each.row.end for each in fillings})
 

@@ -1,6 +1,8 @@
 """A restore tries a bucket again, for a limited time, and reads only a little ahead."""
 
 import asyncio
+import gc
+import weakref
 from contextlib import aclosing
 
 import pytest
@@ -55,6 +57,18 @@ async def test_a_bucket_that_has_answered_once_gets_five_minutes_and_a_refusal_n
         await bucket.call(failing_until(world, 601))
     with pytest.raises(BucketRefused):
         await bucket.call(failing_until(world, 601, BucketRefused))
+
+
+async def test_a_result_is_freed_without_the_garbage_collector():
+    world = AtOnce()
+    gc.disable()
+    try:
+        result = weakref.ref(
+            await source.Source(MemoryBucket(), clock=world, threads=world).call(lambda _: set())
+        )
+        assert result() is None
+    finally:
+        gc.enable()
 
 
 async def test_reads_run_ahead_by_a_limited_size(monkeypatch):

@@ -17,16 +17,22 @@ class Filling:
     def __init__(self, log: PartitionLog, row: Row) -> None:
         self.log = log
         self.row = row
-        self._is_begun = bool(log.size) and not log.lost and log.start <= row.start and log.end <= row.end
-        self._end = log.end if self._is_begun else 0
         self._failure: BaseException | None = None
-        self.is_start_saved = False
+        self.is_start_saved = True
         log.observe(self)
 
-    @property
-    def next_offset(self) -> int:
-        """The offset from which on the log lacks the row's batches."""
-        return self._end if self._is_begun else self.row.start
+    def begin(self) -> None:
+        """Empty the log at the row's start, unless it holds a part of the row. Append once `is_start_saved`.
+
+        After a crash, records above an older start on the disk would look like a lost first segment.
+        """
+        log, row = self.log, self.row
+        if log.size and not log.lost and log.start <= row.start and log.end <= row.end:
+            return
+        if row.start or log.segments:
+            log.restart_at(row.start)
+        log.lost = False
+        self.save_start()
 
     def log_moved(self) -> None:
         """Do nothing: the log has no readers yet."""
@@ -42,25 +48,20 @@ class Filling:
 
     def missing(self, extent: Extent, data: memoryview) -> Iterator[RecordBatch]:
         """Yield those batches of an extent that the log lacks."""
-        return (
-            each for each in batches_of(extent, data) if self.next_offset < each.next_offset <= self.row.end
-        )
+        return (each for each in batches_of(extent, data) if self.log.end < each.next_offset <= self.row.end)
 
     def append(self, batch: RecordBatch) -> None:
         """Append the next batch."""
         self.check()
-        if not self._is_begun:
-            self._begin_at(min(batch.base_offset, self.row.start))
+        if batch.base_offset < self.log.end and not self.log.size:  # the log starts inside its first batch
+            self.log.restart_at(batch.base_offset)
         self.log.append_fetched(batch)
-        self._end = self.log.end
 
     def reach_end(self) -> None:
         """Let the log end where the row does, also where compaction has removed the last batches."""
         row = self.row
-        if not self._is_begun and row.start == row.end:
-            self._begin_at(row.end)
-        elif self.next_offset < row.end:
-            epoch = max(row.last_epoch, self.log.epochs.last if self._is_begun else 0)
+        if self.log.end < row.end:
+            epoch = max(row.last_epoch, self.log.epochs.last, 0)
             emptied = build_batch((), base_offset=row.end - 1, epoch=epoch, last_offset_delta=0)
             self.append(RecordBatch(memoryview(emptied)))
 
@@ -68,16 +69,9 @@ class Filling:
         """Hide the records below the row's start, once all are flushed. `is_start_saved` tells the end of it."""
         self.check()
         if self.row.start:
+            self.is_start_saved = False
             self.log.delete_before(self.row.start, self._start_saved)
-        else:
-            self.is_start_saved = True
 
     def _start_saved(self, error: BaseException | None) -> None:
         self._failure = self._failure or error
         self.is_start_saved = True
-
-    def _begin_at(self, offset: int) -> None:
-        log = self.log
-        if offset or log.segments:
-            log.restart_at(offset)
-        log.lost, self._is_begun, self._end = False, True, offset

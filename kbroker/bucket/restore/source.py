@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from kbroker.bucket.restore import reads
 from kbroker.bucket.restore.reads import Read
@@ -30,6 +30,13 @@ DAMAGED_TRIES = 3  # the damage may have happened on the way
 LINE_SECONDS = 5.0  # between two warnings
 
 
+class _Call(NamedTuple):
+    work: Callable[[], Any]
+    future: asyncio.Future[Any]
+    began: float
+    damaged: int = 0  # tries that have read damaged bytes
+
+
 class Source:
     """Calls blocking functions of a bucket without blocking."""
 
@@ -43,30 +50,7 @@ class Source:
     def call(self, work: Callable[[Bucket], T]) -> asyncio.Future[T]:
         """Begin `work` now. The future gets its result, or the BucketError of its last try."""
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        began, damaged = self._clock.monotonic(), 0
-
-        def attempt() -> None:
-            if not future.done():
-                self._threads.run(partial(work, self._bucket), ended)
-
-        def ended(result: Any, error: BaseException | None) -> None:
-            nonlocal damaged
-            if future.done():  # cancelled
-                return
-            now = self._clock.monotonic()
-            damaged += isinstance(error, ObjectDamaged)
-            if error is None:
-                self._patience_seconds = PATIENCE_SECONDS
-                future.set_result(result)
-            elif isinstance(error, ObjectDamaged) and damaged < DAMAGED_TRIES:
-                attempt()
-            elif isinstance(error, BucketUnavailable) and now - began < self._patience_seconds:
-                self._warn(error, now)
-                self._clock.call_at(now + PAUSE_SECONDS, attempt)
-            else:
-                future.set_exception(error)
-
-        attempt()
+        self._attempt(_Call(partial(work, self._bucket), future, self._clock.monotonic()))
         return future
 
     async def fetched(self, planned: Iterable[Read]) -> AsyncGenerator[tuple[Read, list[memoryview]], None]:
@@ -86,6 +70,27 @@ class Source:
             for _, future in ahead:
                 if not future.cancel() and not future.cancelled():
                     future.exception()  # asyncio would log an error that nobody has looked at
+
+    # No closures here: their cycle would hold each object's bytes, since a start runs without the garbage collector.
+
+    def _attempt(self, call: _Call) -> None:
+        if not call.future.done():
+            self._threads.run(call.work, partial(self._ended, call))
+
+    def _ended(self, call: _Call, result: Any, error: BaseException | None) -> None:
+        if call.future.done():  # cancelled
+            return
+        now = self._clock.monotonic()
+        if error is None:
+            self._patience_seconds = PATIENCE_SECONDS
+            call.future.set_result(result)
+        elif isinstance(error, ObjectDamaged) and call.damaged + 1 < DAMAGED_TRIES:
+            self._attempt(call._replace(damaged=call.damaged + 1))
+        elif isinstance(error, BucketUnavailable) and now - call.began < self._patience_seconds:
+            self._warn(error, now)
+            self._clock.call_at(now + PAUSE_SECONDS, partial(self._attempt, call))
+        else:
+            call.future.set_exception(error)
 
     def _warn(self, error: BucketUnavailable, now: float) -> None:
         if now >= self._line_at:
