@@ -152,8 +152,8 @@ class SharePartition:
             stored.spans,
             delivery_limit=config.share_delivery_count_limit,
             locks_max=config.share_partition_max_record_locks,
-            dead_letters=bool(config.dead_letter_topic),
         )
+        self._set_dead_letters(self._window)
         self._request_write()  # a later leader must not choose a later start
         self._copy_discarded()
 
@@ -169,7 +169,7 @@ class SharePartition:
                 delivery_limit=config.share_delivery_count_limit,
                 locks_max=config.share_partition_max_record_locks,
             )
-            self._window.set_dead_letters(bool(config.dead_letter_topic))
+            self._set_dead_letters(self._window)
             self._store_changes(self._window)
         self.retry_letters()
         self._wake()
@@ -381,6 +381,19 @@ class SharePartition:
         """Try at once to write the dead letters that wait."""
         if self._copier is not None and not self.ended:
             self._copier.hurry()
+
+    def _set_dead_letters(self, window: Window) -> None:
+        enabled = bool(self.config.dead_letter_topic)
+        if window.archiving and not enabled:
+            logger.warning(
+                "dead letters given up",
+                group=self.key.group_id,
+                partition=str(self.partition.tp),
+                offset=window.discarded(1)[0].offset,
+                records=window.archiving,
+                why="the group has no errors.deadletterqueue.topic.name",
+            )
+        window.set_dead_letters(enabled)
 
     def _copy_discarded(self) -> None:
         if self.archiving:

@@ -121,6 +121,8 @@ class Shares:
                 config = self._groups.config_of(group_id)
                 for share in list(led.values()):
                     share.configure(config)
+            if "_reminders" in vars(self):
+                self._reminders.begin()
         if change.topics_created:
             created = {topic.name for topic in change.topics_created}
             for group_id, led in list(self._led.items()):
@@ -233,7 +235,7 @@ class Shares:
         from kbroker.share.dead_letters.reminders import Reminders
 
         return Reminders(
-            lambda: (key for shard in self.shards for key in shard.archiving()),
+            self._archiving,
             cluster=self._cluster,
             partitions=self._partitions,
             calls=self._calls,
@@ -241,12 +243,19 @@ class Shares:
             turns=self._loaders,
         )
 
+    def _archiving(self) -> Iterator[ShareKey]:
+        """Yield the states with letters to write. A group's topic may be set later, as after a takeover."""
+        for shard in self.shards:
+            for key in shard.archiving():
+                if self._groups.config_of(key.group_id).dead_letter_topic:
+                    yield key
+
     def _append_letters(self, request: AppendRequest, answer: Callable[[AppendAnswer], None]) -> None:
         self._copiers.topics.append(request, answer)
 
     def _resume_letters(self, keys: list[ShareKey], answer: Callable[[StateAnswer], None]) -> None:
         for key in keys:
-            if self.if_open(key) is None:
+            if self.if_open(key) is None and self._groups.config_of(key.group_id).dead_letter_topic:
                 with suppress(KafkaError):  # another broker leads it now, and is reminded next
                     self._open(key)
         answer(StateAnswer(ErrorCode.NONE))

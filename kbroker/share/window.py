@@ -104,8 +104,8 @@ class Window:
         self.end = start
         self.delivery_limit = delivery_limit
         self.locks_max = locks_max
-        self.dead_letters = True  # a discarded record is ARCHIVING until `copied`
-        self.archiving = 0  # such records
+        self.dead_letters = dead_letters  # a discarded record is ARCHIVING until `copied`
+        self.archiving = 0  # records in that state
         self._runs: list[_Run] = []  # in order, without holes
         self._available = 0  # records in `_runs` that can be acquired
         self._changes: list[Span] = []
@@ -116,7 +116,7 @@ class Window:
             if span.state == ARCHIVING:
                 self.archiving += span.last - span.first + 1
                 self._runs[-1].was_rejected = span.deliveries < delivery_limit  # the cause is not stored
-        self.set_dead_letters(dead_letters)
+        self._advance()
 
     def set_limits(self, *, delivery_limit: int, locks_max: int) -> None:
         """Take new limits. Records that are in flight stay."""

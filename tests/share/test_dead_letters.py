@@ -253,8 +253,8 @@ def test_a_damaged_record_waits_until_copies_are_turned_off(scene):
     assert [(0, None)] == scene.letters()
 
 
-def test_a_full_window_of_records_that_wait_stops_the_partition_until_the_letters_are_given_up(scene):
-    scene.start(topic=None, partition_max_record_locks=100)
+def test_a_full_window_of_records_that_wait_stops_the_partition_until_the_letters_are_given_up(scene, caplog):
+    scene.start(kind=InsideBroker, topic=None, partition_max_record_locks=100)
     scene.produce(*[b"a"] * 100)
     scene.reject()
     scene.produce(b"next")
@@ -264,6 +264,7 @@ def test_a_full_window_of_records_that_wait_stops_the_partition_until_the_letter
     scene.command("config set group jobs --unset errors.deadletterqueue.topic.name")
 
     assert [(100, 100, 1)] == worker.take()
+    assert "dead letters given up group=jobs partition=jobs-0 offset=0 records=100" in caplog.text
 
 
 def test_letters_that_wait_are_written_after_a_kill_without_a_consumer(scene, monkeypatch):
@@ -278,6 +279,25 @@ def test_letters_that_wait_are_written_after_a_kill_without_a_consumer(scene, mo
     scene.queue = scene.enter_context(Queue(scene.at, "jobs", topic_id=scene.queue.topic_id))
     assert "no_topic" == until(scene.waiting, bool)[0].reason
     scene.broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
+    assert [(0, b"a")] == scene.letters()
+
+
+def test_stored_records_wait_for_their_letters_until_the_groups_configs_are_imported(scene, monkeypatch):
+    """A takeover may bring the states without the configs."""
+    monkeypatch.setattr(reminders, "INTERVAL_SECONDS", LIMIT_S)
+    scene.start(kind=InsideBroker, topic=None)
+    scene.produce(b"a")
+    scene.reject()
+    scene.broker.restart()
+    scene.command("config set group jobs --unset errors.deadletterqueue.topic.name")
+    monkeypatch.setattr(reminders, "INTERVAL_SECONDS", 0.0)
+    scene.broker.restart()
+    scene.queue = scene.enter_context(Queue(scene.at, "jobs", topic_id=scene.queue.topic_id))
+    scene.broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
+    assert (0, 1) == scene.queue.progress()
+
+    configure(scene.at, "jobs", **letters_to("dlq.jobs"))
+
     assert [(0, b"a")] == scene.letters()
 
 

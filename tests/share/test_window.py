@@ -137,7 +137,8 @@ def test_discarded_records_hold_the_start_until_their_dead_letters_are_written()
 def test_a_stored_record_that_waits_for_its_letter_is_never_delivered_again(dead_letters, start, waiting):
     spans = [Span(0, 0, ARCHIVING, 1), Span(1, 1, ARCHIVING, LIMIT)]
 
-    window = Window(0, spans, delivery_limit=LIMIT, locks_max=LOCKS, dead_letters=dead_letters)
+    window = Window(0, spans, delivery_limit=LIMIT, locks_max=LOCKS)
+    window.set_dead_letters(dead_letters)
 
     assert (start, 2) == (window.start, window.offer(1).first)
     assert [(0, 1, True), (1, LIMIT, False)][:waiting] == window.discarded(9)

@@ -102,7 +102,7 @@ class Copiers:
             )
 
     def unblock(self, group: str, reason: Reason, *, is_over: bool) -> None:
-        """Take `block` back. `is_over`: the records have been archived."""
+        """Take `block` back. `is_over`: the letters are written."""
         self._blocked[group, reason] -= 1
         if not self._blocked[group, reason]:
             del self._blocked[group, reason]
@@ -162,7 +162,7 @@ class Copier:
         if self._source.ended:
             return
         if error is None or not self._source.archiving:
-            return self._report(None, is_over=True)
+            return self._report(None, is_over=bool(self._source.config.dead_letter_topic))
         if not isinstance(error, Obstacle):
             return self._source.failed(error)
         if error.reason is not Reason.UNAVAILABLE or self._backoff >= REPORTED_FROM_SECONDS:
