@@ -250,7 +250,7 @@ class RoundRobin:
 class Places:
     """A limit on the jobs that do something at a time. The others wait in the order of their arrival."""
 
-    __slots__ = ("_free", "_turns", "_waiting")
+    __slots__ = ("__weakref__", "_free", "_turns", "_waiting")
 
     def __init__(self, count: int, turns: RoundRobin) -> None:
         self._free = count

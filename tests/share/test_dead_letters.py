@@ -199,13 +199,16 @@ def test_a_record_that_fits_its_topic_only_compressed_has_a_compressed_letter(sc
     assert [(0, bytes(3_000_000))] == scene.letters()
 
 
-def test_the_brokers_create_a_missing_topic_if_they_are_told_to(scene):
-    scene.start({"errors.deadletterqueue.auto.create.topics.enable": True}, topic=None)
-    scene.produce(b"a")
+def test_a_missing_topic_is_created_on_request_with_room_for_the_largest_record(scene):
+    scene.start(
+        {"errors.deadletterqueue.auto.create.topics.enable": True, "message.max.bytes": 2000}, topic=None
+    )
+    largest = Random(1).randbytes(1925)
+    scene.produce(largest)
 
     scene.reject()
 
-    assert [(0, b"a")] == scene.letters()
+    assert [(0, largest)] == scene.letters()
 
 
 def test_a_topic_that_cannot_be_created_is_the_reason(scene):

@@ -8,13 +8,16 @@ from unittest.mock import patch
 import pytest
 
 from kbroker.cluster import features
+from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.errors import ErrorCode as E
 from kbroker.errors import StartError
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.own import DescribeDeadLettersRequest
+from kbroker.share.dead_letters import copier
 from tests.sim.cluster import SimCluster
 from tests.sim.runs.sharers import GROUP
 from tests.sim.test_share_groups import OPTIONS, TP, Scene
+from tests.sim.test_transactions import place
 from tests.support.long import long_except
 from tests.support.raw_share import ACCEPT, REJECT, TAKES_LETTERS, configure_request, letters_to
 
@@ -90,6 +93,25 @@ def test_letters_wait_for_in_sync_replicas_also_at_the_next_leader_without_a_con
     sim.start(sim[0])
 
     assert [0, 2, 3] == letters(scene)
+
+
+def test_a_topic_that_does_not_commit_holds_up_no_letter_for_another(scene, monkeypatch):
+    monkeypatch.setattr(copier, "COPYING_MAX", 1)
+    monkeypatch.setattr(copier, "READING_MAX", 1)
+    sim = with_topic(scene, replicas=[2])
+    place(sim, SHARE_STATE_TOPIC, [1, 0])
+    sim.wait(sim.client.create_topic("dlq.other", replicas=[[0]], config=TAKES_LETTERS))
+    other = configure_request("other", auto_offset_reset="earliest", **letters_to("dlq.other"))
+    sim.wait(sim.client.call(other, lambda answer: answer.responses[0]))
+    bob = scene.member("bob", "other")
+    scene.take(bob)
+    sim[2].threads.pools["sync"].work.hold()
+
+    assert E.NONE == scene.acknowledge(scene.anne, VERDICTS)
+    assert E.NONE == scene.acknowledge(bob, VERDICTS)
+    sim.run(1)
+
+    assert (0, 5) == (sim.wait(scene.anne.start_offset(TP)), sim.wait(bob.start_offset(TP)))
 
 
 def test_a_leader_that_cannot_store_a_rejection_writes_no_letter(scene):

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple, Protocol
+from weakref import WeakValueDictionary
 
 from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.config import Settings
@@ -28,8 +29,10 @@ logger = logs.get_logger("groups")
 
 # Letters in one batch: some milliseconds of the loop.
 LETTERS_MAX = 250
-# Share partitions that read and send at a time. Each may hold a decompressed batch. Further ones wait.
+# Share partitions that copy to one topic at a time, each with a batch of letters. Further ones wait.
 COPYING_MAX = 16
+# Share partitions that read their records at a time. Each may hold a decompressed batch.
+READING_MAX = 4
 # The pause after a failed attempt doubles between these bounds. A change of a config or a new topic ends it.
 BACKOFF_SECONDS_MIN = 0.05
 BACKOFF_SECONDS_MAX = 5.0
@@ -79,13 +82,18 @@ class Copiers:
         self.clock = clock
         self.threads = threads
         self.turns = turns
-        self.places = Places(COPYING_MAX, turns)
+        self.reading = Places(READING_MAX, turns)
+        self._copying: WeakValueDictionary[str, Places] = WeakValueDictionary()
         self.written = 0  # letters, since the start
         self._blocked: Counter[tuple[str, Reason]] = Counter()  # share partitions, by group and reason
 
     def new(self, source: Source) -> Copier:
         """Return the copier of a share partition."""
         return Copier(source, self)
+
+    def copying_to(self, topic: str) -> Places:
+        """Return the places of one topic: one that does not answer must not hold up the others."""
+        return self._copying.setdefault(topic, Places(COPYING_MAX, self.turns))
 
     def block(self, waiting: Waiting, reason: Reason) -> None:
         """Count a share partition that waits. The first of its group with this reason is logged."""
@@ -190,7 +198,8 @@ class Copier:
             if discarded[0].offset <= self._refused_to:  # find the one letter that the topic cannot take
                 del discarded[1:]
             yield from self._wait_until_stored()
-            yield copiers.places.take
+            places = copiers.copying_to(source.config.dead_letter_topic)
+            yield places.take
             try:
                 yield from self._copy(discarded)
             except Obstacle as obstacle:
@@ -198,7 +207,7 @@ class Copier:
                     self._refused_to = max(self._refused_to, discarded[-1].offset)
                 raise
             finally:
-                copiers.places.leave()
+                places.leave()
             self._backoff = BACKOFF_SECONDS_MIN
             self._report(None, is_over=True)
 
@@ -214,34 +223,42 @@ class Copier:
         source, copiers = self._source, self._copiers
         if source.ended or not source.config.dead_letter_topic:
             return
-        topic = yield from copiers.topics.find(source.config.dead_letter_topic)
+        topic = yield from copiers.topics.find(source.config.dead_letter_topic, source.partition.config)
         letters = Letters(
             source.key.group_id,
             source.partition.tp,
             now_ms=copiers.clock.wall_ms(),
             bytes_max=copiers.topics.batch_bytes_max(topic),
         )
-        originals = self._originals() if source.config.dead_letters_copy_record else None
-        for each in discarded:
-            found = None if originals is None else (yield from self._read(originals, each.offset))
-            if not letters.add(each, *found or ()):
-                break
-        del originals  # a decompressed batch is not kept while the letters are under way
+        if source.config.dead_letters_copy_record:
+            yield from self._add_with_records(letters, discarded)
+        else:
+            for each in discarded:
+                if not letters.add(each):
+                    break
         if source.ended:
             return
         yield from copiers.topics.send(topic, source.key.partition, letters.records)
         copiers.written += len(letters.records)
         source.copied([each.offset for each in discarded[: len(letters.records)]])
 
-    def _originals(self) -> Originals:
+    def _add_with_records(self, letters: Letters, discarded: list[Discarded]) -> Steps[None]:
         copiers = self._copiers
-        return Originals(
+        originals = Originals(
             self._source.partition,
             threads=copiers.threads,
             pause=copiers.turns.next_turn,
             check=self._check_leading,
             decompressed_max=copiers.settings.kbroker_batch_decompressed_bytes_max,
         )
+        yield copiers.reading.take
+        try:
+            for each in discarded:
+                found = yield from self._read(originals, each.offset)
+                if not letters.add(each, *found or ()):
+                    break
+        finally:
+            copiers.reading.leave()
 
     def _check_leading(self) -> None:
         if self._source.ended:

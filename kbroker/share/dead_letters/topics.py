@@ -6,7 +6,8 @@ from collections.abc import Callable
 from functools import partial
 
 from kbroker.cluster.state import ClusterState, Topic
-from kbroker.config import Settings
+from kbroker.config import Settings, TopicConfig
+from kbroker.config.options import INT_MAX
 from kbroker.cooperative import Done, Job, Resume, Steps, Threads, Wait, in_thread, wait
 from kbroker.coordination.calls import Calls
 from kbroker.errors import ErrorCode, KafkaError
@@ -20,6 +21,8 @@ from kbroker.share.methods import APPEND_LETTERS, AppendAnswer, AppendRequest, C
 
 # Letters that are not committed by then are sent again.
 COMMIT_MS = 5000
+# A created topic takes batches that are so much larger than those of the first letter's source: room for the headers.
+HEADERS_BYTES = 64 * 1024
 
 # The fixes for the errors with which a topic refuses a batch for its content.
 _REFUSALS = {
@@ -55,14 +58,14 @@ class LetterTopics:
 
     # -- at the leader of a share partition
 
-    def find(self, name: str) -> Steps[Topic]:
+    def find(self, name: str, source: TopicConfig) -> Steps[Topic]:
         """Return a dead-letter topic, created if the brokers' options ask for that. Obstacle if there is none."""
         topic = find_topic(name, self._cluster, self._settings)
         if topic is not None:
             return topic
         why = "the cluster has not decided"
         try:
-            yield wait(self._create, name)
+            yield wait(self._create, name, min(source.max_message_bytes + HEADERS_BYTES, INT_MAX))
         except KafkaError as error:  # another broker may have created it
             why = error.message or error.code.name
         topic = find_topic(name, self._cluster, self._settings)
@@ -72,7 +75,7 @@ class LetterTopics:
             )
         return topic
 
-    def _create(self, name: str, done: Done) -> None:
+    def _create(self, name: str, bytes_max: int, done: Done) -> None:
         def ended(error: BaseException | None) -> None:
             for each in self._creating.pop(name):
                 each(error)
@@ -80,7 +83,7 @@ class LetterTopics:
         waiting = self._creating.setdefault(name, [])
         waiting.append(done)
         if len(waiting) == 1:
-            self._create_topic(name, {ENABLE: "true"}, ended)
+            self._create_topic(name, {ENABLE: "true", "max.message.bytes": str(bytes_max)}, ended)
 
     def batch_bytes_max(self, topic: Topic) -> int:
         """Return a topic's `max.message.bytes`."""
