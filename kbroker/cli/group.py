@@ -111,7 +111,7 @@ async def describe(session: Session, group: str) -> None:
         for (topic, partition), hold in sorted(held.items()):
             words = f"{topic}-{partition}: read_committed waits at offset {hold.offset} for {_hold_in_words(hold)}"
             click.echo(printable(words))
-        if letters is not None:
+        if letters is not None and letters.topic:
             click.echo(printable(f"dead letters go to {letters.topic}"))
     else:  # there is no heading: each row carries the state, and there is always one
         cells = [(*row, state, *_hold_as_cells(held.get(_place(row)))) for row in rows or [NOTHING]]
@@ -138,7 +138,7 @@ def _letters_as_json(letters: DeadLetters | None) -> dict[str, Any] | None:
         return None
     names = ("topic", "partition", "first_offset", "records", "reason", "message")
     waiting = [{name: getattr(each, name) for name in names} for each in letters.waiting.values()]
-    return {"topic": letters.topic, "waiting": waiting}
+    return {"topic": letters.topic or None, "waiting": waiting}
 
 
 def _waiting_in_words(letters: DeadLetters | None) -> list[str]:

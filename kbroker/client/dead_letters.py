@@ -21,7 +21,7 @@ from kbroker.protocol.messages.own import (
 class DeadLetters(NamedTuple):
     """The dead-letter topic of a group, and the letters that cannot be written, by the partition of their records."""
 
-    topic: str
+    topic: str  # empty: the user may not describe it
     waiting: dict[Place, WaitingLetters]
 
 
@@ -48,11 +48,11 @@ async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
         return answer
 
     brokers = [each.node_id for each in (await cluster.metadata([])).brokers]
-    answers = [each for each in (await cluster.ask_each(brokers, ask)).values() if each.topic]
+    answers = [each for each in (await cluster.ask_each(brokers, ask)).values() if each.topic or each.waiting]
     if not answers:
         return None
     waiting = {(each.topic, each.partition): each for answer in answers for each in answer.waiting}
-    return DeadLetters(answers[0].topic, dict(sorted(waiting.items())))
+    return DeadLetters(max(each.topic for each in answers), dict(sorted(waiting.items())))
 
 
 async def newest_letters(

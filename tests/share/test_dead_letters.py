@@ -169,15 +169,15 @@ def test_a_client_hears_only_of_the_letters_of_groups_and_topics_that_it_may_des
     anne = scene.enter_context(acls.logged_in(("127.0.0.1", sasl), "anne"))
 
     def told(*resources):
-        acls.set_acls(
-            scene.queue.coordinator, *[acls.allow("DESCRIBE", each, "jobs", user="*") for each in resources]
-        )
+        rights = [acls.allow("DESCRIBE", *each.split(), user="*") for each in resources]
+        acls.set_acls(scene.queue.coordinator, *rights)
         answer = anne.ask(DescribeDeadLettersRequest(group_id="jobs"), 0)
-        return answer.error_code, answer.topic, len(answer.waiting)
+        return answer.error_code, answer.topic, ["dlq.jobs" in each.message for each in answer.waiting]
 
-    assert (E.GROUP_AUTHORIZATION_FAILED, "", 0) == told("TOPIC")
-    assert (E.NONE, "dlq.jobs", 0) == told("GROUP")
-    assert (E.NONE, "dlq.jobs", 1) == told("GROUP", "TOPIC")
+    assert (E.GROUP_AUTHORIZATION_FAILED, "", []) == told("TOPIC jobs", "TOPIC dlq.jobs")
+    assert (E.NONE, "dlq.jobs", []) == told("GROUP jobs", "TOPIC dlq.jobs")
+    assert (E.NONE, "", [False]) == told("GROUP jobs", "TOPIC jobs")
+    assert (E.NONE, "dlq.jobs", [True]) == told("GROUP jobs", "TOPIC jobs", "TOPIC dlq.jobs")
 
 
 def test_letters_before_one_that_the_topic_refuses_are_written(scene):

@@ -223,6 +223,8 @@ async def _discards(page: Page) -> Discards | None:
         async with asyncio.timeout(LAGS_SECONDS):
             if told := await dead_letters_of(page.cluster, page.name):
                 discards = Discards(told)
+                if not told.topic:
+                    return discards
                 found = await newest_letters(
                     page.cluster, told.topic, page.name, LETTERS_SHOWN, LETTERS_SECONDS
                 )

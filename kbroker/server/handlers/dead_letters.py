@@ -14,6 +14,7 @@ from kbroker.server.services import Services
 
 # The characters of a message. Its parts may be a client's text.
 MESSAGE_MAX = 1000
+HIDDEN = "the details need DESCRIBE on the dead-letter topic"
 
 
 def handle_describe_dead_letters(
@@ -21,11 +22,12 @@ def handle_describe_dead_letters(
 ) -> Work[DescribeDeadLettersResponse]:
     """DescribeDeadLetters: v0.
 
-    Any broker answers, for the partitions that it leads. Topics that the client may not describe are left out.
+    Any broker answers, for the partitions that it leads. Partitions of topics that the client may not describe are left
+    out. If that is the dead-letter topic, its name is empty and the messages have only the reason.
     """
-    response = DescribeDeadLettersResponse(
-        topic=services.groups.config_of(request.group_id).dead_letter_topic
-    )
+    name = services.groups.config_of(request.group_id).dead_letter_topic
+    is_shown = bool(name) and call.shows(Resource.TOPIC, name)
+    response = DescribeDeadLettersResponse(topic=name if is_shown else "")
     for each in services.shares.waiting_letters(request.group_id):
         if each is not None and call.shows(Resource.TOPIC, each.topic):
             response.waiting.append(
@@ -35,7 +37,7 @@ def handle_describe_dead_letters(
                     first_offset=each.first_offset,
                     records=each.records,
                     reason=each.reason,
-                    message=each.message[:MESSAGE_MAX],
+                    message=each.message[:MESSAGE_MAX] if is_shown else f"{each.reason}: {HIDDEN}",
                 )
             )
         yield 1
