@@ -1,5 +1,6 @@
 """A stock share consumer rejects records while its cluster is upgraded, and while each broker is killed in turn."""
 
+import re
 import subprocess
 import sys
 import time
@@ -80,7 +81,7 @@ def test_every_rejected_record_has_its_letter_after_an_upgrade_and_a_kill_of_eac
     try:
         cluster.home = None
         for broker in cluster.brokers:
-            assert 0 != configure(cluster, *naming).returncode
+            assert re.search("Unknown group config|needs feature level", configure(cluster, *naming).stderr)
             reject_all(consumer, produced(f"upgrade {broker.id}"), lambda id=broker.id: cluster.restart(id))
         cluster.create_topic("dlq.jobs", 3, TAKES_LETTERS)
         assert 0 == configure(cluster, *naming).returncode
