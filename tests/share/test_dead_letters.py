@@ -169,15 +169,15 @@ def test_a_client_hears_only_of_the_letters_of_groups_and_topics_that_it_may_des
     anne = scene.enter_context(acls.logged_in(("127.0.0.1", sasl), "anne"))
 
     def told(*resources):
-        acls.set_acls(
-            scene.queue.coordinator, *[acls.allow("DESCRIBE", each, "jobs", user="*") for each in resources]
-        )
+        rights = [acls.allow("DESCRIBE", *each.split(), user="*") for each in resources]
+        acls.set_acls(scene.queue.coordinator, *rights)
         answer = anne.ask(DescribeDeadLettersRequest(group_id="jobs"), 0)
-        return answer.error_code, answer.topic, len(answer.waiting)
+        return answer.error_code, answer.topic, ["dlq.jobs" in each.message for each in answer.waiting]
 
-    assert (E.GROUP_AUTHORIZATION_FAILED, "", 0) == told("TOPIC")
-    assert (E.NONE, "dlq.jobs", 0) == told("GROUP")
-    assert (E.NONE, "dlq.jobs", 1) == told("GROUP", "TOPIC")
+    assert (E.GROUP_AUTHORIZATION_FAILED, "", []) == told("TOPIC jobs", "TOPIC dlq.jobs")
+    assert (E.NONE, "dlq.jobs", []) == told("GROUP jobs", "TOPIC dlq.jobs")
+    assert (E.NONE, "", [False]) == told("GROUP jobs", "TOPIC jobs")
+    assert (E.NONE, "dlq.jobs", [True]) == told("GROUP jobs", "TOPIC jobs", "TOPIC dlq.jobs")
 
 
 def test_letters_before_one_that_the_topic_refuses_are_written(scene):
@@ -199,13 +199,16 @@ def test_a_record_that_fits_its_topic_only_compressed_has_a_compressed_letter(sc
     assert [(0, bytes(3_000_000))] == scene.letters()
 
 
-def test_the_brokers_create_a_missing_topic_if_they_are_told_to(scene):
-    scene.start({"errors.deadletterqueue.auto.create.topics.enable": True}, topic=None)
-    scene.produce(b"a")
+def test_a_missing_topic_is_created_on_request_with_room_for_the_largest_record(scene):
+    scene.start(
+        {"errors.deadletterqueue.auto.create.topics.enable": True, "message.max.bytes": 2000}, topic=None
+    )
+    largest = Random(1).randbytes(1925)
+    scene.produce(largest)
 
     scene.reject()
 
-    assert [(0, b"a")] == scene.letters()
+    assert [(0, largest)] == scene.letters()
 
 
 def test_a_topic_that_cannot_be_created_is_the_reason(scene):
@@ -253,8 +256,8 @@ def test_a_damaged_record_waits_until_copies_are_turned_off(scene):
     assert [(0, None)] == scene.letters()
 
 
-def test_a_full_window_of_records_that_wait_stops_the_partition_until_the_letters_are_given_up(scene):
-    scene.start(topic=None, partition_max_record_locks=100)
+def test_a_full_window_of_records_that_wait_stops_the_partition_until_the_letters_are_given_up(scene, caplog):
+    scene.start(kind=InsideBroker, topic=None, partition_max_record_locks=100)
     scene.produce(*[b"a"] * 100)
     scene.reject()
     scene.produce(b"next")
@@ -264,6 +267,7 @@ def test_a_full_window_of_records_that_wait_stops_the_partition_until_the_letter
     scene.command("config set group jobs --unset errors.deadletterqueue.topic.name")
 
     assert [(100, 100, 1)] == worker.take()
+    assert "dead letters given up group=jobs partition=jobs-0 offset=0 records=100" in caplog.text
 
 
 def test_letters_that_wait_are_written_after_a_kill_without_a_consumer(scene, monkeypatch):
@@ -278,6 +282,25 @@ def test_letters_that_wait_are_written_after_a_kill_without_a_consumer(scene, mo
     scene.queue = scene.enter_context(Queue(scene.at, "jobs", topic_id=scene.queue.topic_id))
     assert "no_topic" == until(scene.waiting, bool)[0].reason
     scene.broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
+    assert [(0, b"a")] == scene.letters()
+
+
+def test_stored_records_wait_for_their_letters_until_the_groups_configs_are_imported(scene, monkeypatch):
+    """A takeover may bring the states without the configs."""
+    monkeypatch.setattr(reminders, "INTERVAL_SECONDS", LIMIT_S)
+    scene.start(kind=InsideBroker, topic=None)
+    scene.produce(b"a")
+    scene.reject()
+    scene.broker.restart()
+    scene.command("config set group jobs --unset errors.deadletterqueue.topic.name")
+    monkeypatch.setattr(reminders, "INTERVAL_SECONDS", 0.0)
+    scene.broker.restart()
+    scene.queue = scene.enter_context(Queue(scene.at, "jobs", topic_id=scene.queue.topic_id))
+    scene.broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
+    assert (0, 1) == scene.queue.progress()
+
+    configure(scene.at, "jobs", **letters_to("dlq.jobs"))
+
     assert [(0, b"a")] == scene.letters()
 
 
