@@ -63,7 +63,7 @@ class StreamsGroup:
         replies: list[Effect] = []
         if isinstance(event, StreamsHeartbeat):
             replies.append(Reply(event.to, self._heartbeat(event, now)))
-        elif not self.is_empty:
+        else:
             self._go_on(event, now)
         self._follow_state()
         return self._state.changes.take() + replies
@@ -75,7 +75,7 @@ class StreamsGroup:
             return StreamsHeartbeatResult(error.code, error.message)
 
     def _go_on(self, event: Any, now: Now) -> None:
-        state = self._state
+        state, had_members = self._state, not self.is_empty
         match event:
             case Tick():
                 self._remove_late_members(now)
@@ -83,7 +83,8 @@ class StreamsGroup:
                 state.planning.take_target(cast("Planned[Assignment]", event), state.roster.members, now)
             case Recall():
                 state.recall_tasks()
-        state.update_target(now)
+        if had_members:
+            state.update_target(now)
 
     def _remove_late_members(self, now: Now) -> None:
         state = self._state
