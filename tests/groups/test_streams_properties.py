@@ -2,6 +2,7 @@
 
 import random
 from collections import Counter
+from functools import partial
 
 import pytest
 from hypothesis import given
@@ -9,6 +10,7 @@ from hypothesis import strategies as st
 
 from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode as E
+from kbroker.groups import changes
 from kbroker.groups.events import Recall
 from kbroker.groups.streams.assignor import Candidate, assign
 from kbroker.groups.streams.member import NO_TASKS, Assignment, joined
@@ -31,19 +33,25 @@ class Thread(Streamer):
     def __init__(self, house, member_id, process, instance_id):
         super().__init__(house, member_id, topology=TOPOLOGY, process_id=process, instance_id=instance_id)
         self.process, self.instance_id = process, instance_id
+        self.waits = False  # for an answer
         self.stop_all()
 
     def stop_all(self):
         self.epoch, self.assignment, self.runs, self.said = 0, NO_TASKS, NO_TASKS, None
 
     def heartbeat(self, *, is_lost):
-        fields = {"owned": None if self.said == self.runs else self.runs} | (
-            {} if self.epoch else self.joining
-        )
+        if self.waits:
+            return
+        fields = {"owned": None if self.said == self.runs else self.runs}
         if not self.epoch:
-            fields["owned"] = NO_TASKS
-        answer = self.ask(self.epoch, **{"instance_id": self.instance_id} | fields)
-        self.said = None if is_lost or answer.error else self.runs
+            fields = {"owned": NO_TASKS} | self.joining
+        self.waits, self.said = True, self.runs
+        self.send(partial(self._take, is_lost), self.epoch, **{"instance_id": self.instance_id} | fields)
+
+    def _take(self, is_lost, answer):
+        self.waits = False
+        if is_lost:
+            self.said = None
         if answer.error:
             assert answer.error in (E.UNKNOWN_MEMBER_ID, E.FENCED_MEMBER_EPOCH, E.UNRELEASED_INSTANCE_ID), (
                 answer
@@ -81,6 +89,8 @@ class Life:
         match chance.choices(range(9), [40, 15, 5, 3, 2, 1, 1, 1, 1])[0]:
             case 0:
                 thread.heartbeat(is_lost=chance.random() < 0.2)
+                if chance.random() < 0.6:  # else the next steps come before its write, and amid its plan
+                    self.house.settle()
             case 1:
                 thread.stop_revoked()
             case 2:
@@ -92,12 +102,12 @@ class Life:
                 self.threads.remove(thread)
                 if chance.random() < 0.8:
                     thread.ask(-2 if thread.instance_id else -1, instance_id=thread.instance_id)
-            case 5:
+            case 5 if not thread.waits:
                 thread.stop_all()
             case 6:
                 self.house = self.house.again(crash="none")
                 for each in self.threads:
-                    each.house, each.said = self.house, None
+                    each.house, each.said, each.waits = self.house, None, False
             case 7:
                 self.house.delete_topic("u")
                 self.house.create("u", chance.randrange(1, 6))
@@ -118,6 +128,7 @@ class Life:
             self.house.clock.advance(SESSION_MS // 6)
             for thread in self.threads * 2:
                 thread.heartbeat(is_lost=False)
+                self.house.settle()
                 self.check()
                 thread.stop_revoked()
 
@@ -125,10 +136,12 @@ class Life:
 @pytest.mark.parametrize(
     "seed", [*range(12), *(pytest.param(n, marks=pytest.mark.long) for n in range(12, 400))]
 )
-def test_no_active_task_ever_has_two_owners_and_no_process_has_a_task_twice(seed):
+def test_no_active_task_ever_has_two_owners_and_no_process_has_a_task_twice(seed, monkeypatch):
+    monkeypatch.setattr(changes, "SLICES_AT_ONCE", seed % 2 * changes.SLICES_AT_ONCE)
     life = Life(seed)
     life.start()
     life.threads[0].heartbeat(is_lost=False)
+    life.house.settle()
 
     for _ in range(250):
         life.step()

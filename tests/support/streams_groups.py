@@ -63,12 +63,14 @@ class Streamer:
     def standby(self):
         return [each for _, each in pairs(self.assignment.standby)]
 
+    def send(self, to, epoch, **fields):
+        """Send a heartbeat, and let nothing else happen."""
+        self.house.groups.handle(self.group, StreamsHeartbeat(to, self.id, epoch, **fields), STREAMS)
+
     def ask(self, epoch, **fields):
         """Send a heartbeat, and return its answer without following it."""
         answers = []
-        self.house.groups.handle(
-            self.group, StreamsHeartbeat(answers.append, self.id, epoch, **fields), STREAMS
-        )
+        self.send(answers.append, epoch, **fields)
         self.house.settle()
         return answers[0]
 

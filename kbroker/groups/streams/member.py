@@ -113,11 +113,15 @@ def reconcile(
     A member gives up tasks first, at its old epoch. Then it gets the target's epoch, and each task as soon as it is free.
     A task that stays with the member changes its role in one step, so that the client keeps its state.
     """
-    if current.state is MemberState.UNREVOKED and _runs_any(owned, current.revoking):
+    if current.state is MemberState.UNREVOKED and _runs_any(
+        owned, current.revoking, current.assigned.standby
+    ):
         return current
     active, lost_active = split(current.assigned.active, target.active)
     standby, lost_standby = split(current.assigned.standby, joined(target.active, target.standby))
-    if (lost_active or lost_standby) and _runs_any(owned, lost := Held(lost_active, lost_standby)):
+    if (lost_active or lost_standby) and _runs_any(
+        owned, lost := Held(lost_active, lost_standby), target.standby
+    ):
         for id, demoted in split(lost_active, target.standby)[0].items():
             standby.setdefault(id, {}).update(demoted)
         return Current(current.epoch, current.epoch, MemberState.UNREVOKED, Held(active, standby), lost)
@@ -155,5 +159,8 @@ def runs_just(owned: Assignment, held: Held) -> bool:
     )
 
 
-def _runs_any(owned: Assignment | None, held: Held) -> bool:
-    return owned is None or owns_any(owned.active, held.active) or owns_any(owned.standby, held.standby)
+def _runs_any(owned: Assignment | None, revoked: Held, standbys: Mapping[str, Collection[int]]) -> bool:
+    """Tell whether a member may still run a revoked task, other than as one of the `standbys` that it keeps."""
+    if owned is None or owns_any(owned.active, revoked.active) or owns_any(owned.standby, revoked.standby):
+        return True
+    return owns_any(owned.standby, split(revoked.active, standbys)[1])  # it has missed their promotion
