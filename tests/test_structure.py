@@ -143,6 +143,8 @@ KEPT_OUT = (
     "prometheus_client",
     "structlog",
     "pysyncobj",
+    "kbroker.groups.streams",
+    "kbroker.protocol.messages.streams_groups",
     "kbroker.console",
     "kbroker.registry",
     "kbroker.web",

@@ -1,5 +1,7 @@
 """Streams groups in a coordinator that is driven by hand: time, limits, restarts, and what differs from Kafka."""
 
+from math import inf
+
 import pytest
 
 from kbroker.cooperative import run_now
@@ -207,6 +209,35 @@ def test_offsets_of_the_topologys_inputs_do_not_expire_while_the_group_is_stable
     house.settle()
 
     assert {("t", 0): 7} == house.committed("g")
+
+
+def test_a_group_whose_members_have_left_sets_no_further_alarm():
+    house = streams_house()
+    [a] = joined(house, "a")
+    a.beat(epoch=-1)
+
+    house.clock.advance(SESSION_MS + 1)
+
+    assert inf == house.groups.group("g").alarm_at
+
+
+def test_only_offsets_of_the_topologys_subtopologies_are_kept():
+    house = streams_house()
+    [a] = joined(house, "a")
+
+    a.beat(offsets={("0", 1): 5, ("x" * 3000, 1): 5})
+
+    [(_, _, reported)] = house.groups.group("g").description().members
+    assert {("0", 1): 5} == reported.offsets
+
+
+def test_an_older_topology_epoch_lets_no_other_topology_in():
+    house = streams_house()
+    joined(house, "a")
+
+    b = Streamer(house, "b", topology=topology_of(subtopology("0", ["u"]), epoch=-1))
+
+    assert E.INVALID_REQUEST == b.try_to_join().error
 
 
 # -- limits

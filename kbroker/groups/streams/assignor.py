@@ -206,9 +206,8 @@ class _Standbys:
     def __init__(self, processes: Collection[_Process], copies: int) -> None:
         self._processes = processes
         self._copies = copies  # fewer than there are processes
-        self._heap: list[
-            tuple[int, int, _Thread]
-        ] = []  # an entry is valid until its process gets a later one
+        # An entry is valid until its process gets a later one.
+        self._heap: list[tuple[int, int, _Thread]] = []
         self._entries = count()
 
     def assign(self, tasks: list[Task], history: _History) -> Work[None]:

@@ -138,7 +138,8 @@ def _join(state: GroupState, request: StreamsHeartbeat, now: Now) -> Member:
 
 
 def _check_topology(running: Topology, brought: Topology) -> None:
-    if brought.epoch >= running.epoch and brought.value != running.value:
+    """Raise INVALID_REQUEST for other subtopologies. Their member could not run the group's tasks."""
+    if brought.epoch > running.epoch or not brought.has_subtopologies_of(running):
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
             "The group's members run another topology: stop them all first, or use another application.id.",

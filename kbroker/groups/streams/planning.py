@@ -17,7 +17,7 @@ from kbroker.groups.streams.topology import Topology
 from kbroker.groups.target import Plan, Planned, Target
 from kbroker.protocol.messages.streams_groups import TopicInfo
 
-# Time between two attempts of a group to create its internal topics. Members that start together make one.
+# Time between two attempts of a group to create its internal topics. Members that start together share one attempt.
 CREATION_PAUSE_S = 1.0
 
 _FIRST_DELAY = Status(
@@ -58,7 +58,8 @@ class Planning:
     def set_topology(self, topology: Topology, layout: Layout) -> None:
         """Take and save the topology of the first member."""
         self.target.resubscribe(self.topology.topics, topology.topics)
-        self.topology, self.layout, self._layout_hash = topology, layout, None
+        self.topology, self.layout = topology, layout
+        self._layout_hash = self._env.topics.hash_of(topology.topics)
         self._changes.save(records.topology(self._group_id, topology))
 
     def gather(self, now: Now) -> None:

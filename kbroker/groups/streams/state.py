@@ -133,11 +133,22 @@ class GroupState:
             self.shutdown_by = None
 
     def report(self, member: Member, offsets: TaskOffsets | None, end_offsets: TaskOffsets | None) -> None:
-        """Keep the offsets of a member's tasks. None: unchanged."""
+        """Keep the offsets of a member's tasks in the topology's subtopologies. None: unchanged."""
+        subtopologies = self.planning.topology.subtopologies
+
+        def known(
+            of: TaskOffsets,
+        ) -> TaskOffsets:  # with the topology's strings, so that each takes a fixed size
+            return {
+                (subtopologies[id].subtopology_id, at): sum
+                for (id, at), sum in of.items()
+                if id in subtopologies
+            }
+
         before = self.reported.get(member.id, Reported())
         self.reported[member.id] = Reported(
-            before.offsets if offsets is None else offsets,
-            before.end_offsets if end_offsets is None else end_offsets,
+            before.offsets if offsets is None else known(offsets),
+            before.end_offsets if end_offsets is None else known(end_offsets),
         )
 
     def shut_down(self, member: Member) -> None:

@@ -18,18 +18,23 @@ from kbroker.protocol.messages.streams_groups import CopartitionGroup, Subtopolo
 SUBTOPOLOGIES_MAX = 1000
 TOPIC_MENTIONS_MAX = 10_000  # each place in which a subtopology names a topic counts
 
+_HEAD_BYTES = 6  # of a record's value: version and epoch
+
 
 class Topology(NamedTuple):
     """A valid topology. Its messages are never changed."""
 
     epoch: int
-    subtopologies: dict[
-        str, Subtopology
-    ]  # by id; each comes after a writer of one of its inputs, or has a source
+    # By id. Each has a source topic or a fixed count, or comes after a writer of one of its inputs.
+    subtopologies: dict[str, Subtopology]
     value: bytes  # of its record, with the subtopologies by their ids: equal topologies have equal values
     readers: dict[str, list[str]]  # the subtopologies that read each source or repartition topic
     sources: frozenset[str]  # the topics that the user must create
     topics: frozenset[str]  # all
+
+    def has_subtopologies_of(self, other: Topology) -> bool:
+        """Tell whether two topologies differ in nothing but their epochs."""
+        return self.value[_HEAD_BYTES:] == other.value[_HEAD_BYTES:]
 
 
 def inputs_of(subtopology: Subtopology) -> list[str]:

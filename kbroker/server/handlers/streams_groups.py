@@ -25,7 +25,6 @@ from kbroker.groups.streams.topology import Topology
 from kbroker.protocol.messages import streams_groups as m
 from kbroker.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
 from kbroker.server.call import Call
-from kbroker.server.handlers.levels import use_level
 from kbroker.server.handlers.shared import check_topics, shortened
 from kbroker.server.handlers.topics import DEFAULT, create_for_member
 from kbroker.server.large_requests import Awaited
@@ -47,7 +46,8 @@ def handle_streams_group_heartbeat(
 ) -> Work[m.StreamsGroupHeartbeatResponse]:
     """StreamsGroupHeartbeat: v0-1.
 
-    Answered once the group's changes so far are on disk. Missing internal topics are created with the member's rights;
+    Answered once the group's changes so far are on disk; its first write begins the use of the feature level.
+    Missing internal topics are created with the member's rights;
     the status says why that failed. UNSUPPORTED_VERSION while an older broker is registered, or where
     `group.coordinator.rebalance.protocols` lacks `streams`. No warm-up tasks are assigned, and no topology description
     is asked for.
@@ -106,9 +106,9 @@ def _heartbeat(
     if request.member_epoch == JOIN_EPOCH or not services.gate.is_in_use(features.STREAMS_GROUPS):
         _check_enabled(services)
     if request.member_epoch == JOIN_EPOCH and request.topology is not None:
+        yield  # all members may join at once
         topology = yield from topologies.checked(request.topology.epoch, request.topology.subtopologies)
         yield from check_topics(call, topology.topics)
-        yield from use_level(services, features.STREAMS_GROUPS)
         yield from services.groups.env.topics.look_up(topology.topics)
     yield  # a step of a member with many tasks takes a millisecond, and all members may ask at once
     ended: Awaited[StreamsHeartbeatResult] = Awaited()

@@ -2,6 +2,7 @@
 
 import pytest
 
+from kbroker.cluster import features
 from kbroker.errors import ErrorCode as E
 from kbroker.groups.streams.layout import TASKS_MAX
 from kbroker.protocol.messages import streams_groups as sg
@@ -11,6 +12,7 @@ from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, JAAS, allow, logged_in, set_acls
 from tests.support.inside import Broker as InsideBroker
 from tests.support.peers import Endpoint, free_ports
+from tests.support.raw_consumers import RawConsumer
 from tests.support.raw_share import until
 from tests.support.raw_streams import RawStreamer, StreamsScene, internal, settle, subtopology, word_count
 
@@ -66,6 +68,17 @@ def test_a_broker_without_the_streams_protocol_names_the_option_also_in_its_log(
     assert E.UNSUPPORTED_VERSION == answer.error_code
     assert "add streams to the broker's group.coordinator.rebalance.protocols" in answer.error_message
     assert answer.error_message in caplog.text
+
+
+def test_only_a_member_that_is_let_in_begins_the_use_of_the_feature_level():
+    with InsideBroker() as broker, StreamsScene(Endpoint(broker.bootstrap_servers), "g") as scene:
+        state = broker.call(lambda node: node.services.cluster.state)
+        RawConsumer(scene, "c").join()
+
+        assert E.GROUP_ID_NOT_FOUND == RawStreamer(scene, "a").try_to_join().error_code
+        assert state.level_in_use < features.STREAMS_GROUPS
+        RawStreamer(scene, "a", group_id="other").join()
+        assert features.STREAMS_GROUPS == state.level_in_use
 
 
 def test_internal_topics_are_created_with_the_rights_of_a_member():
