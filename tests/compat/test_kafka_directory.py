@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -304,7 +305,9 @@ def test_a_kafka_directory_with_a_streams_group_is_taken_over_and_given_back(
     with kafka_and_successor(tmp_path, certificates, config) as (broker, at, successor):
         with StreamsScene(at, "orders") as scene:
             endpoint = streams_groups.Endpoint(host="a.example", port=80)
-            a = RawStreamer(scene, "a", word_count("orders"), instance_id="i", user_endpoint=endpoint).join()
+            a = RawStreamer(scene, "a", word_count("orders"), instance_id="i").join()
+            raw_streams.settle(a)
+            a.beat(user_endpoint=endpoint)  # Kafka answers -1 to an endpoint while topics are missing
             raw_streams.settle(a)
             assert [0] == scene.commit("a", a.epoch, [0])
             b = RawStreamer(scene, "b", word_count("orders")).join()
@@ -323,6 +326,7 @@ def test_a_kafka_directory_with_a_streams_group_is_taken_over_and_given_back(
             assert (0, 4) == (a.beat().error_code, len(a.active))
             before = scene.describe()
         successor.stop()
+        shutil.rmtree(broker.data_dir / "cluster")  # Kafka takes each folder for a partition
         broker.start()
 
         with StreamsScene(at, "orders") as scene:

@@ -28,7 +28,7 @@ VICTIMS = [(1, 0), (0, 1), (1, 1), (0, 1), (0, 2), (2, 0), (0, 1), (0, 3)]
 
 
 def coordinator(cluster: Cluster, group: str) -> int:
-    address = coordinator_of(Endpoint(cluster.bootstrap_servers), group).servers
+    address = coordinator_of(Endpoint(cluster.brokers[0].bootstrap_servers), group).servers
     return next(broker.id for broker in cluster.brokers if broker.bootstrap_servers == address)
 
 
