@@ -8,19 +8,18 @@ from kbroker.errors import ErrorCode as E
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from tests.support.raw_client import fetch_request, produce_request
 from tests.support.raw_share import ACCEPT, GAP, REJECT, RELEASE, TAKES_LETTERS, Queue, letters_to, until
-from tests.support.routing import leader_of
 
 
 @pytest.mark.parametrize("copy", [True, False])
 def test_rejected_records_and_those_that_used_up_their_deliveries_get_letters(peers, topic, copy):
     at, name, began_ms = peers["shares"].get().plain, f"dlq.{topic}", int(time.time() * 1000)
     with Queue(at, topic, partitions=3, delivery_count_limit=2, **letters_to(name, copy=copy)) as queue:
-        queue.coordinator.create(name, 2, **TAKES_LETTERS)
+        queue.coordinator.create_led_here(name, 2, at.replicas, **TAKES_LETTERS)
         originals = [
             record(b"v%d" % at, key=b"k%d" % at, timestamp=1000, headers=[("own", b"x")]) for at in range(4)
         ]
         queue.producer.ask(produce_request(topic, build_batch(originals), partition=2), 9)
-        anne, reader = queue.worker(), queue.connect(leader_of(at, name))
+        anne, reader = queue.worker(), queue.coordinator
 
         def letters():
             [fetched] = reader.ask(fetch_request(name), 12).responses[0].partitions

@@ -130,7 +130,7 @@ class RawClient:
         wanted = CreatableTopic(name=name, num_partitions=partitions, replication_factor=1, configs=options)
         return self._create(wanted, partitions)
 
-    def create_led_here(self, name: str, partitions: int, replicas: int) -> bytes:
+    def create_led_here(self, name: str, partitions: int, replicas: int, **configs: str) -> bytes:
         """Create a topic whose partitions are all led by the broker of this connection; return its id."""
         brokers = self.ask(MetadataRequest(topics=[]), 12).brokers
         brokers.sort(key=lambda broker: broker.port != self.sock.getpeername()[1])
@@ -139,6 +139,7 @@ class RawClient:
             CreatableReplicaAssignment(partition_index=index, broker_ids=ids) for index in range(partitions)
         ]
         wanted = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=placed)
+        wanted.configs = [CreatableTopicConfig(name=option, value=value) for option, value in configs.items()]
         return self._create(wanted, partitions)
 
     def _create(self, wanted: CreatableTopic, partitions: int) -> bytes:
