@@ -104,6 +104,13 @@ class Backup:
         """Give up what is under way. Requests that were sent may still take effect."""
         if self._timer is not None:
             self._timer.cancel()
+        if self._term is not None:
+            status = self._term.status
+            logger.info(
+                "backup stopped without a last point",
+                point=status.whole_point,
+                unsaved_seconds=round(status.unsaved_seconds, 1),
+            )
         self._end_term()
         self.leader.stop()
 
@@ -264,7 +271,7 @@ class _Term:
 
     def _note(self, problem: str) -> None:
         if problem and problem != self._problem:
-            logger.warning("no whole restore point", url=self._bucket.url, why=problem)
+            logger.warning("no whole restore point", why=problem)
         elif not problem and (self._problem or not self._has_logged):
             logger.info("backup up to date", url=self._bucket.url, point=self._cluster.state.backup.whole)
         self._problem, self._has_logged = problem, True

@@ -927,8 +927,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_restore_url: str | None = option(
         "kbroker.restore.url", STRING, None,
-        doc="Backup that a new cluster is restored from before it admits clients (--restore). It has no effect once "
-        "that restore is complete.",
+        doc="Backup that a new cluster is restored from before it admits clients (--restore). Later starts "
+        "may keep it: a complete restore is not repeated.",
     )  # fmt: skip
     kbroker_restore_at: str | None = option(
         "kbroker.restore.at", STRING, None,

@@ -193,7 +193,7 @@ class Restorer:
             raise ObjectDamaged(f"point {restore.point} was replaced by that of another cluster")
         fillings = await self._open_logs(services, point)
         wanted = [(each.row, each.log.end) for each in fillings.values()]
-        planned = await source.call(partial(reads.plan, wanted=wanted))
+        planned = await source.call(partial(reads.plan, wanted=wanted, indexes={}))
         total = sum(part.extent.size for read in planned for part in read.parts)
         if total > (free := directory.disk.free_bytes(directory.path)):
             raise StartError(

@@ -103,6 +103,13 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.scrub.interval.ms",
         "kbroker.adopt.without.acls",
         "kbroker.replica.slow.ms",
+        "kbroker.bucket.url",
+        "kbroker.bucket.interval.ms",
+        "kbroker.bucket.keep.ms",
+        "kbroker.bucket.sweep.interval.ms",
+        "kbroker.restore.url",
+        "kbroker.restore.at",
+        "kbroker.restore.partial.enable",
         "leader.replication.throttled.rate",  # Kafka lists these two only while they are set
         "follower.replication.throttled.rate",
         "super.users",  # these two are options of Kafka's authorizer, not of its broker

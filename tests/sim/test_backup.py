@@ -249,7 +249,16 @@ def test_a_log_that_starts_inside_a_batch_is_restored():
         point = saved(sim)
 
     assert [b"2", b"3"] == point.values("t")
-    check_restore(sim.store.objects, point.point.summary.number, OPTIONS, 0, show_log=True)
+    check_restore(sim.store.objects, point.point.summary.number, OPTIONS, 0)
+
+
+def test_a_log_with_many_indexes_is_restored_although_one_request_in_ten_fails():
+    with patch.multiple(rows, CHUNK_BYTES_MAX=80, CHUNK_BYTES_MIN=1, INDEX_EXTENTS=1), backed_up() as sim:
+        write(sim, *[b"one"] * 100)
+        point = saved(sim)
+
+    assert len(point.logs["t", 0].row.indexes) > 90
+    check_restore(sim.store.objects, point.point.summary.number, OPTIONS, 0, failing=0.1)
 
 
 def test_no_whole_point_has_an_old_end_of_a_topic_that_has_opted_out():

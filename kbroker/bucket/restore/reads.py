@@ -29,15 +29,22 @@ class Read(NamedTuple):
     parts: list[Part]
 
 
-def plan(bucket: Bucket, wanted: Iterable[tuple[Row, int]]) -> list[Read]:
+def plan(
+    bucket: Bucket, wanted: Iterable[tuple[Row, int]], indexes: dict[str, bytes] | None = None
+) -> list[Read]:
     """Return the reads for rows, each from an offset on. In this order each row's extents come by offset.
 
     Extents of one pack share a read where that order allows it. Blocks while it reads the rows' indexes.
+    `indexes` keeps those for the next try: a large log has thousands, and any request may fail.
     """
-    ranked = []
+    ranked, known = [], {} if indexes is None else indexes
     for row, offset in wanted:
+        for index in row.indexes if offset < row.end else ():
+            if index.name not in known:
+                layout.check(index, data := bucket.get(index.name))
+                known[index.name] = data
         point = turn = 0
-        for extent in layout.extents_of(row, bucket.get) if offset < row.end else ():
+        for extent in layout.extents_of(row, known.__getitem__) if offset < row.end else ():
             number = layout.data_number(extent.name) or 0
             point, turn = (number, 0) if number > point else (point, turn + 1)
             if extent.end > offset:

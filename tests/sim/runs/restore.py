@@ -21,9 +21,15 @@ DECIDED_SECONDS = 1.5
 
 
 def check_restore(
-    objects: Mapping[str, bytes], number: int, options: dict[str, str], seed: int, *, show_log: bool
+    objects: Mapping[str, bytes],
+    number: int,
+    options: dict[str, str],
+    seed: int,
+    *,
+    failing: float = 0.0,
+    show_log: bool = True,
 ) -> None:
-    """Restore a point through a flaky bucket and a crash. Clients must see just what the point was checked to hold."""
+    """Restore a point through a crash and a share of `failing` requests. Clients must see just what the point holds."""
     random = Random(f"restore {seed}")
     # Not by its time, which a skewed clock may have put out of order.
     source = {name: data for name, data in objects.items() if point_numbers([name]) <= [number]}
@@ -33,7 +39,7 @@ def check_restore(
     with SimCluster(size, seed=seed, voters=0 if size == 1 else size, options=options) as sim:
         sim.log_failures = show_log
         sim.store.objects.update(source)
-        sim.store.faults["down"] = random.choice((0, 0.1))
+        sim.store.faults["down"] = failing
         for broker in sim.brokers:
             broker.start()
         sim.run(random.uniform(0, random.choice((0.1, 1, 2))))

@@ -178,7 +178,7 @@ def run_seed(
             stage.counts[name] = sum(line.text.startswith(event) for line in sim.log.lines)
     if to_restore is not None:
         try:
-            check_restore(*to_restore, options, seed, show_log=show_log)
+            check_restore(*to_restore, options, seed, failing=0.1 * (seed % 2), show_log=show_log)
             stage.counts["restores"] += 1
         except Exception as error:
             failure = f"{type(error).__name__}: {error}"
