@@ -444,6 +444,17 @@ def test_an_object_that_the_bucket_has_lost_is_replaced(kind):
         assert values == saved(sim).values("t")
 
 
+def test_a_prefix_that_is_emptied_under_a_running_broker_gets_all_records_again():
+    with backed_up() as sim:
+        write(sim, b"one")
+        saved(sim)
+
+        sim.store.objects.clear()
+        write(sim, b"two")
+
+        assert [b"one", b"two"] == saved(sim).values("t")
+
+
 # -- logs that change
 
 
