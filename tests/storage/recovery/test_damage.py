@@ -18,6 +18,7 @@ from kbroker.testing import StartError
 from tests.support.inside import Broker
 from tests.support.journalled import LARGE, Logs, segment, tp
 from tests.support.memory_disk import Crashed
+from tests.support.prometheus import eventually
 from tests.support.raw_client import RawClient, address_of, produce_request
 from tests.support.storage import batch
 
@@ -219,7 +220,10 @@ def killed(tmp_path):
     """The directory of a killed broker. Offset 20 is a large batch, and the journal has the offsets up to 25."""
     with Broker(DURABLE, data_dir=tmp_path) as broker:
         broker.create_topic("t")
-        send(broker, *[b"small"] * 20, os.urandom(100_000), *[b"later"] * 5)
+        send(broker, *[b"small"] * 20)
+        journal = broker.call(lambda node: node.partitions.get("t", 0).log.context.journal)
+        eventually(lambda: broker.call(lambda _: journal.is_ready()), "a thread has made the journal's files")
+        send(broker, os.urandom(100_000), *[b"later"] * 5)
         broker.kill()
     return tmp_path
 
