@@ -160,7 +160,7 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
             table(
                 ["PARTITIONS", "FAULT"],
                 ([each["partitions"], each["fault"]] for each in faults),
-                folding=["PARTITIONS"],
+                folding=["PARTITIONS", "FAULT"],
             )
     if faults:
         raise Failure(

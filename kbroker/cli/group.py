@@ -186,7 +186,11 @@ def _print_tasks(described: Description) -> None:
     ]
     if rows:
         click.echo()
-        table(["client", "active tasks", "standby tasks", "endpoint"], rows)
+        table(
+            ["client", "active tasks", "standby tasks", "endpoint"],
+            rows,
+            folding=["active tasks", "standby tasks"],
+        )
 
 
 def lag_in_words(rows: list[Progress]) -> str:

@@ -21,7 +21,10 @@ from kbroker.cli.table_layout import Column, lay_out
 from kbroker.testing import Broker, SchemaRegistry
 from tests.cli.conftest import LIMIT_S
 from tests.support.acls import AUTHORIZER, PASSWORD
+from tests.support.peers import Endpoint
+from tests.support.points import HandMade, batch_at
 from tests.support.prometheus import eventually
+from tests.support.raw_streams import RawStreamer, StreamsScene, word_count
 from tests.support.transactions import leave_hanging
 
 CLI = Path(output.__file__).parent
@@ -152,10 +155,18 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
         eventually(lambda: consumer.poll(0.05) or consumer.assignment(), "the member has its partitions")
         for line in SET_UP:
             cli(*line.replace("NAME", name).split())
+        with StreamsScene(Endpoint(broker.bootstrap_servers), "counting") as scene:
+            RawStreamer(scene, name, word_count("counting")).join()
+        backup = HandMade(tmp_path / "backup")
+        backup.point(flaw="broker 1 did not answer in time, and so its partitions lack records")
+        backup.point(row := backup.row(batch_at(0)))
+        backup.flip(row.extents[0].name)
 
         for screen.is_terminal in (False, True):
             shown = [cli(*line.replace("NAME", name).split()).out for line in TABLES]
             shown.append(dry_run_with_a_move(name))
+            shown.append(cli("backup", "list", backup.url).out)
+            shown.append(cli("backup", "verify", backup.url, code=1).out)
         consumer.close()
 
     assert calls_of_table() == screen.places
@@ -179,6 +190,7 @@ TABLES = [
     "config get broker 0 --all --docs",
     "group list",
     "group describe NAME",
+    "group describe counting",
     "group reset-offsets NAME --to end --topic NAME",
     "transaction list",
     "transaction describe NAME",
