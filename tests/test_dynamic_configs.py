@@ -273,6 +273,10 @@ def test_every_dynamic_option_that_is_no_topics_has_a_test_of_its_effect() -> No
         "kbroker.cluster.voter.auto.enable",
         "group.streams.assignment.interval.ms",  # tests/groups/test_streams_group.py
         "kbroker.replica.absence.max.ms",  # tests/sim/test_tombstones.py
+        "errors.deadletterqueue.auto.create.topics.enable",  # tests/share/test_dead_letters.py
+        "errors.deadletterqueue.topic.name.prefix",
+        "kbroker.bucket.interval.ms",  # tests/sim/test_backup.py
+        *("kbroker.bucket.keep.ms", "kbroker.bucket.sweep.interval.ms"),
         *(
             "kbroker.scrub.bytes.per.second",
             "kbroker.scrub.interval.ms",

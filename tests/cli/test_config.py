@@ -111,7 +111,10 @@ def test_an_unknown_resource_or_config_is_an_error_that_names_it(cli, args, code
 @pytest.mark.parametrize(
     ("option", "hint"),
     [
-        ("session.timeout.ms=50000", "did you mean consumer.session.timeout.ms or share.session.timeout.ms?"),
+        (
+            "session.timeout.ms=50000",
+            "did you mean consumer.session.timeout.ms or share.session.timeout.ms or",
+        ),
         ("consumer.session.timeout.ms=10000", "group.consumer.min.session.timeout.ms (45000 on this broker)"),
         ("consumer.session.timeout.ms=90000", "group.consumer.max.session.timeout.ms (60000 on this broker)"),
     ],

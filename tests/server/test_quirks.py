@@ -88,7 +88,7 @@ def fetched(client, topic, version=12, **options):
 # -- connections and versions
 
 
-@pytest.mark.parametrize("version", [5, 9, 127, 32767])
+@pytest.mark.parametrize("version", [6, 9, 127, 32767])
 def test_q1_an_unknown_version_of_api_versions_is_answered_in_v0_and_not_closed(client, version):
     body = version.to_bytes(2, "big") + b"\0\0\0\x07\0\x03raw\0" + b"\x02a\x02b\0"
     client.send_bytes((len(body) + 2).to_bytes(4, "big") + b"\0\x12" + body)
