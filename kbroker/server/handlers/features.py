@@ -24,6 +24,8 @@ from kbroker.server.handlers.api_versions import (
 from kbroker.server.services import Services
 
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = range(1, 4)  # types of update
+# The levels before version 0.9.0. A script that upgrades to one of them still succeeds: the cluster has it.
+_EARLIER_LEVELS = {METADATA_VERSION: 30, "share.version": 1}
 
 
 def handle_update_features(
@@ -60,6 +62,8 @@ def _refusal(services: Services, update: FeatureUpdateKey) -> str | None:
     if level < 0:
         return f"{invalid} A feature version cannot be less than 0."
     current = finalized_levels(services).get(update.feature, 0)
+    if kind == UPGRADE and level == _EARLIER_LEVELS.get(update.feature) and level <= current:
+        return None
     follows = (
         f"{invalid} It is {current}, and follows the brokers' versions; clients of every level are served."
     )
