@@ -70,8 +70,8 @@ def test_kafka_python_sees_the_cluster(python: Any, peer: Peer) -> None:
     assert ids == set(voters)
     assert 0 < partition["high_watermark"] <= voters[partition["leader_id"]]["log_end_offset"]
     metadata = python.describe_features()["metadata.version"]
-    assert ((7, 30), (30, 30)) == (metadata["supported"], metadata["finalized"])
-    assert "metadata.version" in python.update_features({"metadata.version": 30})
+    assert ((7, 33), (33, 33)) == (metadata["supported"], metadata["finalized"])
+    assert "metadata.version" in python.update_features({"metadata.version": 33})
     assert {} == python.list_partition_reassignments()
     assert set(map(str, ids)) <= set(python.list_config_resources()["broker"])
 
