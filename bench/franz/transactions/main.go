@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 )
 
 const (
@@ -82,7 +83,10 @@ func main() {
 }
 
 func open(id string) *kgo.Client {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 5) // sendOffset names the topic; version 6 wants its id
 	client, err := kgo.NewClient(
+		kgo.MaxVersions(versions),
 		kgo.SeedBrokers(*broker),
 		kgo.TransactionalID(id),
 		kgo.DefaultProduceTopic(*topic),
