@@ -472,6 +472,12 @@ def test_the_api_server_accepts_the_manuals_examples_and_rare_values_under_the_l
 
     for text in [*examples(), RARE_VALUES]:
         objects = render(text=text, release="r" * 53, namespace=release.namespace)
+        accounts = [each["metadata"]["name"] for each in objects.values() if each["kind"] == "ServiceAccount"]
+        for pod in (each["spec"] for each in objects.values() if each["kind"] == "Pod"):
+            if (
+                pod.get("serviceAccountName") in accounts
+            ):  # a pod's account must exist, and a dry run makes none
+                pod["serviceAccountName"] = "default"
         assert len(objects) == len(release.validate(objects.values()))
 
 
