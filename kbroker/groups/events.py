@@ -326,6 +326,12 @@ class Described(NamedTuple):
     message: str = ""  # of the error, for a group of another kind
 
 
+def not_classic(group_id: str) -> Described:
+    """Return the answer of DescribeGroups for a group of another kind."""
+    message = f"Group {group_id[:1000]} is not a classic group."
+    return Described(ErrorCode.GROUP_ID_NOT_FOUND, "Dead", message=message)
+
+
 class Answer(typing.Protocol):
     """The answer to any request. Its class makes a refusal from an error alone."""
 

@@ -29,6 +29,7 @@ from kbroker.groups.events import (
     Reply,
     Sync,
     Tick,
+    not_classic,
 )
 from kbroker.groups.kinds import CLASSIC, CONSUMER
 from kbroker.groups.limits import REASON_LENGTH_MAX
@@ -219,12 +220,7 @@ class ConsumerGroup:
 
     def described(self) -> Described:
         """Return the answer of DescribeGroups, which knows classic groups only."""
-        message = f"Group {self.group_id[:1000]} is not a classic group."
-        return Described(
-            ErrorCode.GROUP_ID_NOT_FOUND,
-            "Dead",
-            message=message,
-        )
+        return not_classic(self.group_id)
 
     def description(self) -> Description:
         """Return the group for ConsumerGroupDescribe."""

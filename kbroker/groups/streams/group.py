@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Any, cast
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.events import Commit, Described, Effect, Listed, Now, Recall, Reply, Tick
+from kbroker.groups.events import Commit, Described, Effect, Listed, Now, Recall, Reply, Tick, not_classic
 from kbroker.groups.kinds import STREAMS
 from kbroker.groups.limits import REASON_LENGTH_MAX
 from kbroker.groups.records import Record
@@ -185,8 +185,7 @@ class StreamsGroup:
 
     def described(self) -> Described:
         """Return the answer of DescribeGroups, which knows classic groups only."""
-        message = f"Group {self.group_id[:1000]} is not a classic group."
-        return Described(ErrorCode.GROUP_ID_NOT_FOUND, "Dead", message=message)
+        return not_classic(self.group_id)
 
     def description(self) -> Description:
         """Return the group for StreamsGroupDescribe."""
