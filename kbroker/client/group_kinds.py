@@ -14,6 +14,7 @@ from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeReque
 from kbroker.protocol.messages.groups import DescribeGroupsRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
+from kbroker.protocol.wire import Message
 
 CLASSIC = "classic"
 CONSUMER = "consumer"  # a kind, and the protocol type of consumers in both kinds
@@ -94,13 +95,21 @@ def _classic_places(assignment: bytes) -> list[Place]:
     return sorted((each.topic, index) for each in read.assigned_partitions for index in each.partitions)
 
 
-async def _consumer(coordinator: Connection, group: str) -> Description | None:
-    if not coordinator.offers(ConsumerGroupDescribeRequest):
+async def _described(coordinator: Connection, request: Message) -> Any:
+    """Return the one group of a request's answer. None if it is of another kind, or the broker lacks the API."""
+    if not coordinator.offers(type(request)):
         return None
-    [found] = (await coordinator.ask(ConsumerGroupDescribeRequest(group_ids=[group]))).groups
+    [found] = (await coordinator.ask(request)).groups
     if found.error_code in _NOT_OF_THE_KIND:
         return None
     raise_error(found)
+    return found
+
+
+async def _consumer(coordinator: Connection, group: str) -> Description | None:
+    found = await _described(coordinator, ConsumerGroupDescribeRequest(group_ids=[group]))
+    if found is None:
+        return None
     members = [
         Member(
             each.member_id,
@@ -120,12 +129,9 @@ async def _consumer(coordinator: Connection, group: str) -> Description | None:
 
 async def describe_share_group(coordinator: Connection, group: str) -> Description | None:
     """Describe a share group: a `Describer`."""
-    if not coordinator.offers(ShareGroupDescribeRequest):
+    found = await _described(coordinator, ShareGroupDescribeRequest(group_ids=[group]))
+    if found is None:
         return None
-    [found] = (await coordinator.ask(ShareGroupDescribeRequest(group_ids=[group]))).groups
-    if found.error_code in _NOT_OF_THE_KIND:
-        return None
-    raise_error(found)
     members = [
         Member(
             each.member_id,
@@ -149,12 +155,9 @@ def _places(topics: Iterable[Any]) -> list[Place]:
 async def _streams(coordinator: Connection, group: str) -> Description | None:
     from kbroker.protocol.messages.streams_groups import StreamsGroupDescribeRequest
 
-    if not coordinator.offers(StreamsGroupDescribeRequest):
+    found = await _described(coordinator, StreamsGroupDescribeRequest(group_ids=[group]))
+    if found is None:
         return None
-    [found] = (await coordinator.ask(StreamsGroupDescribeRequest(group_ids=[group]))).groups
-    if found.error_code in _NOT_OF_THE_KIND:
-        return None
-    raise_error(found)
     subtopologies = (found.topology and found.topology.subtopologies) or []
     inputs = {
         each.subtopology_id: [*each.source_topics, *(topic.name for topic in each.repartition_source_topics)]
