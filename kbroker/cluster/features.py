@@ -65,11 +65,10 @@ _LEVELS: dict[type, int] = {
     c.EnableShareGroups: SHARE_GROUPS,
     c.ElectUncleanly: VOTER_CHANGES,
     c.NoteCrowded: VOTER_CHANGES,
-    **dict.fromkeys((c.BeginRestore, c.ReportRestored), BACKUP),
     c.EnableNetworkAcls: NETWORK_ACLS,  # not AlterAcls with a network: older versions stored those
     **dict.fromkeys((c.MoveReplicas, c.SetLeaving, c.FinishRemoval, c.BeginBalance, c.EndBalance), MOVES),
     **dict.fromkeys((c.RemoveOutdated, c.KeepVoters, c.WishVote), VOTER_CHANGES),
-    **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints), BACKUP),
+    **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints, c.BeginRestore, c.ReportRestored), BACKUP),
 }
 
 
