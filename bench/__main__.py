@@ -27,6 +27,7 @@ from bench.brokers import COMPILED, ROOT, Peer, alive, make_certificate
 from bench.builds import build_of
 from bench.cases import (
     BY_ROUNDS,
+    COMPARED_ONCE,
     FRESH,
     FRESH_BY_ROUNDS,
     KBROKER_ONLY,
@@ -74,7 +75,7 @@ def options(argv: list[str]) -> argparse.Namespace:
             flag,
             type=partial(_chosen, known),
             default=known,
-            help=f"for keyed, of {', '.join(each.name for each in known)}",
+            help=f"for keyed and deployed, of {', '.join(each.name for each in known)}",
         )
     parser.add_argument(
         "--scenes",
@@ -86,7 +87,7 @@ def options(argv: list[str]) -> argparse.Namespace:
         "--size",
         type=int,
         default=StallsChoice().size,
-        help="for stalls: partitions, groups, records (%(default)s)",
+        help="for stalls and wide: partitions, groups, records (%(default)s)",
     )
     parser.add_argument(
         "--profile",
@@ -116,7 +117,7 @@ def options(argv: list[str]) -> argparse.Namespace:
         )
     else:
         asked.only = asked.only.split(",")
-    comparable = BY_ROUNDS | FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS | {"keyed"}
+    comparable = BY_ROUNDS | FRESH_BY_ROUNDS | OWN_BROKER_BY_ROUNDS | COMPARED_ONCE
     if asked.before and (single := set(asked.only) - comparable):
         parser.error(f"--before takes turns by rounds, which {', '.join(sorted(single))} cannot")
     if unknown := set(asked.only) - set(names):
@@ -168,7 +169,7 @@ def main(argv: list[str]) -> int:
     facts["kbroker's Python"] = machine.python_facts(asked.kbroker_python)
     facts["kbroker"] = "from its sources" if asked.source else "compiled"
     facts["rounds"] = f"{asked.rounds} of {asked.seconds:g} s, medians"
-    if "keyed" in asked.only:
+    if {"keyed", "deployed"} & set(asked.only):
         length = (
             f"{asked.keyed.seconds:g} s"
             if asked.keyed.seconds

@@ -8,18 +8,19 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 
-from bench import client, frames
+from bench import client, frames, secured
 from bench.brokers import Peer
 from bench.common import Bench, check_produce, running
 from bench.scrape import STARTS, loop_cpu_ns
+from bench.secured import LITERAL, PREFIXED, TOPIC
 
 ACLS = 10_000
 # Many short runs in turns: the difference is far smaller than the machine's drift.
 PAIRS, BURSTS, IN_FLIGHT = 48, 16, 10
-CREATE_ACLS, TOPIC, LITERAL, PREFIXED, ALL, ALLOW, DENIED = 30, 2, 3, 4, 2, 3, 29
+DENIED = 29
 # The client is no super user. It may create the ACLs because none names the cluster.
 CONFIG = {
-    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "authorizer.class.name": secured.AUTHORIZER,
     "allow.everyone.if.no.acl.found": "true",
     "kbroker.audit.log": "off",
 }
@@ -77,16 +78,7 @@ def _cpu_us(peer: Peer, sock: socket.socket, frame: bytes, answer_size: int) -> 
 def _create_acls(address: client.Address) -> None:
     """Allow the client the prefix of its topic, among literal and prefixed ACLs of other users."""
     acls = [(f"team-{n}", PREFIXED if n % 2 else LITERAL, f"user-{n % 500}") for n in range(ACLS - 1)]
-    body = b"".join(
-        bytes([TOPIC])
-        + frames.string(name.encode())
-        + bytes([pattern])
-        + frames.string(f"User:{user}".encode())
-        + frames.string(b"*")
-        + bytes([ALL, ALLOW])
-        for name, pattern, user in [*acls, ("use", PREFIXED, "ANONYMOUS")]
-    )
-    client.ask(address, frames.frame(CREATE_ACLS, 1, struct.pack(">i", ACLS) + body, flexible=False))
+    secured.allow(address, [(TOPIC, *acl) for acl in [*acls, ("use", PREFIXED, "ANONYMOUS")]])
     answer = client.ask(address, frames.produce("team-0", 0, frames.batch(1, 100).data))
     if frames.produce_error("team-0", answer) != DENIED:
         raise RuntimeError("the ACLs are not in force")

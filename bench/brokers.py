@@ -36,7 +36,7 @@ SHARED_CONFIG = {
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A key and its self-signed certificate for localhost, PEM files."""
+    """A key and its self-signed certificate for localhost, PEM files. Brokers of a cluster accept each other by it."""
 
     chain: Path
     key: Path
@@ -57,7 +57,7 @@ def make_certificate(folder: Path) -> Certificate:
         "-subj",
         "/CN=localhost",
     ]
-    command += ["-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"]
+    command += ["-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1,URI:urn:kbroker:broker"]
     command += ["-keyout", str(made.key), "-out", str(made.chain)]
     subprocess.run(command, check=True, capture_output=True, timeout=60)
     return made

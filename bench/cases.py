@@ -25,6 +25,7 @@ from bench import (
     shares,
     streams_groups,
     transactions,
+    wide,
 )
 from bench.brokers import Peer
 from bench.common import Bench
@@ -45,6 +46,7 @@ KBROKER_ONLY = frozenset(
         "bucket",
         "authorization",
         "cluster-kills",
+        "wide",
         "stalls",
     }
 )
@@ -58,6 +60,9 @@ BY_ROUNDS = frozenset({"produce", "sync", "small", "fetch", "rdkafka", "latency"
 
 # These start their own brokers, and can do so for each round: two builds take turns.
 FRESH_BY_ROUNDS = frozenset({"start", "memory", "fsync", "neighbours", "replicated"})
+
+# These are long. Of two builds, each runs all of the case once.
+COMPARED_ONCE = frozenset({"keyed", "deployed", "wide", "compaction"})
 
 # These loads leave groups behind. When two builds take turns, each round gets a new broker.
 OWN_BROKER_BY_ROUNDS = frozenset({"rebalance", "commits", "group-consume"})
@@ -74,6 +79,8 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "transactions": transactions.transactions,
     "shares": shares.shares,
     "keyed": keyed.keyed,
+    "deployed": keyed.deployed,
+    "wide": wide.wide,
     "compaction": compaction.compaction,
     "logins": logins.logins,
     "neighbours": neighbours.neighbours,

@@ -6,8 +6,9 @@ import contextlib
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
+from itertools import cycle, islice
 
-from bench import client, frames
+from bench import client, frames, secured
 from bench.brokers import KAFKA_HEAP, SHARED_CONFIG, Kbroker
 from bench.client import Address
 from bench.common import Bench
@@ -19,35 +20,47 @@ WAIT_S_MAX = 120
 
 
 class Cluster:
-    """Three brokers with empty folders, not started yet."""
+    """Three brokers with empty folders, not started yet. `secure` kbrokers use TLS with clients and with each other."""
 
-    def __init__(self, bench: Bench, name: str, *, fsync: bool, probe: str | None = None) -> None:
+    def __init__(
+        self, bench: Bench, name: str, *, fsync: bool, probe: str | None = None, secure: bool = False
+    ) -> None:
         self.name = name
         self._folder = bench.folder / "cluster"
         self._bench = bench
         self._fsync = fsync
         self._probe = probe
+        self._certificate = bench.certificate if secure else None
+        self.login_ports: list[int] = []  # of secure brokers
         self.brokers = self._kafkas() if name == "kafka" else self._kbrokers()
         self.addresses = [broker.plain for broker in self.brokers]
 
     def _kbrokers(self) -> list[Kbroker]:
         brokers = [self._kbroker(node) for node in NODES]
         for broker in brokers:
-            broker.configure(_voters_of(brokers))
+            broker.configure(self._voters_of(brokers))
         return brokers
 
     def _kbroker(self, node: int) -> Kbroker:
         broker = Kbroker(
             self._folder / str(node),
-            None,
+            self._certificate,
             python=self._bench.kbroker_python,
             code=self._bench.builds[self.name],
             fsync=self._fsync,
             config={**CONFIG, "node.id": str(node)},
             probe=self._probe,
         )
+        if self._certificate is not None:
+            self.login_ports.append(free_port())
+            broker.add_listener(secured.LISTENER, secured.PROTOCOL, self.login_ports[-1])
+            broker.configure(secured.options(self._certificate) | {"inter.broker.listener.name": "SSL"})
         broker.prepare()
         return broker
+
+    def _voters_of(self, brokers: Sequence[Kbroker]) -> dict[str, str]:
+        ports = [(each.plain if self._certificate is None else each.tls).port for each in brokers]
+        return {"kbroker.cluster.voters": ",".join(f"{node}@127.0.0.1:{ports[node]}" for node in NODES)}
 
     def _kafkas(self) -> list[_KafkaNode]:
         ports = [free_port() for _ in NODES]
@@ -75,7 +88,7 @@ class Cluster:
     def add_broker(self) -> None:
         """Start one more kbroker, which has no vote."""
         broker = self._kbroker(len(self.brokers))
-        broker.configure(_voters_of(self.brokers))
+        broker.configure(self._voters_of(self.brokers))
         self.brokers.append(broker)
         self.addresses.append(broker.plain)
         broker.launch()
@@ -113,18 +126,19 @@ class Cluster:
         frame = frames.produce(topic, partition, frames.batch(1, 100).data)
         return bool(leaders) and not frames.produce_error(topic, client.ask(leaders[partition], frame))
 
-    def creates(self, topic: str, partitions: int = 1, *, replicas: int = 1, at: int = 0) -> bool:
-        """Ask broker `at` to create a topic; return whether the topic exists now."""
+    def creates(
+        self, topic: str, partitions: int = 1, *, replicas: int = 1, at: int = 0, leaders: Sequence[int] = ()
+    ) -> bool:
+        """Ask broker `at` to create a topic; return whether the topic exists now.
+
+        With `leaders`, all brokers are replicas and only these lead.
+        """
         configs = {"min.insync.replicas": str(min(replicas, 2))}
-        frame = frames.create_topics({topic: partitions}, replicas=replicas, configs=configs)
+        orders = [[leader, *(node for node in NODES if node != leader)] for leader in leaders]
+        placed = list(islice(cycle(orders), partitions))
+        frame = frames.create_topics({topic: partitions}, replicas=replicas, configs=configs, placed=placed)
         refused = frames.create_topics_errors(client.ask(self.addresses[at], frame))
         return not refused or refused[topic][0] == client.TOPIC_EXISTS
-
-
-def _voters_of(brokers: Sequence[Kbroker]) -> dict[str, str]:
-    return {
-        "kbroker.cluster.voters": ",".join(f"{node}@127.0.0.1:{brokers[node].plain.port}" for node in NODES)
-    }
 
 
 class _KafkaNode(Kafka):
@@ -139,9 +153,11 @@ class _KafkaNode(Kafka):
 
 
 @contextlib.contextmanager
-def running_cluster(bench: Bench, name: str, *, fsync: bool, probe: str | None = None) -> Iterator[Cluster]:
+def running_cluster(
+    bench: Bench, name: str, *, fsync: bool, probe: str | None = None, secure: bool = False
+) -> Iterator[Cluster]:
     """Run a new cluster, and end it whatever happens."""
-    cluster = Cluster(bench, name, fsync=fsync, probe=probe)
+    cluster = Cluster(bench, name, fsync=fsync, probe=probe, secure=secure)
     try:
         cluster.launch()
         cluster.until_complete()

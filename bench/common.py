@@ -35,7 +35,7 @@ FETCHED_BYTES = 600_000_000
 
 @dataclass(frozen=True, slots=True)
 class StallsChoice:
-    """The options of the case `stalls`."""
+    """The options of the case `stalls`. `wide` has the same size."""
 
     scenes: tuple[str, ...] = ()  # none: all
     size: int = 10_000
@@ -220,6 +220,17 @@ def put_delays(bench: Bench, peer: Peer, key: str, delays: list[float]) -> None:
     delays.sort()
     bench.put(peer.name, f"{key}_p50", delays[len(delays) // 2] * 1e3)
     bench.put(peer.name, f"{key}_p99", delays[len(delays) * 99 // 100] * 1e3)
+
+
+@contextlib.contextmanager
+def disk_beside(bench: Bench, peer: Peer, key: str, *, fsync: bool) -> Iterator[None]:
+    """Measure a bare `fdatasync` loop during a row with fsync: a tail that both have is the disk's."""
+    if not fsync:
+        yield
+        return
+    with machine.bare_syncs(bench.folder) as delays:
+        yield
+    put_delays(bench, peer, f"{key}_bare", delays)
 
 
 def synced(bench: Bench, peer: Peer, name: str, key: str, sent: list[bytes]) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import struct
 import time
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from crc32c import crc32c
@@ -168,15 +169,23 @@ def api_versions() -> bytes:
 
 
 def create_topics(
-    topics: dict[str, int], *, configs: dict[str, str] | None = None, replicas: int = 1
+    topics: dict[str, int],
+    *,
+    configs: dict[str, str] | None = None,
+    replicas: int = 1,
+    placed: Sequence[Sequence[int]] = (),
 ) -> bytes:
-    """CreateTopics v4: name -> number of partitions."""
+    """CreateTopics v4: name -> number of partitions. `placed` names the replicas of each partition instead."""
     settings = struct.pack(">i", len(configs or {}))
     for name, value in (configs or {}).items():
         settings += string(name.encode()) + string(value.encode())
     body = struct.pack(">i", len(topics))
     for name, partitions in topics.items():
-        body += string(name.encode()) + struct.pack(">ihi", partitions, replicas, 0) + settings
+        sizes = (-1, -1) if placed else (partitions, replicas)
+        body += string(name.encode()) + struct.pack(">ihi", *sizes, len(placed))
+        for index, nodes in enumerate(placed):
+            body += struct.pack(f">ii{len(nodes)}i", index, len(nodes), *nodes)
+        body += settings
     return frame(CREATE_TOPICS, 4, body + struct.pack(">ib", 60_000, 0), flexible=False)
 
 

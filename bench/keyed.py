@@ -8,19 +8,21 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import signal
 import subprocess
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
-from bench import client, machine
+from bench import client, machine, secured
 from bench.brokers import Peer
-from bench.client import Address
-from bench.clusters import Cluster, running_cluster, until
-from bench.common import MB, Bench, franz_program, put_delays, running
-from bench.keyed_rows import ROWS, Row, Setup
+from bench.clusters import NODES, Cluster, running_cluster, until
+from bench.common import MB, Bench, disk_beside, franz_program, put_delays, running
+from bench.keyed_rows import PAUSE_PERIOD_S, PAUSE_S, ROWS, Row, Setup
+from tools.kafka import free_port
 
 # A row lasts until it has written both. A broker that syncs through a journal reuses its space twice in these bytes.
 ROW_BYTES_MIN = 128 << 20
@@ -28,6 +30,7 @@ ROW_S_MIN = 6.0
 # Kafka's warming, in lengths of the shortest row.
 KAFKA_WARM_ROWS = 12
 CLIENT_S_MAX = 600
+PREFIX = "keyed-"  # of topics and groups
 
 
 class _Usage(NamedTuple):
@@ -38,53 +41,91 @@ class _Usage(NamedTuple):
     disk_writes: int | None
 
 
+class _Target(NamedTuple):
+    """Running brokers, and the client's flags that reach them."""
+
+    brokers: Peer | Cluster
+    flags: dict[str, object]
+
+
 def keyed(bench: Bench, name: str) -> None:
-    """Measure the chosen rows. Kafka runs as one broker without fsync: three on one machine carry none of the loads."""
-    choice = bench.keyed
-    setups = choice.setups
+    """Measure the chosen rows on plain listeners."""
+    _measure(bench, name, bench.keyed.setups, secure=False)
+
+
+def deployed(bench: Bench, name: str) -> None:
+    """Measure the chosen rows with fsync, TLS, a SCRAM login, ACLs and a consumer group."""
+    _measure(bench, name, [setup for setup in bench.keyed.setups if setup.fsync], secure=True)
+
+
+def _measure(bench: Bench, name: str, setups: Sequence[Setup], *, secure: bool) -> None:
+    """Kafka runs as one broker without fsync: three on one machine carry none of the loads."""
     if name == "kafka":
-        setups = (Setup("one", 1, fsync=False),) if any(setup.brokers == 1 for setup in setups) else ()
-    for setup in setups:
-        with _brokers(bench, name, setup) as brokers:
+        setups = [Setup("one", 1, fsync=False)] if any(setup.brokers == 1 for setup in setups) else []
+    for setup in (replace(each, secure=secure) for each in setups):
+        rows = [row for row in bench.keyed.rows if setup.has(row)]
+        if not rows:
+            continue
+        with _started(bench, name, setup) as target:
             if name == "kafka":
-                _warm(bench, brokers)
-            for _ in range(choice.rounds):
-                for row in choice.rows:
-                    _round(bench, brokers, setup, row)
+                _warm(bench, target, setup)
+            for _ in range(bench.keyed.rounds):
+                for row in rows:
+                    _round(bench, target, setup, row)
 
 
 @contextlib.contextmanager
-def _brokers(bench: Bench, name: str, setup: Setup) -> Iterator[Peer | Cluster]:
-    if setup.brokers == 1:
-        with running(bench.new_peer(name, fsync=setup.fsync)) as peer:
-            yield peer
-    else:
-        with running_cluster(bench, name, fsync=setup.fsync) as cluster:
-            yield cluster
+def _started(bench: Bench, name: str, setup: Setup) -> Iterator[_Target]:
+    assert bench.certificate is not None
+    brokers: Peer | Cluster
+    with contextlib.ExitStack() as stack:
+        if setup.brokers > 1:
+            brokers = stack.enter_context(
+                running_cluster(bench, name, fsync=setup.fsync, secure=setup.secure)
+            )
+            plain, login_ports = brokers.addresses[0], brokers.login_ports
+        else:
+            config = secured.options(bench.certificate) if setup.secure else None
+            brokers = bench.new_peer(name, fsync=setup.fsync, tls=setup.secure, config=config)
+            login_ports = [free_port()] if setup.secure else []
+            for port in login_ports:
+                brokers.add_listener(secured.LISTENER, secured.PROTOCOL, port)
+            plain = stack.enter_context(running(brokers)).plain
+        flags: dict[str, object] = {"broker": f"127.0.0.1:{login_ports[0] if setup.secure else plain.port}"}
+        if setup.secure:
+            secured.create_user(plain)
+            kinds = (secured.TOPIC, secured.GROUP)
+            secured.allow(plain, [(kind, PREFIX, secured.PREFIXED, secured.USER) for kind in kinds])
+            flags |= {"trust": bench.certificate.chain, "user": secured.USER, "password": secured.PASSWORD}
+            flags |= {"group": "true"}
+        yield _Target(brokers, flags)
 
 
-def _warm(bench: Bench, peer: Peer) -> None:
-    rows = [row for row in ROWS if row.rate]
+def _warm(bench: Bench, target: _Target, setup: Setup) -> None:
+    rows = [row for row in ROWS if row.rate and setup.has(row)]
     seconds = KAFKA_WARM_ROWS * (bench.keyed.seconds or ROW_S_MIN) / len(rows)
     for row in rows:
-        _load(bench, peer.plain, _new_topic(peer, row), row, pids=[], seconds=seconds)
+        _load(bench, target, _new_topic(target.brokers, row), row, seconds=seconds)
 
 
-def _round(bench: Bench, brokers: Peer | Cluster, setup: Setup, row: Row) -> None:
+def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
     """Run one row on a new topic. The topic stays, because the disk writes of a deletion would count for the next row."""
-    members = brokers.brokers if isinstance(brokers, Cluster) else [brokers]
+    brokers = target.brokers
+    name, key = brokers.name, setup.key(row)
     topic = _new_topic(brokers, row)
+
+    @contextlib.contextmanager
+    def meanwhile() -> Iterator[None]:
+        pausing = _pausing(brokers, topic) if row.pauses else contextlib.nullcontext()
+        with disk_beside(bench, brokers, key, fsync=setup.fsync), pausing:
+            yield
+
     os.sync()
     with contextlib.nullcontext() if row.rate else bench.page_cache():
         result, before, after = _load(
-            bench,
-            members[0].plain,
-            topic,
-            row,
-            pids=[each.pid for each in members],
-            seconds=bench.keyed.seconds,
+            bench, target, topic, row, seconds=bench.keyed.seconds, meanwhile=meanwhile
         )
-    name, key, seconds = brokers.name, setup.key(row), after.at - before.at
+    seconds = after.at - before.at
     if row.rate:
         put_delays(bench, brokers, key, result["delays"])
     else:
@@ -96,13 +137,39 @@ def _round(bench: Bench, brokers: Peer | Cluster, setup: Setup, row: Row) -> Non
         bench.put(name, f"{key}_writes", (after.disk_writes - before.disk_writes) / seconds / setup.brokers)
     elif (note := f"no disk writes: {bench.folder} is not on a block device; see --data") not in bench.notes:
         bench.notes.append(note)
-    bench.told(name, key, *(f"{key}_{figure}" for figure in ("p50", "p99", "cpu", "writes")))
+    bench.told(
+        name, key, *(f"{key}_{figure}" for figure in ("p50", "p99", "cpu", "writes", "bare_p50", "bare_p99"))
+    )
+
+
+@contextlib.contextmanager
+def _pausing(cluster: Cluster, topic: str) -> Iterator[None]:
+    """Stop the broker that leads no partition of the topic, again and again."""
+    (node,) = set(NODES) - set(cluster.metadata(topic).leaders)
+    pid, over = cluster.brokers[node].pid, threading.Event()
+
+    def pause() -> None:
+        while not over.is_set():
+            os.kill(pid, signal.SIGSTOP)
+            time.sleep(PAUSE_S)
+            os.kill(pid, signal.SIGCONT)
+            over.wait(PAUSE_PERIOD_S - PAUSE_S)
+
+    thread = threading.Thread(target=pause)
+    thread.start()
+    try:
+        yield
+    finally:
+        over.set()
+        thread.join()
 
 
 def _new_topic(brokers: Peer | Cluster, row: Row) -> str:
-    topic = f"{row.name}-{time.monotonic_ns()}"
+    topic = f"{PREFIX}{row.name}-{time.monotonic_ns()}"
     if isinstance(brokers, Cluster):
-        until(partial(brokers.creates, topic, row.partitions, replicas=3))
+        controller = brokers.metadata("none").controller
+        leaders = [controller, (controller + 1) % len(NODES)] if row.pauses else []
+        until(partial(brokers.creates, topic, row.partitions, replicas=3, leaders=leaders))
         brokers.until_in_sync(topic)
     else:
         client.create_topic(brokers.plain, topic, row.partitions)
@@ -110,11 +177,18 @@ def _new_topic(brokers: Peer | Cluster, row: Row) -> str:
 
 
 def _load(
-    bench: Bench, address: Address, topic: str, row: Row, *, pids: Sequence[int], seconds: float | None
+    bench: Bench,
+    target: _Target,
+    topic: str,
+    row: Row,
+    *,
+    seconds: float | None,
+    meanwhile: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
 ) -> tuple[dict[str, Any], _Usage, _Usage]:
     """Run the client. Return its result, and the counters at the beginning and the end of the measured time."""
-    flags = {
-        "broker": f"127.0.0.1:{address.port}",
+    members = target.brokers.brokers if isinstance(target.brokers, Cluster) else [target.brokers]
+    pids = [each.pid for each in members]
+    flags = target.flags | {
         "topic": topic,
         "partitions": row.partitions,
         "rate": row.rate,
@@ -129,8 +203,9 @@ def _load(
         try:
             process.stdout.readline()
             before = _usage(bench, pids)
-            process.stdout.readline()
-            after = _usage(bench, pids)
+            with meanwhile():
+                process.stdout.readline()
+                after = _usage(bench, pids)
             result = process.stdout.read()
         finally:
             limit.cancel()

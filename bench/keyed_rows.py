@@ -1,8 +1,10 @@
-"""The rows and set-ups of the case `keyed`, and the choice among them. The case and its metrics share them."""
+"""The rows and set-ups of the cases `keyed` and `deployed`, and the choice among them. Cases and metrics share them."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+
+PAUSE_S, PAUSE_PERIOD_S = 0.2, 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -12,6 +14,7 @@ class Row:
     name: str
     partitions: int
     rate: int  # records per second; 0 is full speed
+    pauses: bool = False  # one broker leads nothing, and stops for PAUSE_S in every PAUSE_PERIOD_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,13 +24,27 @@ class Setup:
     name: str
     brokers: int
     fsync: bool
+    secure: bool = False  # with TLS, a login, ACLs and a consumer group
 
     def key(self, row: Row) -> str:
         """Return the beginning of the keys of a row's metrics."""
-        return f"keyed{self.brokers}_{'fsync_' if self.fsync else ''}{row.name}"
+        case = "deployed" if self.secure else "keyed"
+        return f"{case}{self.brokers}_{'fsync_' if self.fsync else ''}{row.name}"
+
+    def has(self, row: Row) -> bool:
+        """Tell whether a row is measured on this set-up."""
+        if row.pauses:
+            return self.brokers > 1 and self.fsync and not self.secure
+        return not self.secure or row.partitions == 100
 
 
-ROWS = (Row("2k", 100, 2_000), Row("10k", 100, 10_000), Row("wide", 1_000, 5_000), Row("full", 100, 0))
+ROWS = (
+    Row("2k", 100, 2_000),
+    Row("10k", 100, 10_000),
+    Row("wide", 1_000, 5_000),
+    Row("full", 100, 0),
+    Row("paused", 100, 2_000, pauses=True),
+)
 SETUPS = (
     Setup("one", 1, fsync=False),
     Setup("one-fsync", 1, fsync=True),

@@ -15,11 +15,12 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from bench import client, frames
+from bench import client, frames, secured
 from bench.brokers import Certificate, Meter
 from bench.client import Address
 from bench.common import Bench, running
 from bench.generator import AGAIN, SILENCE_S_MAX, Run, Stopwatch
+from bench.secured import ITERATIONS, PASSWORD, SALT, USER
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import RESPONSES, security
 from kbroker.security.sasl.scram import SHA_512, ScramClient
@@ -29,7 +30,6 @@ AT_ONCE = 16
 # Rounds of each kind before those that count: Kafka's compiler needs them.
 WARM_ROUNDS = {"kafka": 3.0, "kbroker": 0.2}
 ROUND_SHARE = 2 / 3  # of the usual length of a round
-USER, SALT, ITERATIONS = "bench", b"salt", 4096
 PROTOCOLS = {
     "mtls": "SSL",
     "scram_tls": "SASL_SSL",
@@ -46,7 +46,7 @@ def logins(bench: Bench, name: str) -> None:
     peer = bench.new_peer(name, tls=True, config=_options(bench.certificate))
     for key, port in ports.items():
         peer.add_listener(key.upper(), PROTOCOLS[key], port)
-    salted = SHA_512.salted_password("secret", SALT, ITERATIONS)
+    salted = SHA_512.salted_password(PASSWORD, SALT, ITERATIONS)
     tls = client.trusting(str(bench.certificate.chain))
     tls.load_cert_chain(bench.certificate.chain, bench.certificate.key)
     loads = {
@@ -55,7 +55,8 @@ def logins(bench: Bench, name: str) -> None:
         "scram": partial(_connection, ports["scram"], None, salted),
     }
     with running(peer):
-        _create_user(peer.plain, salted)
+        secured.create_user(peer.plain)
+        client.create_topic(peer.plain, "after-the-user", 1)  # a broker that leads it knows the user, too
         bench.notes.append(f"TLS of logins at {name}: {client.tls_of(Address(ports['mtls'], tls))}, RSA 2048")
         for load in loads.values():
             _repeat(load, WARM_ROUNDS[name] * bench.seconds)
@@ -70,23 +71,10 @@ def logins(bench: Bench, name: str) -> None:
 
 
 def _options(certificate: Certificate) -> dict[str, str]:
-    jaas = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
-    return {
-        "sasl.enabled.mechanisms": SHA_512.name,
-        "listener.name.scram.scram-sha-512.sasl.jaas.config": jaas,
-        "listener.name.scram_tls.scram-sha-512.sasl.jaas.config": jaas,
+    return secured.login_options(certificate) | {
+        "listener.name.scram.scram-sha-512.sasl.jaas.config": secured.JAAS,
         "listener.name.mtls.ssl.client.auth": "required",
-        "ssl.truststore.type": "PEM",
-        "ssl.truststore.location": str(certificate.chain),
     }
-
-
-def _create_user(address: Address, salted: bytes) -> None:
-    credential = security.ScramCredentialUpsertion(
-        name=USER, mechanism=SHA_512.code, iterations=ITERATIONS, salt=SALT, salted_password=salted
-    )
-    client.ask(address, _frame(security.AlterUserScramCredentialsRequest(upsertions=[credential]), 0))
-    client.create_topic(address, "after-the-user", 1)  # a broker that leads it knows the user, too
 
 
 def _repeat(begin: Callable[[], Iterator[int]], seconds: float) -> Run:

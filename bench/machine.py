@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import mmap
 import os
 import platform
@@ -21,6 +22,7 @@ MB = 1_000_000
 
 # Left alone when memory is touched: the system and the other processes need some.
 SPARE_BYTES = 2_000 * MB
+BARE_SYNCS_PER_SECOND = 25
 
 
 def cpu_s(pid: int) -> float:
@@ -156,7 +158,14 @@ def synced_appends(
     return sum(counts) / seconds
 
 
-def synced_delays(folder: Path, payload: bytes, *, per_second: int, seconds: float) -> list[float]:
+def synced_delays(
+    folder: Path,
+    payload: bytes,
+    *,
+    per_second: int,
+    seconds: float = math.inf,
+    over: threading.Event | None = None,
+) -> list[float]:
     """Append records at an even pace and fdatasync them. Return the seconds until each was on the disk.
 
     Records that become due during a sync wait for it and share the next one, as they do in a broker.
@@ -164,7 +173,7 @@ def synced_delays(folder: Path, payload: bytes, *, per_second: int, seconds: flo
     delays: list[float] = []
     with _open_files(folder, 1) as ((handle,), _):
         due = began = time.perf_counter()
-        while due < began + seconds:
+        while due < began + seconds and not (delays and over is not None and over.is_set()):
             if (early := due - time.perf_counter()) > 0:
                 time.sleep(early)
                 due = time.perf_counter()  # a late timer does not count
@@ -175,6 +184,24 @@ def synced_delays(folder: Path, payload: bytes, *, per_second: int, seconds: flo
             delays += [longest - number / per_second for number in range(count)]
             due += count / per_second
     return delays
+
+
+@contextlib.contextmanager
+def bare_syncs(folder: Path) -> Iterator[list[float]]:
+    """Run `synced_delays` in a thread during the block, so seldom that it adds little load. Its delays fill the list."""
+    delays: list[float] = []
+    over = threading.Event()
+
+    def measure() -> None:
+        delays.extend(synced_delays(folder, bytes(1024), per_second=BARE_SYNCS_PER_SECOND, over=over))
+
+    thread = threading.Thread(target=measure)
+    thread.start()
+    try:
+        yield delays
+    finally:
+        over.set()
+        thread.join()
 
 
 def grouped_appends(

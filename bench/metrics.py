@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from typing import Any
 
 from bench.keyed_rows import ROWS, SETUPS, Row, Setup
 
@@ -118,8 +119,12 @@ def _replicated(*, fsync: bool) -> Iterator[Metric]:
 def _keyed(setup: Setup, row: Row) -> Iterator[Metric]:
     """Yield the lines of one keyed load. Targets against an older build assume one without the journal."""
     key, unsynced = setup.key(row), replace(setup, fsync=False).key(row)
-    title = f"keyed, {'one broker' if setup.brokers == 1 else 'three brokers'}{' with fsync' * setup.fsync}"
+    title = "deployed, " if setup.secure else "keyed, "
+    title += f"{'one broker' if setup.brokers == 1 else 'three brokers'}{' with fsync' * setup.fsync}"
     title += f", {row.partitions:,} partitions, " + (f"{row.rate:,} records/s" if row.rate else "full speed")
+    if row.pauses or setup.secure:
+        yield from _against_kafka(setup, row, title + ", a follower pauses" * row.pauses)
+        return
     # Three brokers on one machine have CPU to spare only at the lowest rate.
     bounded = setup.fsync and row.rate > 0 and (setup.brokers == 1 or row == ROWS[0])
 
@@ -149,6 +154,33 @@ def _keyed(setup: Setup, row: Row) -> Iterator[Metric]:
         yield further("_cpu", "aim: against the older build", "% of a core", 0.5, BEFORE)
     limit = DISK_WRITES_MAX if bounded else None
     yield _less(f"{key}_writes", "the same: disk writes of each broker", "writes/s", limit=limit)
+    if setup.fsync:
+        yield from _bare(key)
+
+
+def _against_kafka(setup: Setup, row: Row, title: str) -> Iterator[Metric]:
+    """Yield the lines of a keyed load whose only aim is Kafka's throughput or median, on one broker."""
+    key, unsynced = setup.key(row), replace(setup, fsync=False).key(row)
+    compared = setup.fsync and setup.brokers == 1
+
+    def against(figure: str, ratio: float | None = None) -> dict[str, Any]:
+        return {"ratio": ratio, "against": unsynced + figure, "peer": "kafka"} if compared else {}
+
+    if row.rate:
+        yield _less(f"{key}_p50", f"{title}: median", "ms", digits=1, **against("_p50", 1.0))
+        yield _less(f"{key}_p99", "the same: 99th percentile", "ms", digits=1, **against("_p99"))
+    else:
+        yield _more(key, title, "MB/s", **against("", 1.0))
+    yield _less(f"{key}_cpu", "the same: CPU of the busiest broker", "% of a core", **against("_cpu"))
+    yield _less(f"{key}_writes", "the same: disk writes of each broker", "writes/s")
+    if setup.fsync:
+        yield from _bare(key)
+
+
+def _bare(key: str) -> Iterator[Metric]:
+    """Yield the lines of the disk's own delays during a row with fsync."""
+    yield _less(f"{key}_bare_p50", "meanwhile a bare append with fdatasync: median", "ms", digits=1)
+    yield _less(f"{key}_bare_p99", "the same: 99th percentile", "ms", digits=1)
 
 
 METRICS = (
@@ -245,7 +277,30 @@ METRICS = (
     *_transactions(fsync=True),
     *_shares(fsync=False),
     *_shares(fsync=True),
-    *(metric for setup in SETUPS for row in ROWS for metric in _keyed(setup, row)),
+    *(
+        metric
+        for setup in (*SETUPS, *(replace(each, secure=True) for each in SETUPS))
+        for row in filter(setup.has, ROWS)
+        for metric in _keyed(setup, row)
+    ),
+    _less(
+        "wide_first_cpu",
+        "three replicas, the first record in each of 10,000 partitions: CPU of a broker",
+        "s",
+        limit=8.0,
+        digits=1,
+    ),
+    _less("wide_first", "the same: until all are acknowledged", "s", digits=1),
+    _less("wide_later_cpu", "a later record in each: CPU of a broker", "s", digits=1),
+    _less("wide_later", "the same: until all are acknowledged", "s", digits=1),
+    _less(
+        "wide_restart_cpu",
+        "a start after a kill, until all are in sync: CPU of that broker",
+        "s",
+        limit=5.0,
+        digits=1,
+    ),
+    _less("wide_restart", "the same: time", "s", digits=1),
     *_neighbours(fsync=False),
     *_neighbours(fsync=True),
     _less(
@@ -274,6 +329,7 @@ METRICS = (
     _less("cluster_kill", "from the kill of a broker to a new topic, the worst", "s", limit=3.0, digits=2),
     *_replicated(fsync=False),
     *_replicated(fsync=True),
+    *_bare("rf3_fsync_e2e"),
     _more(
         "rf3_bare_sync1",
         "bare loop: three processes append and fdatasync, against Kafka with 1 connection",

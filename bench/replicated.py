@@ -12,7 +12,7 @@ from functools import partial
 from bench import client, frames, generator, machine
 from bench.cluster_life import kills_of
 from bench.clusters import NODES, Cluster, running_cluster, until
-from bench.common import GB, IN_FLIGHT, MB, PARTITIONS, REQUEST_SIZE, Bench, put_delays
+from bench.common import GB, IN_FLIGHT, MB, PARTITIONS, REQUEST_SIZE, Bench, disk_beside, put_delays
 from bench.generator import Run
 
 MANY_PARTITIONS = 10_000
@@ -62,9 +62,10 @@ def _round(bench: Bench, cluster: Cluster, prefix: str) -> None:
     with _topic(cluster, "latency", first_record=False) as topic:
         carried = bench.values["rf3_sync16"].get("kafka")
         rate = int(carried[0] / 10) if carried else LATENCY_RATE
-        delays = generator.end_to_end(
-            cluster.leaders(topic)[0], topic, per_second=rate, seconds=bench.seconds
-        )
+        with disk_beside(bench, cluster, f"{prefix}e2e", fsync="fsync" in prefix):
+            delays = generator.end_to_end(
+                cluster.leaders(topic)[0], topic, per_second=rate, seconds=bench.seconds
+            )
         put_delays(bench, cluster, f"{prefix}e2e", delays)
     with _topic(cluster, "large") as topic, bench.page_cache():
         cpu_s = sum(map(machine.cpu_s, pids))

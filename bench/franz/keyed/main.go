@@ -1,12 +1,14 @@
 // An idempotent franz-go producer with acks=all that gives each record of 1 KiB a new key, and a consumer of its topic.
 //
 // The program prints "begin" and "end" around the measured time. It then waits until it has read every record that it
-// wrote, and prints the result as JSON.
+// wrote, and prints the result as JSON. With -once it only writes one record to each partition.
 package main
 
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"encoding/json"
 	"flag"
@@ -17,6 +19,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
 const (
@@ -43,6 +46,11 @@ var (
 	rate       = flag.Float64("rate", 0, "records per second; 0: as many as the broker takes, without delays")
 	seconds    = flag.Float64("seconds", 1, "the least measured time")
 	bytesMin   = flag.Int64("bytes", 0, "the least bytes that are acknowledged in it")
+	once       = flag.Bool("once", false, "write one record to each partition, and end")
+	trust      = flag.String("trust", "", "use TLS, and trust the certificates of this PEM file")
+	user       = flag.String("user", "", "log in with SCRAM-SHA-512")
+	password   = flag.String("password", "", "the user's password")
+	group      = flag.Bool("group", false, "consume in a group that has the topic's name, and commit")
 
 	began        = time.Now()
 	acknowledged atomic.Int64
@@ -53,8 +61,16 @@ var (
 
 func main() {
 	flag.Parse()
+	if *once {
+		touchPartitions()
+		return
+	}
 	var measured result
-	consumer := open(kgo.ConsumeTopics(*topic))
+	reading := []kgo.Opt{kgo.ConsumeTopics(*topic)}
+	if *group {
+		reading = append(reading, kgo.ConsumerGroup(*topic))
+	}
+	consumer := open(reading...)
 	go consume(consumer, &measured.Delays)
 	touchPartitions()
 	awaitRead(int64(*partitions))
@@ -77,6 +93,16 @@ func main() {
 }
 
 func open(options ...kgo.Opt) *kgo.Client {
+	if *trust != "" {
+		pem, err := os.ReadFile(*trust)
+		check(err)
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM(pem)
+		options = append(options, kgo.DialTLSConfig(&tls.Config{RootCAs: roots}))
+	}
+	if *user != "" {
+		options = append(options, kgo.SASL(scram.Auth{User: *user, Pass: *password}.AsSha512Mechanism()))
+	}
 	client, err := kgo.NewClient(append(options,
 		kgo.SeedBrokers(*broker),
 		kgo.DefaultProduceTopic(*topic),
