@@ -319,6 +319,7 @@ $(DOCS_STAMP): $(RUN_STAMP)
 $(COMPILED_STAMP): $(DEV_STAMP) packaging/compile.py $(shell find kbroker -name '*.py')
 	@[ -n "$(CAN_COMPILE)" ] || { echo 'the build needs a C compiler and Python headers: apt-get install gcc python3-dev' >&2; exit 1; }
 	rm -rf $(COMPILED)
-	HATCH_BUILD_HOOK_ENABLE_CUSTOM=true $(BIN)/python -m hatchling build -t wheel -d $(COMPILED)/wheel
+	HATCH_BUILD_HOOK_ENABLE_CUSTOM=true KBROKER_COMPILE_CACHE=$(CURDIR)/.cache/compiling \
+		$(BIN)/python -m hatchling build -t wheel -d $(COMPILED)/wheel
 	$(BIN)/python -m pip install --quiet --no-deps --target $(COMPILED)/lib $(COMPILED)/wheel/*.whl
 	@touch $@

@@ -5,6 +5,9 @@ each, and where there is none for the Python at hand the module beside it is imp
 
     HATCH_BUILD_HOOK_ENABLE_CUSTOM=true python -m pip wheel --no-deps .
 
+With KBROKER_COMPILE_CACHE=FOLDER the generated C and the extensions stay there. If the next build generates the same C,
+as after most changes of other modules, the C compiler does not run.
+
 An editable install is never compiled: what is edited would not be what runs.
 """
 
@@ -21,6 +24,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 MYPY_OPTIONS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent")
 # For this warning of -Wall, gcc reads the lines of the 47 MB of generated C again and again: for minutes.
 C_OPTIONS = ("-Wno-misleading-indentation",)
+CACHE_VARIABLE = "KBROKER_COMPILE_CACHE"
 
 
 class CompileHook(BuildHookInterface[Any]):
@@ -36,7 +40,9 @@ class CompileHook(BuildHookInterface[Any]):
         self._work = tempfile.TemporaryDirectory(prefix="kbroker-compile-")
         modules = [name.replace(".", "/") + ".py" for name in self.config["modules"]]
         try:
-            built = _compile(Path(self.root), modules, Path(self._work.name))
+            built = _compile(
+                Path(self.root), modules, Path(os.environ.get(CACHE_VARIABLE) or self._work.name)
+            )
         except BaseException:  # mypyc says SystemExit
             self._work.cleanup()
             raise
@@ -69,4 +75,4 @@ def _compile(root: Path, modules: list[str], work: Path) -> dict[str, Path]:
     command.build_lib, command.build_temp = str(work / "lib"), str(work / "temp")
     command.ensure_finalized()
     command.run()
-    return {str(path.relative_to(work / "lib")): path for path in (work / "lib").rglob("*.so")}
+    return {str(path.relative_to(work / "lib")): path for path in map(Path, command.get_outputs())}
