@@ -81,6 +81,12 @@ class File(Protocol):
     def is_cached(self, at: int, size: int) -> bool:
         """Tell whether the page cache has these bytes of the memory map, so that sending them does not wait."""
 
+    def send_to(self, socket_fd: int, at: int, size: int) -> int:
+        """Give cached bytes to a socket without a copy (sendfile). Return how many it took. Only files with a `map` can.
+
+        The socket refers to the page cache until the peer has the bytes, so a truncation would change them.
+        """
+
     def truncate(self, size: int) -> None: ...
 
     def sync(self, check: Callable[[File, int, int], None] | None = None) -> None:

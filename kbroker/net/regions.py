@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
+import errno
+import sys
 from collections.abc import Callable
 from typing import Final
 
 from kbroker.net.buffers import Buffers
-from kbroker.net.streams import Stream
+from kbroker.net.streams import SHARE_BYTES, Plain, Stream
 from kbroker.seams import Buffer, Threads
 from kbroker.storage.segments.region import Region
 
 # From this size on a piece of a region is sent from a memory map, without a copy of ours.
 REGION_MAP_MIN: Final = 32 << 10
+# The last bytes of a file are copied instead. The file grows, so each read near its end would need a new map.
+UNMAPPED_TAIL_BYTES: Final = SHARE_BYTES
+# From this size on a region may be sent without any copy, by a call of its own.
+REGION_SENDFILE_MIN: Final = SHARE_BYTES
+_HAS_SENDFILE: Final[bool] = sys.platform == "linux"
+_NO_SENDFILE: Final = frozenset(
+    {errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP}
+)  # of a file system that lacks it
 # Threads that read for consumers. They are a pool of their own, so that slow reads hold up no checkpoint.
 READ_THREADS_MAX: Final = 6
 # Times in a row that these threads load batch headers for one read. If they are still not cached, the loop reads them.
@@ -32,7 +42,11 @@ def next_piece(region: Region, stream: Stream, buffers: Buffers, taken: int) -> 
     elif (kept := region.file.from_memory(region.at, size)) is not None:
         return kept
     try:
-        if size >= REGION_MAP_MIN and not stream.copies:
+        if (
+            size >= REGION_MAP_MIN
+            and not stream.copies
+            and region.file.size - region.at > UNMAPPED_TAIL_BYTES
+        ):
             mapped = region.file.map(region.at + size)
             if mapped is not None and region.file.is_cached(region.at, size):
                 return mapped[region.at : region.at + size]
@@ -43,6 +57,33 @@ def next_piece(region: Region, stream: Stream, buffers: Buffers, taken: int) -> 
     if not count:
         raise OSError(f"{region.file.path} ends before byte {region.at + size}")
     return scratch if count == size else scratch[:count]
+
+
+def needs_no_copy(region: Region, stream: Stream) -> bool:
+    """Tell whether `send_piece` may send the region's next bytes. They must be final: a socket refers to the page cache."""
+    if (
+        not (_HAS_SENDFILE and region.is_final and isinstance(stream, Plain))
+        or region.size < REGION_SENDFILE_MIN
+    ):
+        return False
+    return not region.stale and region.file.map(region.at + region.size) is not None
+
+
+def send_piece(region: Region, stream: Stream) -> int:
+    """Send the next bytes of a region that `needs_no_copy`, and return their number. -1: they must be copied."""
+    assert isinstance(stream, Plain)
+    size = min(region.size, stream.piece_max)
+    if not region.file.is_cached(region.at, size):
+        return -1
+    try:
+        sent = region.file.send_to(stream.fileno(), region.at, size)
+    except OSError as error:
+        if error.errno not in _NO_SENDFILE:
+            raise
+        return -1
+    if not sent:
+        raise OSError(f"{region.file.path} ends before byte {region.at + size}")
+    return sent
 
 
 def read_threads(threads: Threads) -> Threads:

@@ -12,7 +12,14 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from kbroker.net.buffers import Buffers
-from kbroker.net.regions import REGION_MAP_MIN, next_piece, read_ahead, read_threads
+from kbroker.net.regions import (
+    REGION_MAP_MIN,
+    needs_no_copy,
+    next_piece,
+    read_ahead,
+    read_threads,
+    send_piece,
+)
 from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, SHARE_BYTES, Stream, closed
 from kbroker.observe.meters import RequestMeter
 from kbroker.protocol.frames import encode_response
@@ -294,6 +301,15 @@ class ResponseQueue:
                 pieces.append(item)
                 size += len(item)
             elif type(item) is Region and not has_large and (item.size < REGION_MAP_MIN or not taken):
+                if needs_no_copy(item, self._stream):
+                    if pieces:
+                        break
+                    if (sent := send_piece(item, self._stream)) >= 0:
+                        self._active = True
+                        item.skip(sent)
+                        if not item.size:
+                            waiting.popleft()
+                        return sent
                 data = next_piece(item, self._stream, self._buffers, taken)
                 if data is None:
                     self._load(item)

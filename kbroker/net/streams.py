@@ -77,6 +77,10 @@ class Plain:
             return self._sock.send(b"".join(pieces))  # type: ignore[no-any-return]
         return self._sock.sendmsg(pieces)  # type: ignore[no-any-return]
 
+    def fileno(self) -> int:
+        """Return the socket's descriptor."""
+        return self._sock.fileno()  # type: ignore[no-any-return]
+
     def pending(self) -> bool:
         """Return False: the socket announces all."""
         return False

@@ -5,7 +5,8 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable
-from typing import Any, ClassVar, Protocol
+from contextlib import suppress
+from typing import Any, ClassVar, Final, Protocol
 
 from kbroker.seams import Buffer
 
@@ -16,6 +17,9 @@ _ALERT = 0x15
 _ALERT_SIZE_13 = 2 + 1 + 16
 # More than any alert takes.
 _PEEK_SIZE = 256
+# OpenSSL hands each record of 16 KiB to the socket by itself. From this many bytes on, Linux is told to gather them.
+_CORKED_BYTES_MIN: Final = 48 << 10
+_CORK: Final[int] = getattr(socket, "TCP_CORK", 0)
 
 
 class Handshake(Protocol):
@@ -124,6 +128,9 @@ class TlsStream:
         self._retry = None
         sent = 0
         view = memoryview(data)[: self.piece_max]
+        corked = len(view) >= _CORKED_BYTES_MIN
+        if corked:
+            self._cork(True)
         try:
             while sent < len(view):
                 sent += self._sock.send(view[sent:])
@@ -133,7 +140,15 @@ class TlsStream:
             self._retry = bytes(view[sent:])
             if not sent:
                 raise BlockingIOError from None
+        finally:
+            if corked:
+                self._cork(False)
         return sent
+
+    def _cork(self, on: bool) -> None:
+        if _CORK:
+            with suppress(OSError):  # a broken socket fails its next send too
+                self._sock.setsockopt(socket.IPPROTO_TCP, _CORK, on)
 
     def pending(self) -> bool:
         """Return whether decrypted bytes are ready that the socket will not announce."""

@@ -519,7 +519,10 @@ class Partition:
         up_to = self.last_stable_offset if decided else self.high_watermark
         if offset >= up_to:
             return None
-        return log.read(offset, up_to=up_to, max_bytes=max_bytes, min_one=at_least_one, wait=wait)
+        region = log.read(offset, up_to=up_to, max_bytes=max_bytes, min_one=at_least_one, wait=wait)
+        if region is not None and not self.is_replicated:  # only another leader has committed records cut
+            region.mark_final()
+        return region
 
     def may_have_emptied(self, offset: int) -> bool:
         """Tell whether a read at `offset` may meet batches that compaction has emptied, here or at an earlier leader."""

@@ -1,6 +1,11 @@
 from __future__ import annotations
 
+import errno
+import os
+import socket
+import sys
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from hypothesis import given
@@ -13,6 +18,7 @@ from kbroker.net.receiver import TURN_RESPONSE_BYTES_MAX
 from kbroker.net.responses import UNANSWERED_MAX, UNSENT_BYTES_MAX, Slot
 from kbroker.net.split_frame import BUDGET_STEP, SplitFrame
 from kbroker.protocol.messages.api_versions import ApiVersionsResponse
+from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.segments.region import Region
 from tests.support.fake_net import FakeSocket, Wire, frame
 
@@ -743,6 +749,7 @@ class FakeFile:
 
     def __init__(self, data: bytes, *, cold: bool = False, mapped: bool = True) -> None:
         self.data = data
+        self.size = len(data)
         self.cold = cold
         self.mapped = mapped
         self.maps = 0
@@ -808,6 +815,41 @@ def many_regions(file: FakeFile, sizes: list[int]) -> tuple[list, bytes]:
         parts += [b"<%d>" % number, region_of(file, 13 * number, size)]
         whole += b"<%d>" % number + DATA[13 * number : 13 * number + size]
     return parts, whole
+
+
+def test_the_end_of_a_file_is_sent_without_a_map_which_the_next_append_would_outdate():
+    file = FakeFile(DATA)
+    wire = Wire(lambda *_: [region_of(file, len(DATA) - 100_000, 100_000)])
+
+    wire.arrive(frame(ONE))
+
+    assert (DATA[-100_000:], 0) == (wire.sent, file.maps)
+
+
+@pytest.mark.parametrize(
+    "is_final, refusal", [(True, None), (False, None), (True, OSError(errno.EINVAL, "Invalid argument"))]
+)
+def test_a_large_region_arrives_through_a_real_socket_and_only_a_final_one_by_sendfile(
+    tmp_path, is_final, refusal
+):
+    (tmp_path / "segment.log").write_bytes(DATA)
+    region = region_of(RealDisk().open(str(tmp_path / "segment.log")), 5, len(DATA) - 10)
+    region.is_final = is_final
+    ours, theirs = socket.socketpair()
+    ours.setblocking(False)
+    theirs.settimeout(10)
+    wire, expected, arrived = Wire(sock=ours), b"header" + DATA[5:-5] + b"end", b""
+
+    with ours, theirs, mock.patch("os.sendfile", wraps=os.sendfile, side_effect=refusal) as sendfile:
+        wire.connection.responses.put([b"header", region, b"end"])
+        while len(arrived) < len(expected):
+            wire.connection.responses.on_writable()
+            wire.turn.run()
+            arrived += theirs.recv(1 << 20)
+    region.file.close()
+
+    assert expected == arrived
+    assert (is_final and sys.platform == "linux") == sendfile.called
 
 
 def test_the_small_regions_of_many_partitions_are_sent_with_one_call():

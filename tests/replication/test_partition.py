@@ -12,6 +12,7 @@ from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
 from kbroker.replication.partition import COMMITTED, WRITTEN, Appended, Partition
 from kbroker.replication.recompression import Recompression
+from kbroker.replication.roles import RESIGNED
 from tests.support.batches import with_fields, writable
 from tests.support.partitions import NODE, Bell, Stand
 from tests.support.storage import config
@@ -720,6 +721,14 @@ def test_a_reader_sees_what_lies_below_the_watermark(read):
     region.file.read_into(view, region.at)
     assert (2, len(view)) == (RecordBatch(view).base_offset, RecordBatch(view).size)
     assert 3 == read.partition.high_watermark == read.partition.last_stable_offset
+
+
+def test_what_a_reader_gets_is_final_only_where_no_other_replica_can_lead(read):
+    assert read.partition.read(2, 1000, at_least_one=True).is_final
+
+    read.partition.follow(2, read.partition.leader_epoch + 1, RESIGNED)
+
+    assert not read.partition.read(2, 1000, at_least_one=True).is_final
 
 
 def test_a_batch_larger_than_asked_for_comes_whole_or_not_at_all(read):

@@ -177,6 +177,9 @@ class MemoryFile:
     def is_cached(self, at: int, size: int) -> bool:
         return True
 
+    def send_to(self, socket_fd: int, at: int, size: int) -> int:
+        raise AssertionError("a file without a map is never sent so")
+
     def truncate(self, size: int) -> None:
         inode = self._open()
         self._disk.operation("truncate", self.path)

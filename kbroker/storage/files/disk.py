@@ -40,6 +40,9 @@ PARTS_PER_WRITE_MAX = 1024
 LAST_WRITES_MAX: Final = 512
 LAST_WRITE_BYTES_MAX: Final = 4 << 10
 
+# Direct reads of up to this size reuse their memory: a start after a kill makes up to three of them for each partition.
+SPARE_PAGES_BYTES: Final = 16 << 10
+
 _NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
 _DIRECT: int = getattr(os, "O_DIRECT", 0)
 _NOCACHE: int | None = getattr(fcntl, "F_NOCACHE", None)  # macOS
@@ -218,6 +221,14 @@ class RealFile:
             return False
         return True
 
+    def send_to(self, socket_fd: int, at: int, size: int) -> int:
+        """Give bytes to a socket without a copy. See `seams.File`."""
+        fd = self._pin()
+        try:
+            return os.sendfile(socket_fd, fd, at, size)
+        finally:
+            self._unpin()
+
     def truncate(self, size: int) -> None:
         """Cut (or zero-fill) the file to `size` bytes."""
         self._forget_last_write()
@@ -326,16 +337,28 @@ def _write_rest(fd: int, parts: Sequence[Buffer], at: int, done: int) -> int:
         skip += wrote
 
 
-def _read_pages(path: str, at: int, size: int, flags: int) -> bytes:
+def _new_pages(size: int) -> mmap.mmap:
+    return mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
+
+
+def _read_pages(path: str, at: int, size: int, flags: int, spare: list[mmap.mmap]) -> bytes:
     """Read whole pages into aligned memory, as direct I/O needs it, and return the wanted bytes."""
     before = at % mmap.PAGESIZE
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC | flags)
     try:
         if _NOCACHE is not None:
             fcntl.fcntl(fd, _NOCACHE, 1)
-        with mmap.mmap(-1, -(-(before + size) // mmap.PAGESIZE) * mmap.PAGESIZE) as pages:
-            done = os.preadv(fd, [pages], at - before)
-            return pages[before : min(done, before + size)]
+        length = -(-(before + size) // mmap.PAGESIZE) * mmap.PAGESIZE
+        is_small = length <= SPARE_PAGES_BYTES
+        try:
+            pages = spare.pop() if is_small else _new_pages(length)
+        except IndexError:
+            pages = _new_pages(SPARE_PAGES_BYTES)
+        done = os.preadv(fd, [memoryview(pages)[:length]], at - before)
+        data = pages[before : min(done, before + size)]
+        if is_small:
+            spare.append(pages)
+        return data
     finally:
         os.close(fd)
 
@@ -369,6 +392,7 @@ class RealDisk:
         self.open_files_max = open_files_max
         self.maps_max = maps_max
         self._mutex = threading.Lock()
+        self._spare_pages: list[mmap.mmap] = []  # one for each thread that has read at the same time
         self._open: OrderedDict[RealFile, None] = OrderedDict()  # files that hold a descriptor, oldest first
         self._maps: OrderedDict[RealFile, None] = OrderedDict()
         self._with_last_write: deque[RealFile] = deque()  # oldest first
@@ -386,7 +410,7 @@ class RealDisk:
         return file
 
     def exists(self, path: str) -> bool:
-        return os.path.exists(path)
+        return os.access(path, os.F_OK)  # `os.path.exists` takes three times as long
 
     def list(self, folder: str) -> list[str]:
         return sorted(os.listdir(folder))
@@ -401,11 +425,11 @@ class RealDisk:
     def read_uncached(self, path: str, at: int, size: int) -> bytes:
         """Read past the page cache. See `seams.Disk`."""
         try:
-            return _read_pages(path, at, size, _DIRECT)
+            return _read_pages(path, at, size, _DIRECT, self._spare_pages)
         except OSError as error:
             if error.errno != errno.EINVAL:
                 raise
-        return _read_pages(path, at, size, 0)  # a file system without direct I/O
+        return _read_pages(path, at, size, 0, self._spare_pages)  # a file system without direct I/O
 
     def mkdir(self, folder: str) -> None:
         os.mkdir(folder, 0o755)

@@ -25,7 +25,7 @@ class TruncatableLog(Protocol):
 class Region:
     """Whole batches in a segment file, to be read when they are sent."""
 
-    __slots__ = ("at", "file", "log", "size", "truncations")
+    __slots__ = ("at", "file", "is_final", "log", "size", "truncations")
 
     def __init__(self, log: TruncatableLog, file: File, at: int, size: int) -> None:
         self.log = log
@@ -33,9 +33,14 @@ class Region:
         self.at = at
         self.size = size
         self.truncations = log.truncations
+        self.is_final = False  # committed in a log without other replicas, so no leader has them cut
 
     def __len__(self) -> int:
         return self.size
+
+    def mark_final(self) -> None:
+        """Take note that these bytes are committed, and that their log has no other replica."""
+        self.is_final = True
 
     def skip(self, size: int) -> None:
         """Leave out the first `size` bytes: they have been sent."""
