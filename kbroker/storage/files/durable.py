@@ -81,6 +81,18 @@ def drop_unwritten(disk: Disk, path: str, at: int = 0) -> Work[None]:
             yield 0
 
 
+def cache_shows(file: File, at: int, on_disk: bytes) -> bool:
+    """Tell whether the page cache shows `on_disk` from position `at` to the file's end. Rule S2 holds there then."""
+    if at + len(on_disk) != file.size:
+        return False
+    cached = bytearray(len(on_disk))
+    try:
+        file.read_into(memoryview(cached), at, wait=False)
+    except OSError:
+        return False
+    return cached == on_disk
+
+
 def _disk_has_cached(disk: Disk, file: File, at: int, size: int) -> bool:
     """Tell whether the page cache has these bytes, and the disk the same."""
     cached = bytearray(size)

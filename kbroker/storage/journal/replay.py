@@ -16,8 +16,8 @@ from kbroker.errors import StartError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.protocol.records import RecordBatch
-from kbroker.seams import Disk
-from kbroker.storage.files.durable import drop_unwritten
+from kbroker.seams import Disk, File
+from kbroker.storage.files.durable import cache_shows, drop_unwritten
 from kbroker.storage.files.failures import OF_DAMAGE
 from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.journal import format
@@ -43,6 +43,7 @@ class Replayed:
     journal_id: int
     next_sequence: int
     ends: dict[tuple[UUID, int], int]  # by topic id and partition: these logs were flushed at least so far
+    compared: dict[str, int]  # by a segment's path: rule S2 holds from this position on
 
 
 _Runs = dict[tuple[bytes, int, int], list[_Run]]  # by topic id, partition and the segment's base
@@ -80,6 +81,7 @@ def replay(
     same = f"{contents.journal_id:016x}{contents.next_sequence:016x}"  # for a replay that is repeated
     ends: dict[tuple[UUID, int], int] = {}
     written: list[str] = []
+    compared: dict[str, int] = {}
     for (topic_id, partition, base), left in runs.items():
         tp, key = names.get((topic_id, partition)), (UUID(bytes=topic_id), partition)
         if tp is None and key in deleted:
@@ -87,7 +89,7 @@ def replay(
         ends[key] = max(ends.get(key, 0), left[-1].end)
         if tp is not None:
             if disk.exists(file := f"{path}/{tp}/{segment_name(base)}.log"):
-                left = reserve.spend(partial(_write, disk, file, left, written))
+                left = reserve.spend(partial(_write, disk, file, left, written, compared))
             left = [run for run in left if run.end > starts.get(tp, 0)]  # retention has deleted the others
         if left:  # rule 5: neither a folder nor a segment is made again
             reserve.spend(
@@ -97,7 +99,7 @@ def replay(
     yield from _sync(disk, written)
     if groups:
         logger.info("journal replayed", path=path, groups=len(groups), segments=len(written))
-    return Replayed(contents.journal_id, contents.next_sequence, ends)
+    return Replayed(contents.journal_id, contents.next_sequence, ends, compared)
 
 
 def _read(disk: Disk, path: str, journal_id: int) -> format.Contents | None:
@@ -155,36 +157,42 @@ def _collect(group: format.Group, runs: _Runs) -> None:
         run.end = end
 
 
-def _write(disk: Disk, path: str, runs: list[_Run], written: list[str]) -> list[_Run]:
+def _write(
+    disk: Disk, path: str, runs: list[_Run], written: list[str], compared: dict[str, int]
+) -> list[_Run]:
     """Write the runs that the disk lacks, and add the path to `written` then. Return those that the file does not reach.
 
-    Where a file system copies on write, equal bytes would need room too.
+    Where a file system copies on write, equal bytes would need room too. A file that lacks nothing at its end is
+    added to `compared`.
     """
     with closing(disk.open(path)) as file:
         for number, run in enumerate(runs):
             if run.position > file.size:
                 return runs[number:]
-            if not _is_on_disk(disk, path, run):
+            at = run.position - run.position % format.BLOCK_BYTES  # the disk reads whole blocks anyway
+            on_disk = _from_disk(disk, file, at, run.end_position)
+            if on_disk[run.position - at :] != b"".join(run.batches):
                 if path not in written[-1:]:
                     written.append(path)
                     run_now(drop_unwritten(disk, path, run.position))
                 file.write_at(run.batches, run.position)
+            elif run is runs[-1] and path not in written[-1:] and cache_shows(file, at, on_disk):
+                compared[path] = at
     if path in written[-1:]:
         disk.write_back(path)  # the disk works on all files at once, and the syncs find little left
     return []
 
 
-def _is_on_disk(disk: Disk, path: str, run: _Run) -> bool:
-    if disk.size(path) < run.end_position:
-        return False
+def _from_disk(disk: Disk, file: File, at: int, end: int) -> bytes:
+    """Read past the page cache. Return nothing where the file is too short or cannot be read."""
+    if file.size < end:
+        return b""
     try:
-        return disk.read_uncached(path, run.position, run.end_position - run.position) == b"".join(
-            run.batches
-        )
+        return disk.read_uncached(file.path, at, end - at)
     except OSError as error:
         if error.errno not in OF_DAMAGE:
             raise
-        return False
+        return b""
 
 
 def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:

@@ -60,6 +60,7 @@ class LastRun:
         # The rules of `durable` apply: this run syncs, or one that did has left its journal.
         self.is_careful = fsync
         self.journalled: dict[tuple[UUID, int], int] = {}  # ends of logs, by topic id and number
+        self._compared: dict[str, int] = {}  # see `Replayed`
         self._replicas: set[TopicPartition] = set()
         self._late_starts: list[TopicPartition] = []  # only copies that begin above their saved start
 
@@ -104,6 +105,7 @@ class LastRun:
                     alone=alone,
                 )
             self.journalled = {} if replayed is None else replayed.ends
+            self._compared = {} if replayed is None else replayed.compared
             if replayed is not None and marked_id:
                 return self._journal.inherit(replayed.journal_id, replayed.next_sequence, self.journalled)
             for name in JOURNAL_FILES:  # a crash came before the mark was raised, or after it was lowered
@@ -162,7 +164,9 @@ class LastRun:
 
             log = listing.find_segments(disk, folder, config, known=max(expected.point, expected.start))
             if log.segments:
-                check = TailCheck(disk, self._health.reserve, log, expected, fsync=self.is_careful)
+                check = TailCheck(
+                    disk, self._health.reserve, log, expected, fsync=self.is_careful, compared=self._compared
+                )
                 log = yield from check.run()
             if log.gap_seen:
                 self._gaps.note(tp, config)
@@ -189,7 +193,7 @@ class LastRun:
                 number=len(self._late_starts),
                 cure="if their first segments were removed by hand, put them back, or confirm the start by DeleteRecords",
             )
-        self.journalled, self._late_starts = {}, []
+        self.journalled, self._compared, self._late_starts = {}, {}, []
 
     @contextmanager
     def _failing_the_directory(self) -> Iterator[None]:

@@ -44,13 +44,22 @@ class TailCheck:
     """The check of one log that has segments. It changes the list of segments in `found`."""
 
     def __init__(
-        self, disk: Disk, reserve: Reserve, found: FoundLog, expected: Expected, *, fsync: bool
+        self,
+        disk: Disk,
+        reserve: Reserve,
+        found: FoundLog,
+        expected: Expected,
+        *,
+        fsync: bool,
+        compared: dict[str, int],
     ) -> None:
         self._disk = disk
         self._reserve = reserve
         self._found = found
         self._expected = expected
         self._fsync = fsync
+        # by a segment's path: rule S2 holds from this position on. An entry is good for one check.
+        self._compared = compared
         self._end = 0  # behind the last whole batch so far
         self._checked: list[Segment] = []
         self._epochs: list[tuple[int, int]] = []
@@ -115,8 +124,8 @@ class TailCheck:
     def _check_segment(self, segment: Segment) -> Work[Damaged | None]:
         """Check a segment from the recovery point on. Return the place where it is torn."""
         self._end, position = segment.recover_below(self._expected.point)
-        if self._fsync:
-            yield from drop_unwritten(self._disk, segment.paths[0], position)
+        if self._fsync and position < self._compared.pop(segment.log_path, position + 1):
+            yield from drop_unwritten(self._disk, segment.log_path, position)
         for resumptions in range(RESUMPTIONS_MAX):
             fault = yield from self._check_batches(segment, position, resumes=resumptions > 0)
             if fault is None or self._end >= self._expected.kept_below:

@@ -177,3 +177,27 @@ def test_a_run_without_fsync_does_not_hide_the_failed_fsync_before_it():
     logs.directory.close()
 
     goes_on_and_survives_a_power_cut(logs)
+
+
+def test_a_start_after_a_kill_reads_a_journalled_tail_from_the_disk_only_once():
+    logs = new_logs(segment_bytes=1 << 20).start()
+    logs.write()
+    logs.disk.kill()
+    read, paths = logs.disk.read_uncached, []
+    logs.disk.read_uncached = lambda path, at, size: paths.append(path) or read(path, at, size)
+
+    logs.open()
+
+    assert 1 == paths.count(segment(0))
+    logs.check()
+
+
+def test_bytes_of_a_failed_fsync_behind_a_journalled_tail_are_still_compared_with_the_disk():
+    logs = new_logs(segment_bytes=1 << 20).start()
+    logs.write(0)
+    logs.disk.find(segment(0)).stable = bytes(logs.disk.find(segment(0)).data)
+    logs.disk.fail = lambda what, path: errno.EIO if what == "sync" and path == segment(0) else None
+    logs.write(0, size=LARGE)
+    logs.disk.kill()
+
+    goes_on_and_survives_a_power_cut(logs)
