@@ -32,6 +32,9 @@ logger = logs.get_logger("node")
 # Descriptors the broker would like: one per connection, and the files in use. The soft limit is often 1,024 where
 # the hard one is 20,000 and more.
 DESCRIPTORS_WANTED = 65_536
+# New objects between two collections, and collections until the next generation's. With Python's 700, the objects of
+# the batches under way are looked at again and again. A collection of 30,000 young objects takes a few milliseconds.
+COLLECTION_THRESHOLDS = (10_000, 2, 10)
 
 
 def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
@@ -73,6 +76,7 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
             logger.info("stopped before it served", pid=os.getpid())
             return  # threads that sync what was recovered end with the process
         gc.freeze()  # what is here is here to stay: the collector need not look at it again
+        gc.set_threshold(*COLLECTION_THRESHOLDS)
         gc.enable()
         on_ready(f"{_described(node.endpoints)}, data in {settings.log_dir}")
         await stopping.wait()
