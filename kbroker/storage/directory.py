@@ -317,7 +317,7 @@ class LogDirectory:
             assert known.topic_id == topic_id, f"{tp} is open with another topic id"
             return known
         has_folder = self.folders.claim(tp, topic_id)
-        opened = PartitionLog(self.context, tp, topic_id, config)
+        opened = PartitionLog(self.context, tp, topic_id, config, has_folder=has_folder)
         if has_folder or tp in self.folders.lost:
             expected = expected or self.expected(tp, topic_id, config)
             found, verdict = yield from self._last_run.recover(tp, config, expected, has_folder=has_folder)

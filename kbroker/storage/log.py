@@ -20,7 +20,8 @@ from kbroker.observe import logs
 from kbroker.seams import NotOpened
 from kbroker.storage import retention
 from kbroker.storage.derived.state import DerivedState
-from kbroker.storage.flushing.unsynced import Unsynced, sync_and_close
+from kbroker.storage.flushing.new_names import sync_and_close
+from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.flushing.unwritten import UnwrittenBatches
 from kbroker.storage.log_folder import LogFolder
 from kbroker.storage.log_start import LogStart
@@ -101,12 +102,20 @@ class PartitionLog:
         "unsynced",
     )
 
-    def __init__(self, context: LogContext, tp: TopicPartition, topic_id: UUID, config: TopicConfig) -> None:
+    def __init__(
+        self,
+        context: LogContext,
+        tp: TopicPartition,
+        topic_id: UUID,
+        config: TopicConfig,
+        *,
+        has_folder: bool = True,
+    ) -> None:
         self.context = context
         self.health = context.health  # of the directory: asked at each append
         self.tp = tp
         self.config = config
-        self._folder = LogFolder(context, tp, topic_id)
+        self._folder = LogFolder(context, tp, topic_id, absent=not has_folder)
         self.observer: Observer = NOBODY
         self.end = 0
         self.flushed = 0
@@ -344,7 +353,7 @@ class PartitionLog:
 
     def _roll_at(self, base: int, *, to_delete: bool = False) -> Segment:
         """Close the last segment and make one that begins at `base`."""
-        old = self._active
+        old, is_first = self._active, self._folder.absent
         if old is not None:
             self._write(old)
             if old.size:
@@ -353,7 +362,7 @@ class PartitionLog:
             self.unsynced.add_files([self._folder.make()])
             self.unsynced.add_names(folder=True)
         # last of what may fail: the old segment may go on after a failure, and must not go beyond a file that follows it
-        segment = self._segments.create(self.folder, base, self.config)
+        segment = self._segments.create(self.folder, base, self.config, is_first=is_first)
         self._segments.append(segment)
         self._active = segment
         self.unsynced.add_names()

@@ -25,13 +25,16 @@ def name_beside(tp: TopicPartition, kind: str, random: Random) -> str:
 class LogFolder:
     """Path and identity of a partition's folder, shared by the owners of what lies in it."""
 
-    __slots__ = ("context", "deleted", "path", "topic_id", "tp")
+    __slots__ = ("absent", "context", "deleted", "path", "topic_id", "tp")
 
-    def __init__(self, context: LogContext, tp: TopicPartition, topic_id: UUID) -> None:
+    def __init__(
+        self, context: LogContext, tp: TopicPartition, topic_id: UUID, *, absent: bool = False
+    ) -> None:
         self.context = context
         self.tp = tp
         self.topic_id = topic_id
         self.path = f"{context.path}/{tp}"
+        self.absent = absent  # it is known not to exist, so nothing in it needs to be looked for
         self.deleted = False  # it is on its way out
 
     def make(self) -> File:
@@ -40,9 +43,10 @@ class LogFolder:
         self.context.checkpoints.prepare_new(self.tp)
         # A replica that was here before may have entries.
         self.context.journal.void_entries_of(self.topic_id, self.tp.partition)
+        self.absent = False
         if not disk.exists(self.path):
             disk.mkdir(self.path)
-        if disk.exists(path):
+        elif disk.exists(path):
             return disk.open(path)
         # under its name once it is whole: a part of it must not be taken for it
         file = write_beside(disk, path, partition_metadata(self.topic_id))

@@ -38,18 +38,22 @@ class ReplicaMarkers:
             self._enter(sorted(found - entered))
         return entered - found
 
-    def add(self, folder: str) -> None:
-        """Enter a partition's folder, durably. A thread calls this once the folder is synced, before its records count.
+    def add(self, folders: list[str]) -> None:
+        """Enter the folders of partitions, durably. A thread calls this once they are synced, before their records count.
 
         An earlier entry could outlive the folder in a power cut, and all replicas would report a loss.
         """
-        number = folder.rpartition("-")[2]
-        try:
-            topic_id = read_partition_metadata(self._disk, folder)
-        except OSError as error:
-            raise NotOpened(error.errno, error.strerror, error.filename) from error  # no fsync has failed
-        if topic_id is not None and number.isdigit():  # or it was deleted meanwhile
-            self._enter([(topic_id, int(number))])
+        partitions = []
+        for folder in folders:
+            number = folder.rpartition("-")[2]
+            try:
+                topic_id = read_partition_metadata(self._disk, folder)
+            except OSError as error:
+                raise NotOpened(error.errno, error.strerror, error.filename) from error  # no fsync has failed
+            if topic_id is not None and number.isdigit():  # or it was deleted meanwhile
+                partitions.append((topic_id, int(number)))
+        if partitions:
+            self._enter(partitions)
 
     def _enter(self, partitions: list[tuple[UUID, int]]) -> None:
         try:

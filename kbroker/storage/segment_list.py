@@ -62,12 +62,12 @@ class Segments:
 
     # -- growing
 
-    def create(self, folder: str, base: int, config: TopicConfig) -> Segment:
-        """Make the files of a segment that begins at `base`. `append` follows."""
+    def create(self, folder: str, base: int, config: TopicConfig, *, is_first: bool) -> Segment:
+        """Make the files of a segment that begins at `base`. `is_first`: its folder was just made. `append` follows."""
         context = self._context
         segment = Segment(context.disk, folder, base, 0, config)
         try:
-            segment.create(context.clock.wall_ms(), _jitter_ms(context.random, config))
+            segment.create(context.clock.wall_ms(), _jitter_ms(context.random, config), is_first=is_first)
         except OSError:
             _remove_empty(segment)
             raise

@@ -19,7 +19,7 @@ from kbroker.storage.segments.scan import SLICE_BYTES
 from kbroker.storage.segments.segment import SNAPSHOT, segment_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from kbroker.protocol.records import RecordBatch
     from kbroker.seams import File
@@ -50,15 +50,16 @@ class Snapshots:
 
     __slots__ = ("_disk", "_folder", "_fsync", "_log", "_went", "offsets")
 
-    def __init__(self, owner: LogFolder, log: ScannedLog) -> None:
+    def __init__(self, owner: LogFolder, log: ScannedLog, found: Sequence[int] | None = None) -> None:
+        """List the snapshots, unless the caller has just `found` them."""
         disk, folder, fsync = owner.context.disk, owner.path, owner.context.fsync
         self._log = log
         self._disk = disk
         self._folder = folder
         self._fsync = fsync
         self._went = False  # older ones were removed; whether for good is not known
-        self.offsets: list[int] = []  # rising
-        if disk.exists(folder):
+        self.offsets: list[int] = [] if found is None else list(found)  # rising
+        if found is None and not owner.absent and disk.exists(folder):
             names = [name.removesuffix(SNAPSHOT) for name in disk.list(folder) if name.endswith(SNAPSHOT)]
             self.offsets = sorted(int(name) for name in names if name.isdigit())
 
@@ -118,7 +119,7 @@ class Snapshots:
         The segment may be deleted only after a snapshot behind it is saved: until then, its batches are the only place
         that has the state of their producers.
         """
-        if not states.producers or self.offsets[-1:] >= [last_base]:
+        if not states.producers or not last_base or self.offsets[-1:] >= [last_base]:
             return []
         try:
             return [self.take(states, end, flushed=flushed)]

@@ -53,7 +53,9 @@ class DerivedState:
     def epochs(self) -> EpochCache:
         """Return the leader epochs and their start offsets, loaded on first use."""
         epochs = self._epochs
-        if epochs is None:
+        if epochs is None and self._folder.absent:
+            epochs = self._epochs = EpochCache([])
+        elif epochs is None:
             loading = load_epochs(
                 self._folder.context.disk, self._folder.path, self._segments.all, OFFSET_MAX
             )
@@ -82,6 +84,7 @@ class DerivedState:
             folder.context.disk, folder.path, segments, trusted, found.epochs
         )
         self.last_epoch = self._epochs.last
+        self._snapshots = Snapshots(folder, self._log, found.snapshots)
         # now, and not when a client waits for it: it may have to read much
         self._producers = yield from self.snapshots().load(segments, found.end)
         return self.snapshots().replace_lost(self._producers, segments[-1].base, found.end, flushed=trusted)

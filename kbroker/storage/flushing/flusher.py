@@ -1,6 +1,7 @@
 """Group commit: takes the logs that were written and has threads make them durable. One per log directory.
 
-The small writes of all logs share one sync of the journal. Any other flush syncs the log's own files.
+The small writes of all logs share one sync of the journal. Any other flush syncs the log's own files, and
+many logs with new names do so together.
 Knows each log by its `Unsynced`; threads get files, file names and bytes only.
 """
 
@@ -9,9 +10,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
 
 from kbroker.observe.meters import FlushMeter
 from kbroker.seams import Clock, Threads
+from kbroker.storage.flushing.new_names import SharedFlush
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from kbroker.storage.journal.journal import Journal
@@ -29,7 +32,14 @@ SMALL_BETWEEN_MAX = 4
 # A flush that has run for this long holds up no other: its file may be slow.
 HOLDS_UP_SECONDS_MAX = 0.03
 
-# Logs in their thousands sync their own files when they are new, after a start, and while the journal is full.
+# Logs with new names are synced together if so many wait. Fewer are done sooner by a thread each.
+TOGETHER_MIN = 8
+# Logs that one thread syncs together. All wait for the last, and their flushes begin and end in one turn.
+TOGETHER_MAX = 250
+# Threads that do so at the same time. The others are left to the logs that sync their own files.
+SHARED_FLUSHES_MAX = 2
+
+# Logs in their thousands sync their own files while the journal is full.
 # Small flushes that wait in the threads' queue, as a part of those that wait here. A thread that finds its next flush there
 # need not wait for the loop; a flush that begins later covers more records.
 QUEUED_PART = 8
@@ -56,8 +66,10 @@ class Flusher:
         "_large_threads",
         "_later",
         "_meter",
+        "_named",
         "_on_error",
         "_put_off",
+        "_shared_in_flight",
         "_small",
         "_small_ended",
         "_small_in_flight",
@@ -92,6 +104,8 @@ class Flusher:
         # logs that wait to sync their own files; one may have grown large since it came
         self._small: deque[Unsynced] = deque()
         self._large: deque[Unsynced] = deque()
+        self._named: deque[Unsynced] = deque()  # small ones with new names
+        self._shared_in_flight: dict[SharedFlush, list[Unsynced]] = {}  # of such logs
         self._small_in_flight: dict[object, float] = {}  # when each began; the journal stands for its group
         self._large_in_flight: dict[Unsynced, tuple[float, int]] = {}  # when each began, and its bytes
         self._considerate_until = 0.0
@@ -114,14 +128,18 @@ class Flusher:
             or self._grouping
             or self._small
             or self._large
+            or self._named
+            or self._shared_in_flight
             or self._put_off
         )
 
     def hangs(self, seconds: float) -> bool:
         """Tell whether a flush has been running for longer than `seconds`."""
         before = self._clock.monotonic() - seconds
-        return any(began < before for began in self._small_in_flight.values()) or any(
-            began < before for began, _ in self._large_in_flight.values()
+        return (
+            any(began < before for began in self._small_in_flight.values())
+            or any(began < before for began, _ in self._large_in_flight.values())
+            or any(flush.step_began < before for flush in self._shared_in_flight)
         )
 
     def add(self, unsynced: Unsynced) -> None:
@@ -135,7 +153,8 @@ class Flusher:
 
     def _add_own(self, unsynced: Unsynced) -> None:
         unsynced.skip_journal()
-        self._small.append(unsynced)
+        is_named = unsynced.names_new and unsynced.size < LARGE_BYTES_MIN
+        (self._named if is_named else self._small).append(unsynced)
 
     def _ask_turn(self) -> None:
         if not self._asked:
@@ -153,6 +172,8 @@ class Flusher:
             self._journal.copies_taken()
             if self._grouping:
                 self._begin_group(now)
+        if self._named:
+            self._begin_named(now)
         if self._small or self._large:
             self._begin_own(now)
 
@@ -192,6 +213,42 @@ class Flusher:
                 self._tell(unsynced, times, failure)
         self._go_on_after_flush()
 
+    def _begin_named(self, now: float) -> None:
+        """Have a thread sync the logs with new names together. While such a flush advances, the next logs gather."""
+        named, shared = self._named, self._shared_in_flight
+        for grown in [each for each in islice(named, TOGETHER_MAX) if each.size >= LARGE_BYTES_MIN]:
+            named.remove(grown)
+            self._large.append(grown)
+        gathers = len(named) < TOGETHER_MAX and any(
+            now - flush.step_began < HOLDS_UP_SECONDS_MAX for flush in shared
+        )
+        if gathers or (len(named) >= TOGETHER_MIN and len(shared) >= SHARED_FLUSHES_MAX):
+            self._look_again(now)
+        elif len(named) >= TOGETHER_MIN:
+            self._begin_shared()
+        else:
+            self._small.extend(named)
+            named.clear()
+
+    def _begin_shared(self) -> None:
+        members = list(islice(self._named, TOGETHER_MAX))
+        flush = SharedFlush(members[0].context, [unsynced.begin_with_others() for unsynced in members])
+        self._small_threads.run(partial(_sync, [flush.run], self._meter), partial(self._shared_done, flush))
+        self._shared_in_flight[flush] = members
+        self.own_syncs += len(members)
+        for _ in members:  # last: where their flush cannot begin, they are told as all that wait
+            self._named.popleft()
+        if self._named:
+            self._look_again(self._clock.monotonic())
+
+    def _shared_done(
+        self, flush: SharedFlush, times: tuple[float, float] | None, error: BaseException | None
+    ) -> None:
+        for number, unsynced in enumerate(self._shared_in_flight.pop(flush)):
+            own = flush.errors[number] if error is None else error
+            self._tell(unsynced, times if own is None else None, own)
+        self._go_on_after_flush()
+
     def _begin_own(self, now: float) -> None:
         # A log leaves its queue last: where its flush cannot begin, it is told as all that wait.
         small, large = self._small, self._large
@@ -208,10 +265,7 @@ class Flusher:
             small.popleft()
         while large and len(self._large_in_flight) < FLUSH_THREADS_MAX:
             if self._holds_up_large(now):
-                if not self._timer_set:
-                    self._timer_set = True
-                    self._clock.call_at(now + HOLDS_UP_SECONDS_MAX, self._on_timer)
-                return
+                return self._look_again(now)
             size = large[0].size
             self._flush(large[0], self._large_threads)
             self._large_in_flight[large.popleft()] = (now, size)
@@ -227,6 +281,12 @@ class Flusher:
             return True
         sizes = [size for began, size in self._large_in_flight.values() if recent < began]
         return sum(sizes) >= LARGE_BYTES_IN_FLIGHT_MAX
+
+    def _look_again(self, now: float) -> None:
+        """Have `begin` called when the flushes in progress may no longer hold up others."""
+        if not self._timer_set:
+            self._timer_set = True
+            self._clock.call_at(now + HOLDS_UP_SECONDS_MAX, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer_set = False
@@ -266,7 +326,7 @@ class Flusher:
     def _go_on_after_flush(self) -> None:
         if self.error is not None:
             self._refuse()
-        elif self._grouping or self._small or self._large:
+        elif self._grouping or self._small or self._large or self._named:
             self._ask_turn()
 
     def _end(self, unsynced: Unsynced, error: BaseException | None) -> None:
@@ -310,7 +370,8 @@ class Flusher:
                 self.add(unsynced)
 
     def _refuse(self) -> None:
-        logs = [*self._grouping, *self._small, *self._large, *self._put_off]
+        logs = [*self._grouping, *self._small, *self._large, *self._named, *self._put_off]
+        self._named = deque()
         self._grouping, self._small, self._large, self._put_off = [], deque(), deque(), []
         assert self.error is not None
         for unsynced in logs:

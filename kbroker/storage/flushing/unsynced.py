@@ -10,10 +10,9 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kbroker.storage.files.text_files import METADATA_FILE, check_metadata
+from kbroker.storage.flushing.new_names import NamesFlush, enter_folders, sync_and_close
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from kbroker.storage.journal.segment_syncs import JournalledLog
-from kbroker.storage.segments.scan import check_written
 from kbroker.storage.segments.segment import DELETED
 
 if TYPE_CHECKING:
@@ -32,15 +31,6 @@ JOURNALLED_BATCH_BYTES_MAX: Final = 32 << 10
 _NO_CUT: Final = 0
 _CUT_WAITS: Final = 1
 _CUT_IN_FLIGHT: Final = 2
-
-
-def sync_and_close(file: File) -> None:
-    """Sync a file, and close it unless it is a `.log`: no owner keeps the handle of another file."""
-    if file.path.endswith(".log"):
-        file.sync(check_written)
-    else:
-        file.sync(check_metadata if file.path.endswith(METADATA_FILE) else None)
-        file.close()
 
 
 class FlushedLog(JournalledLog, Protocol):
@@ -66,7 +56,6 @@ class Unsynced:
     """Segments, other files and names to sync, and those that the flush in progress syncs."""
 
     __slots__ = (
-        "_context",
         "_copies",
         "_copying",
         "_cut",
@@ -76,6 +65,7 @@ class Unsynced:
         "_others",
         "_position",
         "_segments",
+        "context",
         "files_removed",
         "log",
         "names_new",
@@ -84,7 +74,7 @@ class Unsynced:
     )
 
     def __init__(self, context: FlushContext, log: FlushedLog) -> None:
-        self._context = context
+        self.context = context
         self.log = log
         self.queued = False  # the flusher has it, or is syncing it
         self._end = 0  # the offset that the flush in progress will vouch for
@@ -126,8 +116,8 @@ class Unsynced:
         self.size += size
         if self._copying:
             self._copy(segment, batches, size)
-        elif self.size >= WRITE_BACK_STEP_BYTES and not self._context.fsync:
-            self._context.write_back.add(segment.file.path, self.size)
+        elif self.size >= WRITE_BACK_STEP_BYTES and not self.context.fsync:
+            self.context.write_back.add(segment.file.path, self.size)
             self.size = 0
 
     def _copy(self, segment: Segment, batches: list[bytes | memoryview], size: int) -> None:
@@ -135,7 +125,7 @@ class Unsynced:
             self.size >= LARGE_BYTES_MIN
             or self.names_new
             or (size > JOURNALLED_BATCH_BYTES_MAX and max(map(len, batches)) > JOURNALLED_BATCH_BYTES_MAX)
-            or not self._context.journal.takes_copies(size)
+            or not self.context.journal.takes_copies(size)
         ):
             self.skip_journal()
             return
@@ -204,12 +194,22 @@ class Unsynced:
 
     def begin(self) -> list[Callable[[], object]]:
         """Begin a flush of all that is written now: return the calls for a thread. Their order matters."""
+        files = self._begin_own()
+        return [*(partial(sync_and_close, file) for file in files), *self.take_names(self.log.folder)]
+
+    def begin_with_others(self) -> NamesFlush:
+        """Begin a flush of all that is written now, and of the folder's names: return it for a `SharedFlush`."""
+        flush = NamesFlush(self._begin_own(), self.log.folder, self._folder_new)
+        self.names_new = self._folder_new = False
+        return flush
+
+    def _begin_own(self) -> list[File]:
         files = self.take()
         self._begin(files)
         self._copying = True
         if self._cut:
             self._cut = _CUT_IN_FLIGHT
-        return [*(partial(sync_and_close, file) for file in files), *self.take_names(self.log.folder)]
+        return files
 
     def begin_in(self, group: NewGroup) -> None:
         """Begin a flush by the journal: add the copies to a group."""
@@ -286,12 +286,10 @@ class Unsynced:
         calls: list[Callable[[], object]] = []
         if self.names_new:
             self.names_new = False
-            calls.append(partial(self._context.disk.sync_dir, folder))
+            calls.append(partial(self.context.disk.sync_dir, folder))
         if self._folder_new:
             self._folder_new = False
-            calls.append(partial(self._context.disk.sync_dir, self._context.path))
-            if self._context.markers is not None:
-                calls.append(partial(self._context.markers.add, folder))
+            calls.append(partial(enter_folders, self.context, [folder]))
         return calls
 
     def others(self) -> list[File]:
@@ -300,5 +298,5 @@ class Unsynced:
         return self._existing([*in_flight, *(self._others or ())])
 
     def _existing(self, files: list[File]) -> list[File]:
-        exists = self._context.disk.exists
+        exists = self.context.disk.exists
         return [file for file in files if exists(file.path)]

@@ -133,13 +133,14 @@ class Segment:
         stem = self._stem
         return stem + ".log", stem + ".index", stem + ".timeindex", stem + ABORTED
 
-    def create(self, now_ms: int, jitter_ms: int = 0) -> None:
+    def create(self, now_ms: int, jitter_ms: int = 0, *, is_first: bool = False) -> None:
         """Create an empty `.log`, and remove index files that an older segment of the same name has left."""
         disk = self._disk
-        for path in self.paths[1:]:
-            if disk.exists(path):
-                disk.remove(path)
-        self._file = disk.open(self.paths[0], create=True)
+        if not is_first:
+            for path in self.paths[1:]:
+                if disk.exists(path):
+                    disk.remove(path)
+        self._file = disk.open(self.log_path, create=True)
         if self._file.size:
             self._file.truncate(0)
         self.created_ms, self.jitter_ms = now_ms, jitter_ms

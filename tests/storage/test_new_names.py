@@ -1,0 +1,141 @@
+"""Many new logs are flushed together: one thread syncs their files, and then the directory and the markers once."""
+
+from __future__ import annotations
+
+import errno
+from contextlib import suppress
+from uuid import UUID
+
+import pytest
+
+from kbroker.model import TopicPartition
+from kbroker.storage.flushing.flusher import HOLDS_UP_SECONDS_MAX, TOGETHER_MAX, TOGETHER_MIN
+from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
+from tests.support.memory_disk import Crashed, MemoryDisk
+from tests.support.storage import TOPIC_ID, Broker, batch, config
+
+
+def written(disk, count=TOGETHER_MIN):
+    """Return a broker of a cluster, and its new logs with one record each. No flush has run yet."""
+    broker = Broker(disk, alone=False)
+    broker.directory.open(0, "cluster")
+    logs = [
+        broker.directory.log(TopicPartition("orders", index), TOPIC_ID, config()) for index in range(count)
+    ]
+    for log in logs:
+        log.append(batch(b"first"), 0)
+    broker.turn.run()
+    disk.log.clear()
+    return broker, logs
+
+
+def test_many_new_logs_share_the_syncs_of_the_directory_and_of_the_markers():
+    disk = MemoryDisk()
+    broker, logs = written(disk, TOGETHER_MAX + TOGETHER_MIN)
+
+    broker.settle()
+
+    assert {1} == {log.flushed for log in logs}
+    assert (2, 2) == (disk.log.count(("sync_dir", "/data")), disk.log.count(("sync_dir", "/data/replicas")))
+    assert len(logs) == len(disk.synced_files("/data/replicas"))
+
+
+@pytest.mark.parametrize("keep", ["none", "torn"])
+def test_a_power_cut_in_a_shared_flush_loses_no_flushed_record_and_leaves_no_marker_without_its_folder(keep):
+    for operations in range(1, 1000):
+        disk = MemoryDisk(seed=operations)
+        broker, logs = written(disk)
+        disk.crash_at = disk.operations + operations
+        with suppress(Crashed):
+            broker.settle()
+        flushed = [log.tp for log in logs if log.flushed]
+        disk.crash(keep)
+
+        again = Broker(disk, alone=False).directory
+        assert not again.open(0, "cluster").missing
+        assert [1] * len(flushed) == [again.log(tp, TOPIC_ID, config()).end for tp in flushed]
+        if len(flushed) == len(logs):
+            return
+    pytest.fail("the flush never ends")
+
+
+@pytest.mark.parametrize(
+    "failing, flushed",
+    [
+        (("sync", "/data/orders-3/00000000000000000000.log"), [1, 1, 1, 0, 1, 1, 1, 1]),
+        (("sync_dir", "/data/orders-3"), [1, 1, 1, 0, 1, 1, 1, 1]),
+        (("sync_dir", "/data"), [0] * 8),
+        (("sync_dir", "/data/replicas"), [0] * 8),
+    ],
+)
+def test_a_failed_sync_fails_the_directory_and_the_logs_that_needed_it(failing, flushed):
+    disk = MemoryDisk()
+    broker, logs = written(disk, 8)
+    disk.fail = lambda *operation: errno.EIO if operation == failing else None
+
+    broker.settle()
+
+    assert flushed == [log.flushed for log in logs]
+    assert broker.directory.health.failed is not None
+
+
+def test_a_log_that_is_deleted_during_a_shared_flush_gets_no_marker_and_harms_no_other():
+    disk = MemoryDisk()
+    broker, logs = written(disk)
+
+    broker.directory.delete(logs[0].tp)
+    broker.settle()
+
+    assert {1} == {log.flushed for log in logs[1:]}
+    assert {f"{TOPIC_ID.hex}-{log.tp.partition}" for log in logs[1:]} == set(disk.list("/data/replicas"))
+
+
+def test_a_shared_flush_hangs_only_while_one_log_takes_long():
+    disk, hung = MemoryDisk(), []
+    broker, _ = written(disk)
+
+    def slow(what, path):
+        if what == "sync_dir":
+            broker.clock.advance(60_000 if path == "/data/orders-5" else 1_000)
+            hung.append(broker.directory.flusher.hangs(4))
+
+    disk.fail = slow
+    broker.settle()
+
+    assert [5] == [number for number, hangs in enumerate(hung) if hangs]
+
+
+def test_a_folder_that_takes_the_name_of_a_deleted_log_gets_no_marker_from_that_log_s_flush():
+    disk, other_id = MemoryDisk(), UUID(int=7)
+    broker, logs = written(disk)
+    broker.directory.delete(logs[0].tp)
+    broker.directory.log(logs[0].tp, other_id, config()).append(batch(b"new"), 0)
+
+    broker.threads.step()
+
+    assert 7 == len(disk.list("/data/replicas"))
+
+
+def test_a_shared_flush_that_does_not_advance_holds_up_no_later_log():
+    broker, _ = written(MemoryDisk())
+    broker.directory.log(TopicPartition("late", 0), TOPIC_ID, config()).append(batch(b"first"), 0)
+    broker.turn.run()
+    assert TOGETHER_MIN == broker.directory.flusher.own_syncs
+
+    broker.clock.advance(HOLDS_UP_SECONDS_MAX * 1000 + 1)
+    broker.turn.run()
+
+    assert TOGETHER_MIN + 1 == broker.directory.flusher.own_syncs
+
+
+def test_a_new_log_that_grows_large_while_it_waits_is_synced_by_itself():
+    broker, _ = written(MemoryDisk())
+    log = broker.directory.log(TopicPartition("late", 0), TOPIC_ID, config())
+    log.append(batch(b"first"), 0)
+    broker.turn.run()
+    log.append(batch(bytes(LARGE_BYTES_MIN)), 0)
+    broker.directory.log(TopicPartition("later", 0), TOPIC_ID, config()).append(batch(b"first"), 0)
+
+    broker.turn.run()
+
+    assert TOGETHER_MIN + 1 == broker.directory.flusher.own_syncs
