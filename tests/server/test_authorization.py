@@ -3,6 +3,7 @@
 import json
 from contextlib import ExitStack
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from kbroker.protocol.messages import configs, groups, quotas, security
 from kbroker.protocol.messages.fetch import FetchRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.producers import InitProducerIdRequest
+from kbroker.security.acl_index import AclIndex
 from kbroker.security.acls import ANY, MATCH, Pattern
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.authorization import authorizer
@@ -180,6 +182,19 @@ def test_the_memory_of_allowed_names_is_bounded(stage, monkeypatch):
     )
 
     assert 0 < stage.broker.call(lambda node: sum(map(len, node.services.authorizer._remembered))) <= 10
+
+
+def test_the_acls_are_not_searched_again_for_a_producer_s_next_batches(stage, monkeypatch):
+    set_acls(stage.admin, allow("WRITE", "TOPIC", "t"))
+    request = produce_request("t", three())
+    request.topic_data *= 2  # a single batch takes another path
+    assert [] == errors(stage.anne.ask(request, 9))
+    searches = Mock(wraps=stage.broker.call(lambda node: node.services.authorizer.index.operations))
+    monkeypatch.setattr(AclIndex, "operations", searches)
+
+    assert [] == errors(stage.anne.ask(request, 9))
+
+    assert 0 == searches.call_count
 
 
 def test_acls_hold_after_a_crash(stage):
