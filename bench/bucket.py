@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
+import signal
+import tempfile
 import threading
 import time
 from collections import deque
@@ -14,7 +15,7 @@ from unittest import mock
 from bench import client, frames, machine
 from bench.brokers import Peer
 from bench.clusters import until
-from bench.common import GB, MB, PARTITIONS, REQUEST_SIZE, Bench, put_delays, running
+from bench.common import GB, MB, PARTITIONS, REQUEST_SIZE, Bench, disk_beside, put_delays, running
 from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.restore import points
 from kbroker.bucket.store import BucketRefused
@@ -24,23 +25,29 @@ from tests.support.s3_server import BUCKET, s3_server
 BYTES_PER_SECOND = 50 * MB
 # A load lasts so many times --seconds, and a point is due after each.
 INTERVALS = 4
+# The server that stops does so after so many intervals, which is during an upload or just before one.
+STOPS_AFTER = 2
 TOPIC = "load"
+MEMORY_FOLDER = "/dev/shm"
 
 
 def bucket(bench: Bench, name: str) -> None:
-    """Measure each round without a bucket, with one, and the restore from it."""
-    folder = bench.folder / "s3"
+    """Measure each round without a bucket, with one, the restore from it, and with one that stops answering.
+
+    A real store has machines of its own. So this one keeps its objects in memory, and gets only idle CPU time.
+    """
     for _ in range(bench.rounds):
-        folder.mkdir()
-        try:
-            with s3_server(folder) as environment, mock.patch.dict(os.environ, environment):
-                _round(bench, name, f"s3://{BUCKET}/bench")
-        finally:
-            shutil.rmtree(folder)
+        with (
+            tempfile.TemporaryDirectory(dir=MEMORY_FOLDER) as folder,
+            s3_server(Path(folder), is_idle=True) as server,
+            mock.patch.dict(os.environ, server.environment),
+        ):
+            _round(bench, name, server.pid)
     bench.told(name, *(key for key in bench.values if "bucket" in key or key == "restore"))
 
 
-def _round(bench: Bench, name: str, url: str) -> None:
+def _round(bench: Bench, name: str, server_pid: int) -> None:
+    url = f"s3://{BUCKET}/bench"
     with running(bench.new_peer(name, fsync=True)) as peer:
         size = _load(bench, peer, "no_bucket")
         cpu_s, peak = machine.cpu_s(peer.pid), _peak_bytes(peer)
@@ -59,6 +66,15 @@ def _round(bench: Bench, name: str, url: str) -> None:
             if ends != client.ends(peer.plain, TOPIC, PARTITIONS):
                 raise RuntimeError("the restored logs have other ends")
             bench.put(name, "restore", size / (time.perf_counter() - began) / MB)
+    with running(
+        bench.new_peer(name, fsync=True, config=config | {"kbroker.bucket.url": f"{url}-2"})
+    ) as peer:
+        stop = threading.Timer(STOPS_AFTER * bench.seconds, os.kill, (server_pid, signal.SIGSTOP))
+        stop.start()
+        _load(bench, peer, "silent_bucket")
+        stop.join()
+        bench.put(name, "silent_bucket_memory", (_peak_bytes(peer) - peak) / MB)
+        os.kill(server_pid, signal.SIGCONT)
 
 
 def _load(bench: Bench, peer: Peer, key: str) -> int:
@@ -69,7 +85,7 @@ def _load(bench: Bench, peer: Peer, key: str) -> int:
     client.create_topic(peer.plain, TOPIC, PARTITIONS)
     due_times, delays = deque[float](), list[float]()
     os.sync()
-    with bench.page_cache(), peer.plain.connect() as sock:
+    with bench.page_cache(), peer.plain.connect() as sock, disk_beside(bench, peer, key, fsync=True):
 
         def receive() -> None:
             while len(delays) < count and not frames.produce_error(TOPIC, client.read_answer(sock)):

@@ -34,7 +34,7 @@ OFTEN = {"kbroker_bucket_interval_ms": 1000, "transaction_state_log_num_partitio
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    with s3_server(tmp_path_factory.mktemp("s3")) as environment:
+    with s3_server(tmp_path_factory.mktemp("s3")) as (_, environment):
         yield environment
 
 

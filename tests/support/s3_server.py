@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import NamedTuple
 
 from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.store import BucketError
@@ -22,9 +23,14 @@ KEYS = {"AWS_ACCESS_KEY_ID": "dummy-id", "AWS_SECRET_ACCESS_KEY": "dummy-secret"
 START_SECONDS_MAX = 90
 
 
+class S3Server(NamedTuple):
+    pid: int
+    environment: dict[str, str]  # the variables that lead a client to it
+
+
 @contextmanager
-def s3_server(folder: Path) -> Iterator[dict[str, str]]:
-    """Run the server with the empty bucket BUCKET. Yield the variables that lead a client to it."""
+def s3_server(folder: Path, *, is_idle: bool = False) -> Iterator[S3Server]:
+    """Run the server with the empty bucket BUCKET. `is_idle`: it gets only the CPU time that others leave."""
     is_there = (conda.folder_of(conda.SEAWEEDFS) / "weed").exists()
     clients.require(
         "micromamba", "see CONTRIBUTING.md", found=is_there or any(map(shutil.which, conda.INSTALLERS))
@@ -33,6 +39,7 @@ def s3_server(folder: Path) -> Iterator[dict[str, str]]:
         zip(("master", "volume", "filer", "s3"), zip(*[iter(free_ports(8))] * 2, strict=True), strict=True)
     )
     command = [
+        *(("chrt", "--idle", "0") if is_idle else ()),
         conda.install(conda.SEAWEEDFS) / "weed",
         "server",
         "-dir=.",
@@ -61,7 +68,7 @@ def s3_server(folder: Path) -> Iterator[dict[str, str]]:
                 assert server.poll() is None, log.read_text()[-2000:]
                 assert time.monotonic() < deadline, log.read_text()[-2000:]
                 time.sleep(0.2)
-            yield environment
+            yield S3Server(server.pid, environment)
         finally:
             server.kill()
 
