@@ -23,7 +23,9 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 # The types are checked by `make types`; here an error would only be one in a library that is not installed.
 MYPY_OPTIONS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent")
 # For this warning of -Wall, gcc reads the lines of the 47 MB of generated C again and again: for minutes.
-C_OPTIONS = ("-Wno-misleading-indentation",)
+_QUIET = "-Wno-misleading-indentation"
+# Python needs only the functions `PyInit_*`. The table of all other names would stay in every broker's memory.
+C_OPTIONS = (_QUIET, "-fvisibility=hidden")
 CACHE_VARIABLE = "KBROKER_COMPILE_CACHE"
 
 
