@@ -140,11 +140,17 @@ class PartitionFolders:
             self._unmark(topic_id, index)
 
     def clear_nameless(self) -> None:
-        """Put aside the folders that hold records and no topic id: their partitions may never be opened here again."""
+        """Clear the folders of logs that have no topic id: their partitions may never be opened here again."""
         for tp in self._nameless:
             with suppress(FileNotFoundError, NotADirectoryError):  # only its name is like a partition's
-                if self._has_bytes(tp):
+                if self._has_bytes(tp) or self._was_just_made(tp):
                     self._clear(tp, None)
+
+    def _was_just_made(self, tp: TopicPartition) -> bool:
+        """Tell whether a folder has only segments and a torn `partition.metadata`. A log may have claimed it since."""
+        folder = f"{self._path}/{tp}"
+        others = [name for name in self._disk.list(folder) if not name.endswith(".log")]
+        return others == [METADATA_FILE] and read_partition_metadata(self._disk, folder) is None
 
     # -- opening a log
 

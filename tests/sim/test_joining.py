@@ -139,6 +139,18 @@ def test_records_without_a_topic_id_are_put_aside_although_their_topic_is_gone(s
     assert 1 == len(folders(sim[1], "-stray"))
 
 
+@pytest.mark.parametrize("other, left", [(f"{0:020}.log", 0), ("notes.txt", 1)])
+def test_a_new_folder_with_a_torn_topic_id_is_removed_unless_it_has_other_files(sim, other, left):
+    sim[1].kill()
+    sim[1].disk.mkdir(f"{DATA_DIR}/orders-0")
+    sim[1].disk.open(f"{DATA_DIR}/orders-0/partition.metadata", create=True).append([b"vers"])
+    sim[1].disk.open(f"{DATA_DIR}/orders-0/{other}", create=True)
+
+    sim.start()
+
+    assert left == sim[1].disk.list(DATA_DIR).count("orders-0")
+
+
 def test_catching_up_on_an_old_deletion_spares_the_newer_topic_of_that_name(sim):
     write(sim, "t", 1, b"old")
     sim.run(1)
