@@ -32,8 +32,8 @@ logger = logs.get_logger("node")
 # Descriptors the broker would like: one per connection, and the files in use. The soft limit is often 1,024 where
 # the hard one is 20,000 and more.
 DESCRIPTORS_WANTED = 65_536
-# New objects between two collections, and collections until the next generation's. With Python's 700, the objects of
-# the batches under way are looked at again and again. A collection of 30,000 young objects takes a few milliseconds.
+# The arguments of `gc.set_threshold`. With Python's default of 700 new objects, the collector scans the objects of
+# batches in flight many times. A collection of 30,000 young objects takes a few milliseconds.
 COLLECTION_THRESHOLDS = (10_000, 2, 10)
 
 

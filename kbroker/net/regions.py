@@ -16,12 +16,11 @@ from kbroker.storage.segments.region import Region
 REGION_MAP_MIN: Final = 32 << 10
 # The last bytes of a file are copied instead. The file grows, so each read near its end would need a new map.
 UNMAPPED_TAIL_BYTES: Final = SHARE_BYTES
-# From this size on a region may be sent without any copy, by a call of its own.
+# From this size on a region may be sent by sendfile.
 REGION_SENDFILE_MIN: Final = SHARE_BYTES
 _HAS_SENDFILE: Final[bool] = sys.platform == "linux"
-_NO_SENDFILE: Final = frozenset(
-    {errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP}
-)  # of a file system that lacks it
+# Errors of a file system that does not support sendfile.
+_NO_SENDFILE: Final = frozenset({errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP})
 # Threads that read for consumers. They are a pool of their own, so that slow reads hold up no checkpoint.
 READ_THREADS_MAX: Final = 6
 # Times in a row that these threads load batch headers for one read. If they are still not cached, the loop reads them.

@@ -520,7 +520,8 @@ class Partition:
         if offset >= up_to:
             return None
         region = log.read(offset, up_to=up_to, max_bytes=max_bytes, min_one=at_least_one, wait=wait)
-        if region is not None and not self.is_replicated:  # only another leader has committed records cut
+        # Committed records are truncated only after an unclean election, which needs another replica.
+        if region is not None and not self.is_replicated:
             region.mark_final()
         return region
 

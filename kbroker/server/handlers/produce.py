@@ -412,7 +412,10 @@ class _Produce:
 
 
 def _may_write(access: Access, topic: str | bytes, report: bool) -> bool:
-    """Ask the ACLs. Only a check with `report` remembers a topic, so an allowed one is asked for again in that way."""
+    """Tell whether the ACLs allow a write. With `report`, a denial is audited.
+
+    `Access` caches only the results of checks with `report`. So an allowed topic always gets such a check.
+    """
     return (report or access.allows(Resource.TOPIC, topic, False)) and access.allows(
         Resource.TOPIC, topic, True
     )
