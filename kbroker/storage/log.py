@@ -812,7 +812,7 @@ class PartitionLog:
         if files:
             unsynced.add_names()
         syncs = [partial(sync_and_close, file) for file in files]
-        return [*syncs, *steps, *unsynced.take_names(self.folder)]
+        return [*syncs, *steps, *unsynced.take_names(files)]
 
     def closed(self) -> None:
         """Take note that all that `closing` returned was done."""

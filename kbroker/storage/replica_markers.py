@@ -13,7 +13,6 @@ from uuid import UUID
 
 from kbroker.seams import Disk, NotOpened
 from kbroker.storage.files.failures import FULL
-from kbroker.storage.files.text_files import read_partition_metadata
 
 FOLDER = "replicas"
 _NAME = re.compile(r"([0-9a-f]{32})-(\d+)")
@@ -34,28 +33,17 @@ class ReplicaMarkers:
             self._disk.sync_dir(self._directory)
         names = map(_NAME.fullmatch, self._disk.list(self._path))
         entered = {(UUID(name[1]), int(name[2])) for name in names if name}
-        if fsync and found - entered:
-            self._enter(sorted(found - entered))
+        if fsync:
+            self.add(sorted(found - entered))
         return entered - found
 
-    def add(self, folders: list[str]) -> None:
-        """Enter the folders of partitions, durably. A thread calls this once they are synced, before their records count.
+    def add(self, partitions: list[tuple[UUID, int]]) -> None:
+        """Enter partitions, durably. A thread calls this once their folders are synced, before their records count.
 
         An earlier entry could outlive the folder in a power cut, and all replicas would report a loss.
         """
-        partitions = []
-        for folder in folders:
-            number = folder.rpartition("-")[2]
-            try:
-                topic_id = read_partition_metadata(self._disk, folder)
-            except OSError as error:
-                raise NotOpened(error.errno, error.strerror, error.filename) from error  # no fsync has failed
-            if topic_id is not None and number.isdigit():  # or it was deleted meanwhile
-                partitions.append((topic_id, int(number)))
-        if partitions:
-            self._enter(partitions)
-
-    def _enter(self, partitions: list[tuple[UUID, int]]) -> None:
+        if not partitions:
+            return
         try:
             for topic_id, index in partitions:
                 self._disk.open(f"{self._path}/{topic_id.hex}-{index}", create=True).close()

@@ -17,7 +17,7 @@ class Log:
     """A log with one file to sync, which counts what the flusher does with it."""
 
     deleted = False
-    written = flushed = 0
+    flushed = 0
     path = "/"
 
     def __init__(self, unflushed_bytes: int = 100) -> None:
@@ -30,9 +30,9 @@ class Log:
         self.error: BaseException | None = None
 
     @property
-    def folder(self) -> str:
+    def written(self) -> int:
         self.flush_begins()
-        return self.path
+        return 0
 
     def flush_begins(self) -> None:
         self.begun += 1

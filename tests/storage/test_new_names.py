@@ -105,15 +105,23 @@ def test_a_shared_flush_hangs_only_while_one_log_takes_long():
     assert [5] == [number for number, hangs in enumerate(hung) if hangs]
 
 
-def test_a_folder_that_takes_the_name_of_a_deleted_log_gets_no_marker_from_that_log_s_flush():
-    disk, other_id = MemoryDisk(), UUID(int=7)
-    broker, logs = written(disk)
-    broker.directory.delete(logs[0].tp)
-    broker.directory.log(logs[0].tp, other_id, config()).append(batch(b"new"), 0)
+@pytest.mark.parametrize("count", [1, TOGETHER_MIN], ids=["own flush", "shared flush"])
+@pytest.mark.parametrize("synced", ["/data/orders-0", "/data"])
+def test_a_folder_that_takes_the_name_of_a_deleted_log_gets_no_marker_from_that_log_s_flush(count, synced):
+    disk = MemoryDisk()
+    broker, logs = written(disk, count)
 
+    def create_the_topic_again(*operation):
+        if operation == ("sync_dir", synced):
+            disk.fail = None
+            broker.directory.delete(logs[0].tp)
+            broker.directory.log(logs[0].tp, UUID(int=7), config()).append(batch(b"new"), 0)
+
+    disk.fail = create_the_topic_again
     broker.threads.step()
 
-    assert 7 == len(disk.list("/data/replicas"))
+    assert disk.fail is None
+    assert {f"{TOPIC_ID.hex}-{log.tp.partition}" for log in logs[1:]} == set(disk.list("/data/replicas"))
 
 
 def test_a_shared_flush_that_does_not_advance_holds_up_no_later_log():

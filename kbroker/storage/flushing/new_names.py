@@ -14,6 +14,8 @@ from kbroker.storage.files.text_files import METADATA_FILE, check_metadata
 from kbroker.storage.segments.scan import check_written
 
 if TYPE_CHECKING:
+    from uuid import UUID
+
     from kbroker.seams import File
     from kbroker.storage.flushing.context import FlushContext
 
@@ -23,7 +25,7 @@ class NamesFlush(NamedTuple):
 
     files: list[File]
     folder: str
-    folder_new: bool  # its own name is not synced
+    new_partition: tuple[UUID, int] | None  # its topic id and number, if the folder's own name is not synced
 
     @property
     def has_moved(self) -> bool:
@@ -40,11 +42,13 @@ def sync_and_close(file: File) -> None:
         file.close()
 
 
-def enter_folders(context: FlushContext, folders: list[str]) -> None:
+def enter_folders(context: FlushContext, flushes: list[NamesFlush]) -> None:
     """Make the names of new folders durable, and then their replica markers. Their content is synced. OSError."""
     context.disk.sync_dir(context.path)
     if context.markers is not None:
-        context.markers.add(folders)
+        context.markers.add(
+            [each.new_partition for each in flushes if each.new_partition is not None and not each.has_moved]
+        )
 
 
 class SharedFlush:
@@ -60,14 +64,10 @@ class SharedFlush:
         """Make the files and names durable. The error of one log does not stop the others."""
         self._write_back()
         errors = self.errors = [self._sync_folder(flush) for flush in self._flushes]
-        new = [
-            at
-            for at, flush in enumerate(self._flushes)
-            if flush.folder_new and errors[at] is None and not flush.has_moved
-        ]
+        new = [at for at, flush in enumerate(self._flushes) if flush.new_partition and errors[at] is None]
         if new:
             try:
-                enter_folders(self._context, [self._flushes[at].folder for at in new])
+                enter_folders(self._context, [self._flushes[at] for at in new])
             except OSError as error:
                 for at in new:
                     errors[at] = error

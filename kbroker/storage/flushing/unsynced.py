@@ -195,13 +195,11 @@ class Unsynced:
     def begin(self) -> list[Callable[[], object]]:
         """Begin a flush of all that is written now: return the calls for a thread. Their order matters."""
         files = self._begin_own()
-        return [*(partial(sync_and_close, file) for file in files), *self.take_names(self.log.folder)]
+        return [*(partial(sync_and_close, file) for file in files), *self.take_names(files)]
 
     def begin_with_others(self) -> NamesFlush:
         """Begin a flush of all that is written now, and of the folder's names: return it for a `SharedFlush`."""
-        flush = NamesFlush(self._begin_own(), self.log.folder, self._folder_new)
-        self.names_new = self._folder_new = False
-        return flush
+        return self._take_flush(self._begin_own())
 
     def _begin_own(self) -> list[File]:
         files = self.take()
@@ -281,16 +279,21 @@ class Unsynced:
         files, self._others = self._others or [], None
         return self._existing(files)
 
-    def take_names(self, folder: str) -> list[Callable[[], object]]:
-        """Take the names: return the calls that sync them."""
-        calls: list[Callable[[], object]] = []
-        if self.names_new:
-            self.names_new = False
-            calls.append(partial(self.context.disk.sync_dir, folder))
-        if self._folder_new:
-            self._folder_new = False
-            calls.append(partial(enter_folders, self.context, [folder]))
+    def take_names(self, files: list[File]) -> list[Callable[[], object]]:
+        """Take the names: return the calls that sync them, once `files` are synced."""
+        if not self.names_new:
+            return []
+        flush = self._take_flush(files)
+        calls: list[Callable[[], object]] = [partial(self.context.disk.sync_dir, flush.folder)]
+        if flush.new_partition is not None:
+            calls.append(partial(enter_folders, self.context, [flush]))
         return calls
+
+    def _take_flush(self, files: list[File]) -> NamesFlush:
+        log = self.log
+        flush = NamesFlush(files, log.folder, (log.topic_id, log.tp.partition) if self._folder_new else None)
+        self.names_new = self._folder_new = False
+        return flush
 
     def others(self) -> list[File]:
         """Return the files beside the `.log`s, those of the flush in progress too. They go on waiting."""
