@@ -41,10 +41,14 @@ def test_many_new_logs_share_the_syncs_of_the_directory_and_of_the_markers():
 
 
 @pytest.mark.parametrize("keep", ["none", "torn"])
-def test_a_power_cut_in_a_shared_flush_loses_no_flushed_record_and_leaves_no_marker_without_its_folder(keep):
+@pytest.mark.parametrize("has_syncfs", [False, True], ids=["write-back", "syncfs"])
+def test_a_power_cut_in_a_shared_flush_loses_no_flushed_record_and_leaves_no_marker_without_its_folder(
+    keep, has_syncfs
+):
     for operations in range(1, 1000):
         disk = MemoryDisk(seed=operations)
         broker, logs = written(disk)
+        disk.has_syncfs = has_syncfs
         disk.crash_at = disk.operations + operations
         with suppress(Crashed):
             broker.settle()
@@ -55,6 +59,7 @@ def test_a_power_cut_in_a_shared_flush_loses_no_flushed_record_and_leaves_no_mar
         assert not again.open(0, "cluster").missing
         assert [1] * len(flushed) == [again.log(tp, TOPIC_ID, config()).end for tp in flushed]
         if len(flushed) == len(logs):
+            assert has_syncfs != any(what == "write_back" for what, _ in disk.log)
             return
     pytest.fail("the flush never ends")
 

@@ -233,6 +233,7 @@ class MemoryDisk:
         self.capacity = capacity  # bytes; None: any
         self.copies_on_write = False  # a write in place needs room too
         self.ignores_case = False
+        self.has_syncfs = False
         self.now_ns = 0  # of the last change of a file or folder
         self.operations = 0  # changes asked for so far
         self.crash_at: int | None = None  # the change that does not happen any more
@@ -309,7 +310,15 @@ class MemoryDisk:
             self.sync_inode(node, path)
 
     def sync_file_system(self, folder: str, dirty_bytes_max: int) -> bool:
-        return False
+        """Sync all files and folders. The power can go between any two, and a name may be synced before its file."""
+        if self.has_syncfs:
+            self._sync_tree("", self.root)
+        return self.has_syncfs
+
+    def _sync_tree(self, path: str, node: _Inode | _Folder) -> None:
+        self.sync_path(path or "/")
+        for name, inner in node.names.items() if isinstance(node, _Folder) else ():
+            self._sync_tree(f"{path}/{name}", inner)
 
     def mkdir(self, folder: str) -> None:
         parent, name = self._parent(folder)
