@@ -85,22 +85,14 @@ def cache_shows(file: File, at: int, on_disk: bytes) -> bool:
     """Tell whether the page cache shows `on_disk` from position `at` to the file's end. Rule S2 holds there then."""
     if at + len(on_disk) != file.size:
         return False
-    cached = bytearray(len(on_disk))
-    try:
-        file.read_into(memoryview(cached), at, wait=False)
-    except OSError:
-        return False
-    return cached == on_disk
+    cached = _cached(file, at, len(on_disk))
+    return cached is not None and cached == on_disk
 
 
 def _disk_has_cached(disk: Disk, file: File, at: int, size: int) -> bool:
     """Tell whether the page cache has these bytes, and the disk the same."""
-    cached = bytearray(size)
-    try:
-        file.read_into(memoryview(cached), at, wait=False)
-    except (
-        OSError
-    ):  # not cached, as after a power cut, or read-only, or unreadable: the file's reader finds out
+    cached = _cached(file, at, size)
+    if cached is None:
         return False
     try:
         return cached == disk.read_uncached(file.path, at, size)
@@ -111,3 +103,13 @@ def _disk_has_cached(disk: Disk, file: File, at: int, size: int) -> bool:
     file.write_at([cached], at)
     file.sync()
     return True
+
+
+def _cached(file: File, at: int, size: int) -> bytearray | None:
+    """Read from the page cache. None: the bytes are not cached, as after a power cut, or they cannot be read."""
+    cached = bytearray(size)
+    try:
+        file.read_into(memoryview(cached), at, wait=False)
+    except OSError:
+        return None
+    return cached
