@@ -98,7 +98,7 @@ class Access(Protocol):
     topics: set[str | bytes]
     groups: set[str | bytes]
 
-    def allows(self, resource: Resource, key: str | bytes, report: bool) -> bool: ...
+    def allows(self, resource: Resource, key: str | bytes, report: bool, remember: bool = True) -> bool: ...
 
     def allows_some(self, resource: Resource, report: bool) -> bool: ...
 
@@ -149,7 +149,8 @@ class Call:
 
     def shows(self, resource: Resource, name: str) -> bool:
         """Tell what `allows` tells, for a listing: leaving a resource out is no denial."""
-        return self.access is None or self.access.allows(resource, name, False)
+        # Remembered, a listing of all topics would push out the names that are in use.
+        return self.access is None or self.access.allows(resource, name, report=False, remember=False)
 
     def allows_some(self, resource: Resource, *, report: bool = True) -> bool:
         """Tell whether `allows` would be true of any name. `report`: count and audit a denial."""

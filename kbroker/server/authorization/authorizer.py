@@ -104,8 +104,11 @@ class ApiAccess:
         self.topics: Names = set()
         self.groups: Names = set()
 
-    def allows(self, resource: Resource, key: str | bytes, report: bool) -> bool:
-        """Tell whether the API's operation is allowed. An unknown topic id is: the handler finds no topic for it."""
+    def allows(self, resource: Resource, key: str | bytes, report: bool, remember: bool = True) -> bool:
+        """Tell whether the API's operation is allowed. An unknown topic id is: the handler finds no topic for it.
+
+        `report`: count and audit a denial. `remember`: keep an allowed name for the next request.
+        """
         known = (
             self.topics if resource is Resource.TOPIC else self.groups if resource is Resource.GROUP else None
         )
@@ -117,7 +120,7 @@ class ApiAccess:
         allowed = self._has_cluster_wide() or self.holds(
             self._needs.operations[resource], resource, name, report
         )
-        if allowed and report and known is not None:  # a listing of all topics would push out what is in use
+        if allowed and remember and known is not None:
             self._authorizer.remember(known, key)
         return allowed
 

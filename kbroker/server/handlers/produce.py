@@ -28,7 +28,7 @@ from kbroker.replication.partition import (
 )
 from kbroker.replication.recompression import Recompression
 from kbroker.security.acls import Resource
-from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Access, Call, NoResponse
+from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Call, NoResponse
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.produce_permits import ProducePermits
 from kbroker.server.large_requests import Awaited
@@ -333,7 +333,7 @@ class _Produce:
         access = self._access
         if access is not None:
             named: str | bytes = topic.topic_id if self._with_ids else topic.name
-            if named not in access.topics and not _may_write(access, named, report):
+            if named not in access.topics and not access.allows(Resource.TOPIC, named, report):
                 raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         if self._with_ids:
             found = self._partitions.by_id(topic.topic_id, index)
@@ -409,16 +409,6 @@ class _Produce:
             self._wait(whole, [wait])
             yield 0
         return later
-
-
-def _may_write(access: Access, topic: str | bytes, report: bool) -> bool:
-    """Tell whether the ACLs allow a write. With `report`, a denial is audited.
-
-    `Access` caches only the results of checks with `report`. So an allowed topic always gets such a check.
-    """
-    return (report or access.allows(Resource.TOPIC, topic, False)) and access.allows(
-        Resource.TOPIC, topic, True
-    )
 
 
 def fill_refusal(answer: PartitionProduceResponse, error: KafkaError) -> None:
