@@ -100,8 +100,7 @@ async def describe(session: Session, group: str) -> None:
         return
     count = len(described.members)
     heading(f"{group}  {state}, {count} member{_plural_s(count)}, lag {lag_in_words(rows)}")
-    if described.missing_topics and described.members:
-        words = f"the group waits for topics that are missing: {', '.join(described.missing_topics)}"
+    if words := _why_no_task_runs(described):
         click.echo(printable(words), err=not on_terminal())
     rows += _without_partitions(described)
     columns = ["topic", ">partition", ">committed", ">end", ">lag", "member", "client", "host"]
@@ -125,6 +124,17 @@ NOTHING = Progress(*[None] * len(Progress._fields))
 
 def _place(row: Progress) -> Place:
     return row.topic or "", row.partition or 0
+
+
+def _why_no_task_runs(described: Description) -> str | None:
+    if described.missing_topics and described.members:
+        return f"the group waits for topics that are missing: {', '.join(described.missing_topics)}"
+    if described.group_state == "NotReady":
+        return (
+            "the topics have numbers of partitions that do not fit the topology: "
+            "the logs of the application and of its coordinator name the fix"
+        )
+    return None
 
 
 async def _dead_letters(cluster: Cluster, group: str) -> DeadLetters | None:
@@ -246,7 +256,7 @@ async def reset_offsets(
     async with session.cluster() as cluster:
         wanted = await requested_partitions(cluster, topics) if topics else None
         try:
-            old, new, asked, obstacle = await plan_reset(cluster, group, wanted, where or shift or 0)
+            old, new, asked, obstacle, notices = await plan_reset(cluster, group, wanted, where or shift or 0)
         except NothingCommitted as error:
             fix = "go there with --to" if topics else "name its topics with --topic"
             raise Failure(f"{error}: {fix}") from None
@@ -260,11 +270,13 @@ async def reset_offsets(
         moves = [dict(zip(names, row, strict=True)) for row in rows]
         for move, place in zip(moves, sorted(new), strict=True):
             move["asked"] = asked.get(place)
-        session.document({"group": group, "executed": execute, "obstacle": obstacle, "offsets": moves})
+        session.document(
+            {"group": group, "executed": execute, "obstacle": obstacle, "offsets": moves, "notices": notices}
+        )
         return
     table(["topic", ">partition", ">from", ">to"], rows)
-    for words in notices_of_moved_offsets(asked, new):
-        click.echo(words, err=True)
+    for words in notices_of_moved_offsets(asked, new) + notices:
+        click.echo(printable(words), err=True)
     if where is not None and where.offset is not None and where.offset >= LIKE_A_TIME_FROM:
         click.echo(AS_A_TIME, err=True)
     if obstacle is not None:

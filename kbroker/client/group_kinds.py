@@ -60,6 +60,7 @@ class Description(NamedTuple):
     epoch: int | None = None
     target_epoch: int | None = None
     missing_topics: Sequence[str] | None = None  # of its topology
+    repartition_topics: Sequence[str] | None = None
 
 
 # Asks a group's coordinator. None: it has no group of this kind and name.
@@ -184,9 +185,10 @@ async def _streams(coordinator: Connection, group: str) -> Description | None:
         for each in found.members
     ]
     missing = [name for name in sorted(names) if not counts.get(name)]
-    epochs = found.group_epoch, found.assignment_epoch
+    repartition = sorted({topic.name for each in subtopologies for topic in each.repartition_source_topics})
+    epochs, assignor = (found.group_epoch, found.assignment_epoch), found.assignor_name or ""
     return Description(
-        group, STREAMS, found.group_state, STREAMS, found.assignor_name or "", members, *epochs, missing
+        group, STREAMS, found.group_state, STREAMS, assignor, members, *epochs, missing, repartition
     )
 
 

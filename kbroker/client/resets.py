@@ -8,6 +8,7 @@ from typing import NamedTuple
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
+from kbroker.client.group_kinds import CLASSIC, DEAD, SHARE, Description
 from kbroker.client.groups import committed, describe_group
 from kbroker.client.positions import Position, offsets_of, within_logs
 from kbroker.errors import ErrorCode, KafkaError
@@ -26,23 +27,49 @@ class Reset(NamedTuple):
     new: dict[Place, int]
     asked: dict[Place, int]  # where offsets were named: `new` has the nearest ones that the logs have
     obstacle: str | None
+    notices: list[str]  # of what the reset leaves out or drops
 
 
 async def plan_reset(
     cluster: Cluster, group: str, wanted: Sequence[Place] | None, to: Position | int
 ) -> Reset:
-    """Plan a move to a position, or by a number of offsets. Without `wanted`: in all committed partitions."""
+    """Plan a move to a position, or by a number of offsets.
+
+    Without `wanted`: in all committed partitions but those of a streams group's repartition topics. The application
+    fills these from its input, so it would process their records twice.
+    """
     old = {place: each.offset for place, each in (await committed(cluster, group)).items()}
-    wanted = sorted(old) if wanted is None else wanted
+    described = await _described(cluster, group)
+    notices = []
+    if wanted is None:
+        spared = {topic for topic, _ in old}.intersection(described.repartition_topics or ())
+        wanted = sorted(place for place in old if place[0] not in spared)
+        notices += [
+            f"the repartition topic {topic} keeps its offsets, unless you name it" for topic in sorted(spared)
+        ]
     if not wanted:
-        raise NothingCommitted(f"group {group} has committed nothing")
+        raise NothingCommitted(f"group {group} has committed nothing{' in its input topics' if old else ''}")
     if isinstance(to, Position):
         asked = {} if to.offset is None else dict.fromkeys(wanted, to.offset)
         new = await offsets_of(cluster, wanted, to)
     else:
         asked = shifted(wanted, old, to)
         new = await within_logs(cluster, asked)
-    return Reset(old, new, asked, await obstacle_to_reset(cluster, group))
+    if described.kind == SHARE:
+        notices += await _notices_of_dropped_letters(cluster, group, new)
+    return Reset(old, new, asked, _obstacle(described), notices)
+
+
+async def _notices_of_dropped_letters(cluster: Cluster, group: str, new: Mapping[Place, int]) -> list[str]:
+    from kbroker.client.dead_letters import dead_letters_of
+
+    letters = await dead_letters_of(cluster, group)
+    return [
+        f"{each.topic}-{each.partition}: the skipped records from offset {each.first_offset} on get no dead letters, "
+        f"which wait because {each.message}"
+        for place, each in (letters.waiting.items() if letters else ())
+        if new.get(place, 0) > each.first_offset
+    ]
 
 
 def shifted(wanted: Sequence[Place], committed: Mapping[Place, int], shift: int) -> dict[Place, int]:
@@ -55,14 +82,21 @@ def shifted(wanted: Sequence[Place], committed: Mapping[Place, int], shift: int)
 
 async def obstacle_to_reset(cluster: Cluster, group: str) -> str | None:
     """Why offsets cannot be moved now. The broker would refuse them with a word that says little."""
+    return _obstacle(await _described(cluster, group))
+
+
+async def _described(cluster: Cluster, group: str) -> Description:
     try:
-        described = await describe_group(cluster, group)
+        return await describe_group(cluster, group)
     except KafkaError as error:
         if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
             raise
-        return None  # the commit makes it
-    count = len(described.members)
-    if count or described.group_state not in IDLE_STATES:
+        return Description(group, CLASSIC, DEAD, "")  # the commit makes it
+
+
+def _obstacle(group: Description) -> str | None:
+    count = len(group.members)
+    if count or group.group_state not in IDLE_STATES:
         who = "members" if count != 1 else "a member"
-        return f"group {group} has {who} ({described.group_state}): stop what reads with it first"
+        return f"group {group.group_id} has {who} ({group.group_state}): stop what reads with it first"
     return None

@@ -296,6 +296,37 @@ def test_a_streams_group_that_is_not_ready_is_described_with_its_missing_topics(
     assert ("NotReady" in described.out, "missing: not-yet" in described.err) == (True, True)
 
 
+def test_a_streams_group_whose_source_has_grown_is_described_with_the_cause(cli, broker, group):
+    with StreamsScene(Endpoint(broker.bootstrap_servers), group) as scene:
+        member = RawStreamer(scene, "a", word_count(group)).join()
+        settle(member)
+        cli("topic", "alter", group, "--partitions", 7)
+        member.beat()
+
+    described = cli("group", "describe", group)
+
+    assert ("NotReady" in described.out, "do not fit the topology" in described.err) == (True, True)
+
+
+def test_a_reset_of_a_streams_group_moves_a_repartition_topic_only_if_it_is_named(cli, broker, group):
+    repartition = f"{group}-repartition"
+    with StreamsScene(Endpoint(broker.bootstrap_servers), group) as scene:
+        member = RawStreamer(scene, "a", word_count(group)).join()
+        settle(member)
+        member.beat(member_epoch=-1)
+    for topic in (group, repartition):
+        cli("produce", topic, "-p", 0, stdin=b"x\n")
+        cli("group", "reset-offsets", group, "--to", "end", "--topic", f"{topic}:0", "--execute")
+
+    done = cli("group", "reset-offsets", group, "--to", "beginning", "--execute")
+
+    assert f"the repartition topic {repartition} keeps its offsets, unless you name it\n" == done.err
+    assert [(group, 0), (repartition, 1)] == [
+        (each["topic"], each["committed"])
+        for each in cli("group", "describe", group, "-o", "json").json["partitions"]
+    ]
+
+
 def test_consume_joins_a_group_of_the_consumer_protocol_as_a_classic_member(cli, broker, filled, group):
     with Scene(Endpoint(broker.bootstrap_servers), group) as scene:
         RawConsumer(scene, "a").join()

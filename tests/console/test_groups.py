@@ -142,6 +142,7 @@ def test_a_share_group_shows_why_its_dead_letters_wait_and_then_the_newest_of_it
         worker.acknowledge((0, 11, REJECT))
         waiting = "12 dead letters from offset 0 on cannot be written: the topic dlq.mail does not exist"
         eventually(lambda: waiting in visitor.get("/groups/mail").text, "the page names the cause")
+        assert "get no dead letters" in visitor.get("/groups/mail/reset", to="end").text
 
         broker.create_topic("dlq.mail", config=TAKES_LETTERS)
         eventually(lambda: queue.lag() == 0, "the letters are written")
