@@ -426,7 +426,8 @@ class _RecordChecks:
                 if compacted and key_length < 0:
                     self._blame(
                         index,
-                        f"compacted topic partition {self._topic_partition} takes no record without a key",
+                        f"compacted topic partition {self._topic_partition} takes no record without a key, "
+                        "as its cleanup.policy has compact",
                     )
                 elif by_time:
                     timestamp = base_timestamp + time

@@ -114,6 +114,40 @@ def test_a_record_waits_for_its_letter_until_the_topic_takes_it(scene, start, re
     assert [] == scene.waiting()
 
 
+@pytest.mark.parametrize(
+    ("start", "words"),
+    [
+        (
+            {"topic": None, "name": "dlq.bad name!"},
+            "set the group's errors.deadletterqueue.topic.name to at most",
+        ),
+        ({"topic": COMPACTED}, "its cleanup.policy has compact"),
+    ],
+    ids=["impossible name", "compacted"],
+)
+def test_the_message_of_a_letter_that_waits_names_the_option_to_change(scene, start, words):
+    scene.start(**start)
+    scene.produce(b"a")
+
+    scene.reject()
+
+    assert words in until(scene.waiting, bool)[0].message
+
+
+def test_a_reset_warns_only_if_it_skips_a_record_whose_letter_waits(scene):
+    scene.start(topic=None)
+    scene.produce(b"good", b"bad", b"good")
+    scene.reject(1)
+    until(scene.waiting, bool)
+
+    def notices(offset):
+        return json.loads(scene.command(f"group reset-offsets jobs --to {offset} -o json").stdout)["notices"]
+
+    [notice] = notices(2)
+    assert notice.startswith("jobs-0: the skipped records from offset 1 on get no dead letters")
+    assert [] == notices(1)
+
+
 def test_the_log_the_metrics_and_group_describe_say_why_letters_wait(scene, caplog):
     caplog.set_level("INFO", "kbroker")
     [port] = free_ports(1)
@@ -212,7 +246,8 @@ def test_a_missing_topic_is_created_on_request_with_room_for_the_largest_record(
 
 
 def test_a_topic_that_cannot_be_created_is_the_reason(scene):
-    scene.start({"errors.deadletterqueue.auto.create.topics.enable": True}, topic=None, name="dlq.a b")
+    scene.start({"errors.deadletterqueue.auto.create.topics.enable": True}, topic=None, name="dlq.a_b")
+    scene.broker.create_topic("dlq.a.b")  # the names collide
     scene.produce(b"a")
 
     scene.reject()

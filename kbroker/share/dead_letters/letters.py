@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from kbroker.cluster.names import TOPIC_NAME_LENGTH_MAX, check_topic_name
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config import Settings
+from kbroker.errors import KafkaError
 from kbroker.model import TopicPartition
 from kbroker.protocol import dead_letter_headers as names
 from kbroker.protocol.records import HEADER_BYTES, Record, record
@@ -17,7 +19,6 @@ ENABLE = "errors.deadletterqueue.group.enable"
 BATCH_BYTES = 128 * 1024
 # The bytes of a record, and those of a header, beside their contents, at most.
 _RECORD_OVERHEAD, _HEADER_OVERHEAD = 23, 4
-_NAME_SHOWN = 249  # no topic has a longer one
 
 
 class Reason(StrEnum):
@@ -45,14 +46,22 @@ def find_topic(name: str, cluster: ClusterState, settings: Settings) -> Topic | 
     prefix, topic, shown = (
         settings.errors_deadletterqueue_topic_name_prefix,
         cluster.topics.get(name),
-        name[:_NAME_SHOWN],
+        name[:TOPIC_NAME_LENGTH_MAX],
     )
     if not name.startswith(prefix):
         raise Obstacle(
             Reason.PREFIX,
-            f"the name {shown} does not begin with {prefix[:_NAME_SHOWN]}: change the group's "
+            f"the name {shown} does not begin with {prefix[:TOPIC_NAME_LENGTH_MAX]}: change the group's "
             "errors.deadletterqueue.topic.name, or the brokers' errors.deadletterqueue.topic.name.prefix",
         )
+    try:
+        check_topic_name(name)
+    except KafkaError:
+        raise Obstacle(
+            Reason.NO_TOPIC,
+            f"no topic can have the name {shown}: set the group's errors.deadletterqueue.topic.name to at most "
+            f"{TOPIC_NAME_LENGTH_MAX} ASCII letters, digits, '.', '_' and '-'",
+        ) from None
     if topic is None and not settings.errors_deadletterqueue_auto_create_topics_enable:
         raise Obstacle(Reason.NO_TOPIC, f"the topic {shown} does not exist: create it with {ENABLE}=true")
     if (
