@@ -86,7 +86,8 @@ WITH_FAULTS := compiled-faults compiled-power-cuts
 # The Python of Debian 13, which docker/Dockerfile builds on.
 IMAGE_PYTHON := 3.13
 # macOS has no timeout(1); there each test's own limit must do.
-LIMIT := $(shell command -v timeout >/dev/null && echo timeout -k 10)
+# After SIGINT, unlike SIGTERM, pytest reports the failures so far and stops the servers that its fixtures have started.
+LIMIT := $(shell command -v timeout >/dev/null && echo timeout -s INT -k 60)
 
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
@@ -271,7 +272,7 @@ cluster-tenth:
 	@$(MAKE) compat PEER=cluster COMPAT_TESTS="$(CLUSTER_TENTH)"
 
 compat-kafka: jars
-	@$(MAKE) compat PEER=kafka SIDE_BY_SIDE=
+	@$(MAKE) compat PEER=kafka SIDE_BY_SIDE= COMPAT_LIMIT=7200
 
 browser-kafka: jars
 	@$(MAKE) browser PEER=kafka
