@@ -255,8 +255,10 @@ def test_one_volume_of_three_is_recovered_in_maintenance(release):
 
 @pytest.mark.long
 def test_three_brokers_are_copied_in_maintenance_and_restored_into_a_new_release(release):
+    _, section = (GKE / "README.md").read_text().split("\n## Backup and restore\n")
+
     def walk_through(start):
-        (line,) = re.findall(rf"^\$ ({re.escape(start)}.*)", (GKE / "README.md").read_text(), re.MULTILINE)
+        (line,) = re.findall(rf"^\$ ({re.escape(start)}.*)", section, re.MULTILINE)
         release.type(line)
 
     release.install(QUICK, NODE_PORT)
