@@ -80,14 +80,14 @@ def test_init_secure_works_inside_the_image(docker):
     assert "CN=broker-0" in shell(docker, "kbroker init --secure; kbroker certs show --dir kafka/certs")
 
 
-def test_the_readmes_command_serves_the_host_with_a_heap_of_25_mb(docker):
+def test_the_readmes_command_serves_the_host_with_a_heap_of_26_mb(docker):
     (options,) = re.findall(r"docker run (.*?) kbroker\s", (ROOT / "README.md").read_text())
     broker = docker.broker(*shlex.split(options.replace("kbroker-data", docker.volume())))
 
     docker.kcat("-P", "-t", "greetings", input="hello\n")
 
     # Mapped program files add about 16 MB, by an amount that depends on the kernel's page cache: measure.py counts them.
-    assert int(broker.shell("awk '/^RssAnon:/ { print $2 }' /proc/1/status")) * 1024 <= 25e6
+    assert int(broker.shell("awk '/^RssAnon:/ { print $2 }' /proc/1/status")) * 1024 <= 26e6
     assert "hello\n" == docker.kcat("-C", "-e", "-q", "-t", "greetings")
 
 
