@@ -1,7 +1,10 @@
 """A stock source of transactions, and a stock copier of its topic. Each has a thread, and begins anew after errors."""
 
 import itertools
+import queue
+import sys
 import threading
+import traceback
 from contextlib import closing
 
 from confluent_kafka import OFFSET_STORED, Consumer, KafkaException, Producer, TopicPartition
@@ -24,7 +27,9 @@ class _Client:
         self._thread = threading.Thread(target=self._run, daemon=True)
 
     def __repr__(self):
-        return f"{type(self).__name__}: {self.commits} commits, last errors {self.errors[-3:]}"
+        frame = sys._current_frames().get(self._thread.ident)
+        place = "ended" if frame is None else f"at {traceback.extract_stack(frame)[-1].line}"
+        return f"{type(self).__name__}: {self.commits} commits, last errors {self.errors[-3:]}, {place}"
 
     def __enter__(self):
         self._thread.start()
@@ -80,8 +85,28 @@ class Copier(_Client):
                         producer.produce(OUTPUT, each.value(), partition=each.partition())
                     ends = {each.partition(): each.offset() + 1 for each in messages}
                     offsets = [TopicPartition(INPUT, *each) for each in ends.items()]
-                    producer.send_offsets_to_transaction(
-                        offsets, consumer.consumer_group_metadata(), CALL_SECONDS
-                    )
+                    _send_offsets(producer, offsets, consumer.consumer_group_metadata())
                     producer.commit_transaction(CALL_SECONDS)
                     self.commits += 1
+
+
+def _send_offsets(producer, offsets, group):
+    """Send offsets, and give the producer up if the call outlasts its own timeout.
+
+    librdkafka 2.16 waits for ever for a cached coordinator that Metadata has ceased to list: docs/client-bugs.md.
+    """
+    outcome = queue.SimpleQueue()
+
+    def send():
+        try:
+            outcome.put(producer.send_offsets_to_transaction(offsets, group, CALL_SECONDS))
+        except KafkaException as error:
+            outcome.put(error)
+
+    threading.Thread(target=send, daemon=True).start()
+    try:
+        error = outcome.get(timeout=2 * CALL_SECONDS)
+    except queue.Empty:
+        raise KafkaException("send_offsets_to_transaction hangs") from None
+    if error is not None:
+        raise error
