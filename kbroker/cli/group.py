@@ -100,7 +100,7 @@ async def describe(session: Session, group: str) -> None:
         return
     count = len(described.members)
     heading(f"{group}  {state}, {count} member{_plural_s(count)}, lag {lag_in_words(rows)}")
-    if words := _why_no_task_runs(described):
+    for words in _why_no_task_runs(described):
         click.echo(printable(words), err=not on_terminal())
     rows += _without_partitions(described)
     columns = ["topic", ">partition", ">committed", ">end", ">lag", "member", "client", "host"]
@@ -126,15 +126,15 @@ def _place(row: Progress) -> Place:
     return row.topic or "", row.partition or 0
 
 
-def _why_no_task_runs(described: Description) -> str | None:
+def _why_no_task_runs(described: Description) -> list[str]:
     if described.missing_topics and described.members:
-        return f"the group waits for topics that are missing: {', '.join(described.missing_topics)}"
-    if described.group_state == "NotReady":
-        return (
-            "the topics have numbers of partitions that do not fit the topology: "
-            "the logs of the application and of its coordinator name the fix"
-        )
-    return None
+        return [f"the group waits for topics that are missing: {', '.join(described.missing_topics)}"]
+    if described.group_state == "NotReady":  # also from the creation of a topic to the next heartbeat
+        return [
+            "no task runs: if that lasts, the topics' partitions do not fit the topology",
+            "the logs of the application and of its coordinator name the fix",
+        ]
+    return []
 
 
 async def _dead_letters(cluster: Cluster, group: str) -> DeadLetters | None:
