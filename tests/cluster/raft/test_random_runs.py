@@ -11,6 +11,7 @@ import pytest
 
 from kbroker.cluster import commands as c
 from kbroker.cluster.raft import followers, log, transfer
+from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.state import Topic
 from tests.support.long import long_except
 from tests.support.raft import FOLDER, PATH, Group, create
@@ -62,7 +63,8 @@ def repair(group, ids):
 @patch.object(log, "JOURNAL_BYTES_MAX", 500)
 @patch.object(followers, "BATCH_BYTES_MAX", 300)
 @patch.object(transfer, "PIECE_BYTES", 700)
-def run(seed):
+@patch.object(Journal, "begin", autospec=True, side_effect=Journal.begin)
+def run(seed, begin):
     """Run one seed, and return how often each fault struck and how many commands were acknowledged."""
     group = Group(voters=5 if seed % 3 == 0 else 3, seed=seed)
     rng, ids = group.rng, range(len(group.voters) + 1)  # the last has no vote
@@ -93,7 +95,9 @@ def run(seed):
 
     kept = group.converge()
 
-    assert counts["wipe"] or not any(group[id].restored for id in ids)
+    # A broker that first joins after an election cannot tell its disk from a wiped one.
+    joined_late = any(call.kwargs["learning"] for call in begin.call_args_list)
+    assert counts["wipe"] or joined_late or not any(group[id].restored for id in ids)
     acknowledged = {name: answer.result[0] for name, answer in topics.items() if answer.ok}
     assert acknowledged.keys() <= set(kept)
     assert all(isinstance(result, Topic) for result in acknowledged.values())
