@@ -63,6 +63,10 @@ class Sweep:
         except (ObjectDamaged, ObjectMissing):  # nothing is deleted; a later sweep has another floor
             yield from self._sweep_data(0, needed)
             raise
+        # Rule B8d: after a later sweep has deleted a point, a delayed write may store another under its number.
+        yield self._cluster.barrier
+        if self._cluster.state.backup.floor != floor:
+            return
         # Points go before their objects: one that is listed is usable.
         old = [layout.point_name(each) for each in self._numbers if each < floor and each not in kept]
         for at in range(0, len(old), OBJECTS_PER_STEP):

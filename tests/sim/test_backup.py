@@ -6,11 +6,13 @@ from functools import partial
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
-from kbroker.bucket import layout, leader, rounds, rows, sender
+from kbroker.bucket import layout, leader, rounds, rows, sender, sweep
 from kbroker.bucket.methods import Stage
+from kbroker.bucket.points import read_point
 from kbroker.cluster import features
-from kbroker.cluster.commands import ElectUncleanly
+from kbroker.cluster.commands import ElectUncleanly, SweepPoints
 from kbroker.protocol.messages.own import DescribeBackupRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication import cleaner
@@ -747,6 +749,28 @@ def test_a_sweep_keeps_the_points_that_a_restore_to_the_kept_time_needs():
         assert oldest.time_ms <= sim[0].state.backup.swept_ms - 5000 < second.time_ms
 
 
+def test_a_sweep_that_a_later_one_has_overtaken_trusts_no_point_that_it_has_read(monkeypatch):
+    with backed_up(
+        options={"kbroker.bucket.sweep.interval.ms": "20000", "kbroker.bucket.keep.ms": "5000"}
+    ) as sim:
+        overtaken = []
+
+        def read_a_delayed_write(bucket, number):
+            backup = sim[0].state.backup
+            later = SweepPoints(backup.url, backup.newest, backup.whole, backup.swept_ms)
+            sim[0].node.cluster.propose_as_leader(later, lambda *_: overtaken.append(number))
+            return replace(read_point(bucket, number), rows=[])
+
+        monkeypatch.setattr(sweep, "read_point", read_a_delayed_write)
+        while not overtaken:
+            write(sim, b"more")
+            sim.run(0.3)
+        sim.run(1)
+
+        assert overtaken[0] < sim[0].state.backup.floor
+        assert "delete" not in {operation for _, operation, _ in sim.store.requests}
+
+
 def test_deleted_topics_records_and_values_leave_the_bucket_of_an_idle_cluster_and_other_objects_stay():
     others = dict.fromkeys(["notes.txt", "points/1.point", "data/000000000001-x.chunk", "data/x/y"], b"")
     with backed_up(options=SWEEPING, config=COMPACTED) as sim:
@@ -825,6 +849,7 @@ def test_a_random_run_with_a_faulty_bucket_ends_in_a_restore():
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)  # a seed takes some seconds
 @pytest.mark.parametrize("rule, harm", [("B2a", "transaction"), ("B4", "a key has the wrong value")])
 def test_random_runs_find_a_missing_rule_within_100_seeds(rule, harm):
     with planted(rule):

@@ -33,6 +33,7 @@ POINT_RULES = {
     "B8a": "The oldest kept point is committed before anything is deleted, and never goes back.",
     "B8b": "A sweep deletes no object with a higher number than the oldest kept point.",
     "B8c": "The newest whole point up to the oldest kept one stays too, however old.",
+    "B8d": "A sweep trusts the points that it has read only if the oldest kept point is still the same afterwards.",
 }
 RULES = {
     "B1": "Objects hold only committed batches, whose CRCs, offsets and leader epochs were checked.",

@@ -182,7 +182,7 @@ class Walk:
         yield
         if cluster.term != term or not floor:
             return
-        cluster.floor = max(cluster.floor, floor)
+        committed = cluster.floor = max(cluster.floor, floor)
         floor = floor if "B8a" in without else cluster.floor
         kept = {floor} if "B8c" in without else {floor, _spared(cluster, floor)} - {0}
         needed: set[Data] = set()
@@ -191,6 +191,9 @@ class Walk:
             if number not in self._points:
                 return
             needed |= self._points[number].reach
+        yield
+        if cluster.floor != committed and "B8d" not in without:
+            return
         for number in (each for each in numbers if each < floor and each not in kept):
             yield
             self._points.pop(number, None)

@@ -32,6 +32,7 @@ def test_without_a_rule_of_the_rows_some_order_does_harm(rule):
         backup_log.explore(without=[rule])
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("walks", [50, pytest.param(5000, marks=pytest.mark.long)])
 def test_no_kept_point_loses_an_object(walks):
     counts = sum((Walk(seed).run() for seed in range(walks)), Counter())
@@ -47,5 +48,6 @@ def test_no_kept_point_loses_an_object(walks):
 
 @pytest.mark.parametrize("rule", POINT_RULES)
 def test_without_a_rule_of_the_points_some_walk_does_harm(rule):
+    first = 985 if rule == "B8d" else 0  # its harm takes a thousand walks to find
     with pytest.raises(Broken):
-        all(Walk(seed, without=[rule]).run() is not None for seed in range(2000))
+        all(Walk(seed, without=[rule]).run() is not None for seed in range(first, first + 2000))
