@@ -432,8 +432,9 @@ def test_configs_of_a_group(run: Run, fail: Run, topic: str) -> None:
     assert f"Dynamic configs for group {topic} are:" in run(CONFIGS, "--describe", "--entity-type", "groups")
     run(CONFIGS, "--alter", *entity, "--delete-config", option)
     refusal = fail(CONFIGS, "--alter", *entity, "--add-config", f"{option}=5")
-    # Kafka names both bounds. kbroker names the one that is passed, with the broker's option that sets it.
-    assert re.search(f"{option} must be .*45000", refusal), refusal
+    of_kafka = f"{option} must be in the range 45000 to 60000 inclusive"
+    of_kbroker = f"{option} must be greater than or equal to group.consumer.min.session.timeout.ms"
+    assert of_kafka in refusal or of_kbroker in refusal
 
 
 def rows(told: str) -> list[list[str]]:
