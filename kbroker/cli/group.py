@@ -129,7 +129,8 @@ def _place(row: Progress) -> Place:
 def _why_no_task_runs(described: Description) -> list[str]:
     if described.missing_topics and described.members:
         return [f"the group waits for topics that are missing: {', '.join(described.missing_topics)}"]
-    if described.group_state == "NotReady":  # also from the creation of a topic to the next heartbeat
+    # A group whose last missing topic was just created stays NotReady until its next heartbeat.
+    if described.group_state == "NotReady":
         return [
             "no task runs: if that lasts, the topics' partitions do not fit the topology",
             "the logs of the application and of its coordinator name the fix",

@@ -91,7 +91,7 @@ async def _described(cluster: Cluster, group: str) -> Description:
     except KafkaError as error:
         if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
             raise
-        return Description(group, CLASSIC, DEAD, "")  # the commit makes it
+        return Description(group, CLASSIC, DEAD, "")  # the reset's commit creates the group
 
 
 def _obstacle(group: Description) -> str | None:

@@ -149,7 +149,7 @@ class Call:
 
     def shows(self, resource: Resource, name: str) -> bool:
         """Tell what `allows` tells, for a listing: leaving a resource out is no denial."""
-        # Remembered, a listing of all topics would push out the names that are in use.
+        # A listing of all topics is not cached: it would evict the names that are in use.
         return self.access is None or self.access.allows(resource, name, report=False, remember=False)
 
     def allows_some(self, resource: Resource, *, report: bool = True) -> bool:
