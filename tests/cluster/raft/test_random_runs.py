@@ -5,13 +5,14 @@ from __future__ import annotations
 import logging
 import sys
 from collections import Counter
+from contextlib import contextmanager
 from unittest.mock import patch
 
 import pytest
 
 from kbroker.cluster import commands as c
 from kbroker.cluster.raft import followers, log, transfer
-from kbroker.cluster.raft.journal import Journal
+from kbroker.cluster.raft.enrollment import Enrollment
 from kbroker.cluster.state import Topic
 from tests.support.long import long_except
 from tests.support.raft import FOLDER, PATH, Group, create
@@ -60,12 +61,31 @@ def repair(group, ids):
             group.start(id)
 
 
+@contextmanager
+def learners():
+    """Yield the ids of the brokers that join as learners. The set grows during the run."""
+    ids, join = set(), Enrollment.join
+
+    def join_and_note(enrollment, sender, snapshot):
+        joined = join(enrollment, sender, snapshot)
+        if joined and enrollment._journal.ballot.learning:
+            ids.add(enrollment._peers.node_id)
+        return joined
+
+    with patch.object(Enrollment, "join", join_and_note):
+        yield ids
+
+
 @patch.object(log, "JOURNAL_BYTES_MAX", 500)
 @patch.object(followers, "BATCH_BYTES_MAX", 300)
 @patch.object(transfer, "PIECE_BYTES", 700)
-@patch.object(Journal, "begin", autospec=True, side_effect=Journal.begin)
-def run(seed, begin):
+def run(seed):
     """Run one seed, and return how often each fault struck and how many commands were acknowledged."""
+    with learners() as joined_late:
+        return run_faults(seed, joined_late)
+
+
+def run_faults(seed, joined_late):
     group = Group(voters=5 if seed % 3 == 0 else 3, seed=seed)
     rng, ids = group.rng, range(len(group.voters) + 1)  # the last has no vote
     group.latency = (0.0005, rng.choice([0.002, 0.02, 0.15]))
@@ -96,8 +116,7 @@ def run(seed, begin):
     kept = group.converge()
 
     # A broker that first joins after an election cannot tell its disk from a wiped one.
-    joined_late = any(call.kwargs["learning"] for call in begin.call_args_list)
-    assert counts["wipe"] or joined_late or not any(group[id].restored for id in ids)
+    assert counts["wipe"] or {id for id in ids if group[id].restored} <= joined_late
     acknowledged = {name: answer.result[0] for name, answer in topics.items() if answer.ok}
     assert acknowledged.keys() <= set(kept)
     assert all(isinstance(result, Topic) for result in acknowledged.values())
