@@ -20,7 +20,7 @@ from kbroker.observe import logs
 from kbroker.seams import NotOpened
 from kbroker.storage import retention
 from kbroker.storage.derived.state import DerivedState
-from kbroker.storage.flushing.new_names import sync_and_close
+from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.flushing.unwritten import UnwrittenBatches
 from kbroker.storage.log_folder import LogFolder

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from kbroker.observe import logs
 from kbroker.seams import NotOpened
-from kbroker.storage.flushing.new_names import sync_and_close
+from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.segments.segment import SNAPSHOT
 
 if TYPE_CHECKING:

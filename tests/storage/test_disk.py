@@ -18,7 +18,7 @@ from kbroker.storage.files import disk as disk_module
 from kbroker.storage.files import page_cache
 from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.files.failures import FoldersNotSynced
-from kbroker.storage.flushing.new_names import sync_and_close
+from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.log_folder import LogFolder
 from kbroker.storage.segments import scan
 from tests.support.storage import TOPIC_ID, TP, Broker, batch

@@ -15,7 +15,7 @@ from kbroker.cooperative import Job, Steps, Wait, fan_out, in_thread, wait
 from kbroker.model import TopicPartition
 from kbroker.seams import Disk, File, NotOpened, Threads
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
-from kbroker.storage.flushing.new_names import sync_and_close
+from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.journal.journal import Journal
 

@@ -10,8 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.storage.files.durable import DIRTY_BYTES_PER_SYNC
-from kbroker.storage.files.text_files import METADATA_FILE, check_metadata
-from kbroker.storage.segments.scan import check_written
+from kbroker.storage.flushing.file_sync import sync_and_close
 
 if TYPE_CHECKING:
     from uuid import UUID
@@ -31,15 +30,6 @@ class NamesFlush(NamedTuple):
     def has_moved(self) -> bool:
         """Whether the log was deleted or put aside meanwhile. Another log may have a folder of this name now."""
         return any(not file.path.startswith(f"{self.folder}/") for file in self.files)
-
-
-def sync_and_close(file: File) -> None:
-    """Sync a file, and close it unless it is a `.log`: no owner keeps the handle of another file."""
-    if file.path.endswith(".log"):
-        file.sync(check_written)
-    else:
-        file.sync(check_metadata if file.path.endswith(METADATA_FILE) else None)
-        file.close()
 
 
 def enter_folders(context: FlushContext, flushes: list[NamesFlush]) -> None:

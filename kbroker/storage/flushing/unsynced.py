@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kbroker.storage.flushing.new_names import NamesFlush, enter_folders, sync_and_close
+from kbroker.storage.flushing.file_sync import sync_and_close
+from kbroker.storage.flushing.new_names import NamesFlush, enter_folders
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from kbroker.storage.journal.segment_syncs import JournalledLog
 from kbroker.storage.segments.segment import DELETED
