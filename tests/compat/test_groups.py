@@ -94,7 +94,7 @@ def test_partitions_are_divided_and_taken_over(
     new = [place for place in one.read + two.read if place[1] >= 5]
     if client.name not in HANDS_OUT_OLD_POLLS:
         assert len(new) == len(set(new))
-    assert {place[0] for place in one.read if place[1] >= 5} != {0, 1, 2, 3}
+        assert {place[0] for place in one.read if place[1] >= 5} != {0, 1, 2, 3}
 
     one.leave()
     settled(helper, at, topic, 4, [two])
