@@ -53,8 +53,9 @@ class Http:
 
     def close(self) -> None:
         """Close the idle connections."""
-        while self._idle:
-            self._idle.pop()[1].transport.abort()
+        for _, writer, _ in self._idle:
+            writer.transport.abort()
+        self._idle.clear()
 
     async def _exchange(self, streams: _Streams, request: h11.Request, body: bytes) -> Response:
         reader, writer, state = streams
