@@ -208,7 +208,14 @@ def test_five_brokers_share_a_restore_that_goes_on_after_a_missing_object_and_a_
     backup.point(*rows)
     name = rows[0].extents[1].name
     hidden = (backup.folder / name).rename(tmp_path / "hidden")
-    cluster = new_cluster(5, voters=3, kbroker_restore_url=backup.url, kbroker_cluster_founding_brokers=5)
+    cluster = new_cluster(
+        5,
+        voters=3,
+        kbroker_restore_url=backup.url,
+        kbroker_cluster_founding_brokers=5,
+        # A broker that filled its logs in the first attempt may return after the restore, as from any restart.
+        leader_imbalance_check_interval_seconds=2,
+    )
 
     with pytest.raises(StartError, match=f"{name} is missing"):
         cluster.start()

@@ -254,6 +254,26 @@ def test_a_log_that_starts_inside_a_batch_is_restored():
     check_restore(sim.store.objects, point.point.summary.number, OPTIONS, 0)
 
 
+def test_a_broker_that_opens_its_restored_logs_late_still_leads_its_share_at_once():
+    with backed_up(3, replicas=[[0, 1, 2], [1, 2, 0], [2, 0, 1]]) as old:
+        for partition in range(3):
+            write(old, b"one", partition=partition)
+        saved(old)
+    with SimCluster(3, options={"kbroker.restore.url": URL}) as sim:
+        sim.store.objects.update(old.store.objects)
+        for broker in sim.brokers:
+            broker.start()
+        late = sim[2]
+        sim.until(lambda: late.lines("restore complete"))
+        late.pause()
+        sim.until(lambda: late.id not in sim[0].state.topics["t"].partitions[2].isr)
+
+        late.resume()
+        sim.until(lambda: all(each.serving for each in sim.brokers))
+
+        assert [0, 1, 2] == [each.leader for each in sim.newest.state.topics["t"].partitions]
+
+
 def test_a_log_with_many_indexes_is_restored_although_one_request_in_ten_fails():
     with patch.multiple(rows, CHUNK_BYTES_MAX=80, CHUNK_BYTES_MIN=1, INDEX_EXTENTS=1), backed_up() as sim:
         write(sim, *[b"one"] * 100)
