@@ -330,3 +330,22 @@ def test_a_follower_that_drops_its_log_on_a_full_disk_and_loses_power_copies_it_
     assert follower.lines("flushed records are lost")
     log = follower.node.partitions.get("t", 0).log
     assert (3, 4) == (log.start, log.end)
+
+
+def test_a_follower_that_loses_power_right_after_it_drops_its_log_reports_no_damage(sim):
+    client, follower = sim.client, sim[2]
+    sim.wait(client.create_topic("t", replicas=[(0, 1, 2)]))
+    sim.wait(client.produce("t", 0, b"deleted first", b"copied"))
+    sim.wait(client.delete_records("t", 0, 1))
+    sim.stop(follower)
+    sim.wait(client.produce("t", 0, b"missed"))
+    sim.wait(client.produce("t", 0, b"kept"))
+    sim.wait(client.delete_records("t", 0, 3))
+    follower.start()
+    sim.until(lambda: follower.disk.exists(f"/data/{damaged.segment(3)}"))
+    follower.power_cut("none")
+
+    sim.start(follower)
+
+    damaged.assert_all_serve(sim, [b"kept"])
+    assert [] == follower.lines("flushed records are lost") + follower.lines("log damaged")
