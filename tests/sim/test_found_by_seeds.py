@@ -349,3 +349,15 @@ def test_a_follower_that_loses_power_right_after_it_drops_its_log_reports_no_dam
 
     damaged.assert_all_serve(sim, [b"kept"])
     assert [] == follower.lines("flushed records are lost") + follower.lines("log damaged")
+
+
+def test_a_run_counts_a_wrong_length_as_damage_even_in_a_batch_that_compaction_may_remove(sim):
+    check = ReplicaCheck(sim)
+    config = {"cleanup.policy": "compact", "min.compaction.lag.ms": "600000"}
+    damaged.fill(sim, config=config, keys=[b"one key"] * len(damaged.VALUES))
+    sim[0].damaged.append(damaged.segment(0))
+    assert check.is_repaired(sim[0])
+
+    damaged.flip(sim[0], 9, damaged.LENGTH - 3, bit=1)
+
+    assert not check.is_repaired(sim[0])

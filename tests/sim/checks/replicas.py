@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.errors import ProtocolError
-from kbroker.protocol.records import Record, RecordBatch
+from kbroker.protocol.records import Record, RecordBatch, split_batches
 from kbroker.replication.partition import Partition
 from tests.sim.broker import DATA_DIR, SimBroker
 from tests.sim.checks.files import (
@@ -63,6 +63,8 @@ class ReplicaCheck:
                 return False
             self._note_pruning(partition)
             try:
+                for batch in batches:
+                    split_batches(memoryview(batch))  # a client's decoding leaves out a batch that ends early
                 records = [each for batch in batches for each in self._records_of(broker, history, batch)]
                 history.check_read(broker, records, 0, history.end)
             except (AssertionError, ProtocolError):
