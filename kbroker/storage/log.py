@@ -604,11 +604,12 @@ class PartitionLog:
     def restart_at(self, offset: int) -> None:
         """Remove all records and begin anew at `offset`, as a follower does when the leader's log starts beyond its own."""
         self._prepare_cut(min(offset, self.saved_start))
-        had_segments = bool(self.segments)
         try:
             self.end_installation()
             self._drop_unwritten()
             self.derived.prepare_truncation(-1)
+            if self.segments and offset > self.end:
+                self._segments.create_ahead(self.folder, offset, self.config)
             self._segments.remove_from(self.folder, 0)
         except OSError as error:
             raise self.stop(error) from error
@@ -621,16 +622,7 @@ class PartitionLog:
             self._empty_at(0)
             raise self.write_failed(error) from error
         self._empty_at(offset)
-        if had_segments and self.context.fsync:
-            self._sync_new_segment()
         self._save_start()
-
-    def _sync_new_segment(self) -> None:
-        """Sync the folder: the old segments are gone for good, and a start takes a log without one for lost."""
-        try:
-            self.context.disk.sync_dir(self.folder)
-        except OSError as error:
-            raise self.stop(error) from error
 
     def _empty_at(self, offset: int) -> None:
         self._end_at(offset)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from kbroker.observe import logs
@@ -72,6 +73,14 @@ class Segments:
             _remove_empty(segment)
             raise
         return segment
+
+    def create_ahead(self, folder: str, base: int, config: TopicConfig) -> None:
+        """Make the empty file of a segment beyond the log's end, before all others are removed.
+
+        Recovery reports a log without segments as lost. It drops this file if the others are still there.
+        """
+        with suppress(OSError):  # a full disk may have room once they are gone
+            self.create(folder, base, config, is_first=False).release()
 
     def append(self, segment: Segment) -> None:
         """Close the last segment and go on in a new one. An empty last one goes: its name says the wrong base."""

@@ -332,23 +332,49 @@ def test_a_follower_that_drops_its_log_on_a_full_disk_and_loses_power_copies_it_
     assert (3, 4) == (log.start, log.end)
 
 
-def test_a_follower_that_loses_power_right_after_it_drops_its_log_reports_no_damage(sim):
-    client, follower = sim.client, sim[2]
-    sim.wait(client.create_topic("t", replicas=[(0, 1, 2)]))
-    sim.wait(client.produce("t", 0, b"deleted first", b"copied"))
-    sim.wait(client.delete_records("t", 0, 1))
-    sim.stop(follower)
-    sim.wait(client.produce("t", 0, b"missed"))
-    sim.wait(client.produce("t", 0, b"kept"))
-    sim.wait(client.delete_records("t", 0, 3))
+@pytest.mark.parametrize(("keep", "policy"), [("none", "delete"), ("all", "compact,delete")])
+def test_a_follower_that_loses_power_at_any_step_of_dropping_its_log_reports_no_damage(keep, policy):
+    for steps in range(100):
+        with SimCluster(3) as sim:
+            follower = outdated_follower(sim, policy)
+            changes = start_and_cut_power(sim, follower, keep, steps_after_drop=steps)
+
+            damaged.until_whole(sim)
+
+            assert [] == follower.lines("records are lost") + follower.lines("log damaged"), changes[-1]
+            log = follower.node.partitions.get("t", 0).log
+            assert (31, 32) == (log.start, log.end)
+        if changes[-1] == ("append", f"/data/{damaged.segment(31)}"):
+            return
+    pytest.fail("the follower does not begin to copy")
+
+
+def outdated_follower(sim, policy):
+    """Return a stopped follower with three segments, all of whose records the leader has deleted."""
+    sim.start()
+    damaged.fill(sim, config={"cleanup.policy": policy})
+    sim.wait(sim.client.delete_records("t", 0, 1))
+    sim.stop(sim[2])
+    sim.wait(sim.client.produce("t", 0, b"missed", key=b"a"))
+    sim.wait(sim.client.produce("t", 0, b"kept", key=b"b"))
+    sim.wait(sim.client.delete_records("t", 0, 31))
+    return sim[2]
+
+
+def start_and_cut_power(sim, follower, keep, *, steps_after_drop):
+    """Return the changes of the disk since the follower began to drop its log. The last one did not happen."""
+    changes = []
+
+    def is_due(operation, path):
+        if follower.lines("log dropped"):
+            changes.append((operation, path))
+        return len(changes) > steps_after_drop
+
+    follower.power_cut_at(is_due, keep)
     follower.start()
-    sim.until(lambda: follower.disk.exists(f"/data/{damaged.segment(3)}"))
-    follower.power_cut("none")
-
-    sim.start(follower)
-
-    damaged.assert_all_serve(sim, [b"kept"])
-    assert [] == follower.lines("flushed records are lost") + follower.lines("log damaged")
+    sim.until(lambda: not follower.running)
+    follower.mend_disk()
+    return changes
 
 
 def test_a_run_counts_a_wrong_length_as_damage_even_in_a_batch_that_compaction_may_remove(sim):
