@@ -15,7 +15,6 @@ from uuid import UUID
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.controller.seat import Seat
-from kbroker.cluster.entities import PartitionState
 from kbroker.cluster.heartbeats import Heartbeats
 from kbroker.cluster.isolation import Isolation
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
@@ -49,8 +48,9 @@ logger = logs.get_logger("cluster")
 LINE_SECONDS = 5.0  # between two log lines of a broker that waits for a majority
 # Longest wait of a new cluster's broker for the other voters, so that the first topic is spread over all of them.
 OTHERS_SECONDS = 5.0
-# Longest wait of a restored broker for its place in the ISRs. Afterwards auto.leader.rebalance.enable gives it its share.
-REJOIN_SECONDS = 5.0
+# A restored broker asks this long to lead its share. Afterwards auto.leader.rebalance.enable gives it the rest.
+PREFERRED_SECONDS = 5.0
+ELECT_AGAIN_SECONDS = 0.2
 LEASE_SECONDS = 1.0  # longest wait for the first lease, without which groups are not served
 # Longest wait of a stopping broker for its leaderships to move. Afterwards the controller sees that its process has ended.
 LEAVE_SECONDS = 3.0
@@ -366,20 +366,23 @@ class Membership:
         )
 
     async def _lead_preferred(self) -> None:
-        """Take over this broker's share of the restored partitions: the broker that was unfenced first leads all."""
-        own, state = self._settings.node_id, self.log.state
+        """Take over this broker's share of the restored partitions: the broker that was unfenced first leads all.
 
-        def led_by_others() -> dict[tuple[UUID, int], PartitionState]:
-            return {
-                (topic.id, at): each
-                for topic, at, each in state.partitions()
-                if each.replicas[0] == own != each.leader
-            }
+        That leader takes fenced followers out of the ISR. An election fails until this broker has joined it again.
+        """
+        end = self._clock.monotonic() + PREFERRED_SECONDS
+        while (preferred := self._preferred_but_led_by_others()) and self._clock.monotonic() < end:
+            await self._propose(c.ElectLeaders(preferred))
+            if self._preferred_but_led_by_others():
+                await self._until(lambda: bool(self._refusal), ELECT_AGAIN_SECONDS)
 
-        # A leader takes a follower out of the ISR while that is still fenced.
-        await self._until(lambda: all(own in each.isr for each in led_by_others().values()), REJOIN_SECONDS)
-        if preferred := led_by_others():
-            await self._propose(c.ElectLeaders(list(preferred)))
+    def _preferred_but_led_by_others(self) -> list[tuple[UUID, int]]:
+        own = self._settings.node_id
+        return [
+            (topic.id, at)
+            for topic, at, each in self.log.state.partitions()
+            if each.replicas[0] == own != each.leader
+        ]
 
     async def end_transactions(self, services: Services) -> None:
         """Do nothing: other brokers may hold the states. `transactions.left_open` asks them while clients are served."""
