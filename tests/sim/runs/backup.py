@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
+from functools import partial
 from random import Random
 from unittest.mock import patch
 
-from kbroker.bucket import layout, rows, sender
+from kbroker.bucket import layout, leader, rows, sender
 from kbroker.cluster.commands import AlterConfigs, ConfigChange
 from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.config import ResourceType
@@ -25,6 +26,7 @@ from tests.sim.world.scheduler import require
 
 FAULT_SECONDS = 6.0
 FOLLOWING = "following"
+OWN_KEYS = 3  # that have a value at one time
 SWEEP_SECONDS_MAX = 60.0
 WORK = [
     "whole points",
@@ -47,6 +49,7 @@ def options(random: Random) -> dict[str, str]:
         "kbroker.bucket.interval.ms": random.choice(("400", "1000", "3000")),
         "kbroker.bucket.keep.ms": random.choice(("0", "2000", "8000")),
         "kbroker.bucket.sweep.interval.ms": random.choice(("1500", "4000")),
+        "log.cleaner.backoff.ms": random.choice(("150", "1000")),
     }
 
 
@@ -55,7 +58,7 @@ def small_objects(random: Random) -> ExitStack:
     stack = ExitStack()
     for module, name, value in (
         (rows, "CHUNK_BYTES_MAX", 600),
-        (rows, "CHUNK_BYTES_MIN", random.choice((150, 500))),
+        (rows, "CHUNK_BYTES_MIN", random.choice((1, 150, 500))),
         (rows, "PACKED_MAX", 2),
         (rows, "INDEX_EXTENTS", 2),
         (rows, "REWRITE_BYTES_MAX", random.choice((0, 1 << 20))),
@@ -66,22 +69,43 @@ def small_objects(random: Random) -> ExitStack:
     return stack
 
 
+def late_marks(stage: Stage, random: Random) -> AbstractContextManager[object]:
+    """In half of the runs, let leaders answer some calls for marks late: transactions then end between the marks."""
+    take_marks, share = leader.Leader._take_marks, random.choice((0, 0.4))
+
+    def take_late(own: leader.Leader, *arguments: object) -> None:
+        if random.random() >= share:
+            return take_marks(own, *arguments)
+        stage.stir(0.05)
+        later = own._clock.monotonic() + random.uniform(0, leader.HOLD_SECONDS / 2)
+        own._clock.call_at(later, partial(take_marks, own, *arguments))
+
+    return patch.object(leader.Leader, "_take_marks", take_late)
+
+
 class Following(PartitionWorkload):
     """A group that commits the end of its partition, and so is as close to being ahead of it as can be."""
 
     rest_seconds_max = 1.0
 
     async def step(self) -> None:
-        leader = await self.client.leader(*self.tp)
-        end = await self.client.produce(*self.tp, b"followed", key=KEYS[0], at=leader) + 1
+        broker = await self.client.leader(*self.tp)
+        end = await self.client.produce(*self.tp, b"followed", key=KEYS[0], at=broker) + 1
         await self.client.commit(FOLLOWING, *self.tp, end, at=await self.client.coordinator(FOLLOWING))
 
 
 class Tombstones(PartitionWorkload):
+    """Deletes keys of other producers, and keys of its own: no later record hides a lost tombstone of these."""
+
+    rest_seconds_max = 0.6
+    written = 0
+
     async def step(self) -> None:
-        await self.client.produce(
-            *self.tp, None, key=self.random.choice(KEYS), at=await self.client.leader(*self.tp)
-        )
+        broker = await self.client.leader(*self.tp)
+        self.written += 1
+        await self.client.produce(*self.tp, None, key=self.random.choice(KEYS), at=broker)
+        await self.client.produce(*self.tp, b"for a while", key=b"own %d" % self.written, at=broker)
+        await self.client.produce(*self.tp, None, key=b"own %d" % (self.written - OWN_KEYS), at=broker)
 
 
 class BackupCheck:

@@ -165,7 +165,8 @@ def run_seed(
         try:
             if with_backup:
                 check = backup.BackupCheck(stage)
-                _play(stage, check.workloads(), kinds, fault_seconds, stays=stays)
+                with backup.late_marks(stage, random):
+                    _play(stage, check.workloads(), kinds, fault_seconds, stays=stays)
                 to_restore = check.finish()
             else:
                 _verify(stage, _play(stage, _workloads(stage), kinds, fault_seconds, stays=stays))
