@@ -48,7 +48,7 @@ logger = logs.get_logger("cluster")
 LINE_SECONDS = 5.0  # between two log lines of a broker that waits for a majority
 # Longest wait of a new cluster's broker for the other voters, so that the first topic is spread over all of them.
 OTHERS_SECONDS = 5.0
-# A restored broker asks this long to lead its share. Afterwards auto.leader.rebalance.enable gives it the rest.
+# A restored broker repeats its preferred leader election this long. Afterwards auto.leader.rebalance.enable takes over.
 PREFERRED_SECONDS = 5.0
 ELECT_AGAIN_SECONDS = 0.2
 LEASE_SECONDS = 1.0  # longest wait for the first lease, without which groups are not served

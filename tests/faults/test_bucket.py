@@ -213,7 +213,7 @@ def test_five_brokers_share_a_restore_that_goes_on_after_a_missing_object_and_a_
         voters=3,
         kbroker_restore_url=backup.url,
         kbroker_cluster_founding_brokers=5,
-        # A broker that filled its logs in the first attempt may start after the restore, and then elects nobody.
+        # A broker that filled its logs in the first attempt may start after the restore, and asks for no election.
         leader_imbalance_check_interval_seconds=2,
     )
 
