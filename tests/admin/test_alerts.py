@@ -27,10 +27,11 @@ from tests.support import raw_groups
 from tests.support.broker_process import BrokerProcess
 from tests.support.inside import Broker
 from tests.support.peers import ROOT, Endpoint
-from tests.support.prometheus import RULES, eventually, scraping
+from tests.support.prometheus import RULES, scraping
 from tests.support.raw_client import RawClient
 from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
 from tests.support.routing import coordinator_of
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, fdatasync and namespaces")
 

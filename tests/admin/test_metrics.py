@@ -37,9 +37,9 @@ from tests.admin.conftest import (
 from tests.support import clients, raw_groups
 from tests.support.inside import Broker
 from tests.support.peers import Endpoint
-from tests.support.prometheus import eventually
 from tests.support.raw_client import RawClient, fetch_request, produce_request
 from tests.support.raw_consumers import RawConsumer, Scene
+from tests.support.waiting import eventually
 from tools import metrics as docs
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")

@@ -7,7 +7,7 @@ from confluent_kafka import Consumer, Producer
 from playwright.sync_api import expect
 
 from tests.support.console import LIMIT_S, commit
-from tests.support.prometheus import eventually
+from tests.support.waiting import eventually
 
 MARKUP = '<img src=x id="injected">/"&amp;'
 

@@ -1,7 +1,6 @@
 """`kbroker cluster status` and `elect-leaders`, and the other subcommands while a broker is away."""
 
 import shutil
-import time
 
 import pytest
 
@@ -9,14 +8,13 @@ from kbroker.client import cluster as client
 from kbroker.testing import Broker, Cluster
 from tests.cli.conftest import LIMIT_S, on_terminal
 from tests.support.long import long_except
+from tests.support.waiting import eventually
 
 
 def status_when(cli, holds):
-    deadline = time.monotonic() + LIMIT_S
-    while not holds(found := cli("cluster", "status", "-o", "json", code=None).json):
-        assert time.monotonic() < deadline, found
-        time.sleep(0.1)
-    return found
+    return eventually(
+        lambda: cli("cluster", "status", "-o", "json", code=None).json, such_that=holds, pause_s=0.1
+    )
 
 
 def is_whole(status):

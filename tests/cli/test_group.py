@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import itertools
-import time
 
 import pytest
 
 from kbroker.client.position_text import AS_A_TIME
 from kbroker.protocol.messages import streams_groups
-from tests.cli.conftest import LIMIT_S, ending, on_terminal
+from tests.cli.conftest import ending, on_terminal
 from tests.support.peers import Endpoint
 from tests.support.raw_consumers import RawConsumer, Scene
 from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopology, word_count
+from tests.support.waiting import eventually
 
 _numbers = itertools.count(1)
 
@@ -66,7 +66,7 @@ def test_a_lag_that_is_not_known_is_not_zero(cli, process, filled, group):
     assert f"{group}  Empty, 0 members, lag 2".encode() in on_terminal(process, "group", "describe", group)
 
     member = process("consume", filled, "-g", group, "--from", "end")
-    until(lambda: "Stable" in cli("group", "describe", group).out)
+    eventually(lambda: "Stable" in cli("group", "describe", group).out)
 
     told = cli("group", "describe", group, "-o", "json").json
     assert (None, [2, None, None]) == (told["lag"], [part["lag"] for part in told["partitions"]])
@@ -83,7 +83,7 @@ def test_rows_carry_the_state_and_members_without_partitions(cli, process, topic
     def rows():
         return cli("group", "describe", group).rows if group in cli("group", "list").out else []
 
-    until(lambda: [row[8] for row in rows()] == ["Stable"] * 4)
+    eventually(lambda: [row[8] for row in rows()] == ["Stable"] * 4)
 
     *reading, idle = rows()
     assert {11} == {len(row) for row in [*reading, idle]}
@@ -96,18 +96,10 @@ def test_rows_carry_the_state_and_members_without_partitions(cli, process, topic
 def test_a_group_of_which_there_is_only_a_state_has_a_row(cli, monkeypatch, broker, filled, group):
     cli("consume", filled, "-g", group, "-e")
     broker.delete_topic(filled)
-    until(lambda: not [row for row in cli("group", "describe", group).rows if row[0] == filled])
+    eventually(lambda: not [row for row in cli("group", "describe", group).rows if row[0] == filled])
 
     assert [["-"] * 8 + ["Empty", "-", "-"]] == cli("group", "describe", group).rows
     assert None is cli("group", "describe", group, "-o", "json").json["lag"]
-
-
-def until(holds):
-    """Wait until it holds, within the limit."""
-    deadline = time.monotonic() + LIMIT_S
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)  # whoever is waited for has use for the processor
 
 
 def test_reset_offsets_changes_nothing_without_execute(cli, filled, group):

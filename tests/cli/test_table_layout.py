@@ -23,9 +23,9 @@ from tests.cli.conftest import LIMIT_S
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.peers import Endpoint
 from tests.support.points import HandMade, batch_at
-from tests.support.prometheus import eventually
 from tests.support.raw_streams import RawStreamer, StreamsScene, word_count
 from tests.support.transactions import leave_hanging
+from tests.support.waiting import eventually
 
 CLI = Path(output.__file__).parent
 

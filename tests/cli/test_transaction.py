@@ -12,9 +12,9 @@ from kbroker.cli import kafka_tools
 from kbroker.client import open_transactions
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S, Done, on_terminal
-from tests.compat.scenario import eventually
 from tests.support.acls import AUTHORIZER
 from tests.support.transactions import leave_hanging
+from tests.support.waiting import eventually
 
 Cli = Callable[..., Done]
 TIMEOUT_MS = 600_000
@@ -73,7 +73,7 @@ def test_list_and_describe_show_a_transaction_from_its_begin_to_its_commit(
 
     live.commit_transaction(LIMIT_S)
 
-    eventually(lambda: listed()[0][1], "CompleteCommit")
+    eventually(lambda: listed()[0][1], equals="CompleteCommit")
     assert ["-", "-"] == cli("transaction", "describe", topic).rows[0][6:]
     assert [] == listed("--older-than", 0)
     assert "its state is CompleteCommit" in cli("transaction", "abort", topic, code=1).err
@@ -100,7 +100,7 @@ def test_a_live_transaction_does_not_hang_and_is_not_aborted_in_one_partition(
     assert ("", "no transaction hangs\n") == (found.out, found.err)
     assert f"the transaction is live: kbroker transaction abort {topic} ends it" in refused.err
     live.commit_transaction(LIMIT_S)
-    eventually(lambda: committed(broker, topic), [b"open", b"open"])
+    eventually(lambda: committed(broker, topic), equals=[b"open", b"open"])
 
 
 def test_force_tears_a_live_transaction(cli: Cli, broker: Broker, live: Producer, topic: str) -> None:
@@ -108,7 +108,7 @@ def test_force_tears_a_live_transaction(cli: Cli, broker: Broker, live: Producer
 
     live.commit_transaction(LIMIT_S)
 
-    eventually(lambda: committed(broker, topic), [b"open"])
+    eventually(lambda: committed(broker, topic), equals=[b"open"])
     assert [] == broker.records(topic, 0, isolation="read_committed")
 
 
@@ -119,7 +119,7 @@ def test_a_transaction_that_ends_during_the_search_does_not_hang(
 
     def commit_first(*arguments: Any, **filters: Any) -> Any:
         live.commit_transaction(LIMIT_S)
-        eventually(lambda: committed(broker, topic), [b"open", b"open"])
+        eventually(lambda: committed(broker, topic), equals=[b"open", b"open"])
         return listing(*arguments, **filters)
 
     monkeypatch.setattr(open_transactions, "list_transactions", commit_first)
@@ -200,7 +200,7 @@ def test_group_describe_names_the_transaction_that_readers_wait_for(
     line = f"{topic}-1: read_committed waits at offset 0 for the transaction of {topic}"
     assert line.encode() in on_terminal(process, "group", "describe", topic)
     live.abort_transaction(LIMIT_S)
-    eventually(held_by, [None] * 3)
+    eventually(held_by, equals=[None] * 3)
 
 
 def test_group_describe_tells_a_hanging_transaction(cli: Cli, hanging: Broker) -> None:

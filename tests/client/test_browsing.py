@@ -21,7 +21,7 @@ from kbroker.client.maintenance import delete_records
 from kbroker.client.record_filters import ByExpression, ByText
 from kbroker.client.tasks import one_ahead
 from kbroker.testing import Broker
-from tests.support.prometheus import eventually
+from tests.support.waiting import eventually
 
 LIMIT_S = 60
 BOTH_WAYS = pytest.mark.parametrize("backwards", [False, True], ids=["forwards", "backwards"])

@@ -12,8 +12,8 @@ from kbroker.client.isolation import aborted_batches
 from kbroker.node.node import Node
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.testing import Broker, ExternalBroker
-from tests.compat.scenario import eventually
 from tests.support.transactions import Writer
+from tests.support.waiting import eventually
 
 TOPIC = "mixed"
 ALL = ["plain", "aborted", "committed", "aborted too", "again", "open", "behind"]
@@ -41,7 +41,7 @@ def broker() -> Iterator[Broker]:
     with Broker() as running:
         running.create_topic(TOPIC)
         running.call(write)
-        eventually(lambda: len(running.records(TOPIC)), len(ALL))
+        eventually(lambda: len(running.records(TOPIC)), equals=len(ALL))
         yield running
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from tests.support.clients import require
 from tests.support.peers import Peer
 from tests.support.raw_client import RawClient, address_of, fetch_request
 from tests.support.routing import coordinator_of, leader_of
+from tests.support.waiting import eventually
 from tools import kafka
 
 PROGRAMS = Path(__file__).parent / "applications"
@@ -63,17 +63,20 @@ class Application:
 
     def until(self, what: str, look: Callable[[], object], expected: object) -> None:
         """`look()` comes to be `expected` while the application runs; OSError from it means: not yet."""
-        deadline = time.monotonic() + WAIT_S
-        found: object = None
-        while time.monotonic() < deadline and self.alive:
-            try:
-                found = look()
-            except OSError as error:
-                found = error
-            if found == expected:
-                return
-            time.sleep(0.1)
-        raise AssertionError(f"{self}: {what}: {found!r} instead of {expected!r}\n{self.log_tail()}")
+
+        def checked() -> object:
+            assert self.alive, f"{self} has ended before {what}\n{self.log_tail()}"
+            return look()
+
+        eventually(
+            checked,
+            f"{self}: {what}",
+            equals=expected,
+            despite=OSError,
+            explain=self.log_tail,
+            limit_s=WAIT_S,
+            pause_s=0.1,
+        )
 
     def end(self) -> int:
         """Ask it to end: its exit code, negative where a signal ended it."""

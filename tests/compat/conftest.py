@@ -19,14 +19,13 @@ from tests.compat import registry
 from tests.compat.acl_peer import acl_peer  # noqa: F401 - a fixture
 from tests.compat.driver import Client
 from tests.compat.group import leave_all
-from tests.support import raw, raw_client, raw_members, raw_streams
+from tests.support import raw_streams
 from tests.support.peers import Certificates, Endpoint, Peer, start_peer
 from tests.support.routing import coordinator_of
 
 HERE = Path(__file__).parent
 PEERS = ("kbroker", "cluster", "kafka")
 TEST_S_MAX = 300.0  # several of the waits below it, each at its end: a machine may stand still for long
-ANSWER_S_MAX = 60.0  # of a raw client's request
 _numbers = itertools.count(1)
 
 
@@ -231,13 +230,6 @@ def clients(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactor
 def client(request: pytest.FixtureRequest, clients: _Clients) -> Client:
     """The client that this test is about: see `each_client`."""
     return clients.get(request.param)
-
-
-@pytest.fixture(autouse=True)
-def _raw_clients_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Beside the JVMs of these tests an answer takes longer, now and then, than raw clients wait elsewhere."""
-    for module in (raw_client, raw, raw_members):
-        monkeypatch.setattr(module, "LIMIT_S", ANSWER_S_MAX)
 
 
 @pytest.fixture(autouse=True)

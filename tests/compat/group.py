@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import time
 from collections.abc import Callable, Iterable
 from typing import Any
 
 from tests.compat.driver import CALL_LIMIT_S, Client, ClientFailed, Record
 from tests.support.peers import Endpoint
+from tests.support.waiting import eventually
 
 # A client's process may stand still for as long, and keeps its partitions: scenarios say who reads what, how often.
 SESSION_MS = 30_000
@@ -96,14 +96,17 @@ def until(
 
     A coordinator that is not there yet is no answer; members that left are not asked.
     """
-    deadline = time.monotonic() + limit_s
-    while (found := _answer(look)) != expected and time.monotonic() < deadline:
-        if any(member.failed() for member in members if member in _running):
-            break
-        time.sleep(0.05)
-    if expected != found:
-        said = [(member.name, len(member.read), member.error) for member in members]
-        raise AssertionError(f"{what}, within {limit_s} s: expected {expected}, found {found}; {said}")
+
+    def said() -> list[tuple[str, int, object]]:
+        return [(member.name, len(member.read), member.error) for member in members]
+
+    def checked() -> object:
+        found = _answer(look)
+        if expected != found and any(member.failed() for member in members if member in _running):
+            raise AssertionError(f"{what}: a member has failed; expected {expected}, found {found}; {said()}")
+        return found
+
+    eventually(checked, what, equals=expected, explain=said, limit_s=limit_s, pause_s=0.05)
 
 
 def _answer(look: Callable[[], object]) -> object:

@@ -5,12 +5,13 @@ from kbroker.protocol.messages.share_fetch import ShareAcknowledgeRequest
 from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
 from tests.support import raw_share
 from tests.support.raw import error_codes
+from tests.support.waiting import eventually
 
 MEMBER = "AAAAAAAAAAAAAAAAAAAAAQ"
 
 
 def _asked(at, request, version):
-    raw_share.until(lambda: at.ask(request, version), lambda answer: not any(error_codes(answer)))
+    eventually(lambda: at.ask(request, version), such_that=lambda answer: not any(error_codes(answer)))
 
 
 def _named(at):

@@ -28,10 +28,10 @@ from tests.compat.acl_probes import (
     probes,
     resetting_idle_sharers,
 )
-from tests.compat.scenario import eventually
 from tests.support.acls import allow, deny, logged_in, random_acl, set_acls, twin_allows
 from tests.support.raw import error_codes
 from tests.support.raw_client import RawClient, address_of
+from tests.support.waiting import eventually
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 NAMED = {resource.name: CLUSTER_NAME if resource is CLUSTER else "*" for resource in DENIAL_CODES}
@@ -73,7 +73,7 @@ def world(acl_peer):
         topic_id = admin.create(NAME, 2)
         at = SimpleNamespace(name=NAME, id=topic_id, ask=admin.ask)
         group_requests.committed(at)
-        eventually(lambda: any(error_codes(admin.ask(resetting_idle_sharers(), 0))), False)
+        eventually(lambda: any(error_codes(admin.ask(resetting_idle_sharers(), 0))), equals=False)
         transactional_id = transaction_requests.begun(at).transactional_id
         yield SimpleNamespace(
             admin=admin,
@@ -98,10 +98,10 @@ def has_partitions(joined):
 
 def differences(world, client, may, choose_versions):
     eventually(
-        lambda: has_partitions(world.admin.ask(joining_consumers(), 1)), True
+        lambda: has_partitions(world.admin.ask(joining_consumers(), 1)), equals=True
     )  # its session may have ended
-    eventually(lambda: has_partitions(world.admin.ask(joining_sharers(), 1)), True)
-    eventually(lambda: world.admin.ask(joining_streamers(), 1).error_code, 0)
+    eventually(lambda: has_partitions(world.admin.ask(joining_sharers(), 1)), equals=True)
+    eventually(lambda: world.admin.ask(joining_streamers(), 1).error_code, equals=0)
     for key, api in APIS.items():
         for version in choose_versions(range(api.served[0], api.served[1] + 1)):
             for request, names in probes(key, version, world.topic_id):

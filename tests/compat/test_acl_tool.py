@@ -3,9 +3,9 @@
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
 
-from tests.compat.scenario import eventually
 from tests.compat.test_admin_tools import ACLS, TOPICS, run, running  # noqa: F401 - fixtures
 from tests.support.acls import PASSWORD
+from tests.support.waiting import eventually
 
 # ruff: noqa: F811 - fixtures are named as arguments
 
@@ -36,7 +36,7 @@ def test_acls_of_the_tool_let_stock_clients_produce_and_consume_until_they_are_r
 
     run(TOPICS, "--create", "--topic", topic)
     run(ACLS, "--add", *whom, "--producer", "--consumer", "--group", "readers")
-    eventually(granted, {"READ", "WRITE"})
+    eventually(granted, equals={"READ", "WRITE"})
 
     producer, outcomes = Producer(login | {"enable.idempotence": True}), []
     producer.produce(topic, b"allowed", on_delivery=lambda error, _: outcomes.append(error))
@@ -48,7 +48,7 @@ def test_acls_of_the_tool_let_stock_clients_produce_and_consume_until_they_are_r
         assert [1] == [each.offset for each in consumer.commit(asynchronous=False)]
 
         run(ACLS, "--remove", *whom, "--operation", "Read", "--operation", "Write", "--force")
-        eventually(granted, set())
+        eventually(granted, equals=set())
 
         assert KafkaError.TOPIC_AUTHORIZATION_FAILED == consumer.poll(LIMIT_S).error().code()
     finally:

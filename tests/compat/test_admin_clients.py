@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from tests.compat.driver import Client, Record
-from tests.compat.scenario import eventually
 from tests.support.clients import require
 from tests.support.peers import Endpoint, Peer
+from tests.support.waiting import eventually
 
 # kafka-python reads its schemas in a way that Python 3.11 warns of
 pytestmark = pytest.mark.filterwarnings("ignore:(read|open)_text is deprecated:DeprecationWarning")
@@ -226,7 +226,7 @@ def test_librdkafka_changes_topics(rdkafka: Any, place: str) -> None:
     elected = rdkafka.elect_leaders(ElectionType.PREFERRED, [first]).result(LIMIT_S)
     assert [84] == [error.code() for error in elected.values()]  # ELECTION_NOT_NEEDED
     # in a cluster, the restarts of other tests have moved leaders
-    eventually(lambda: rdkafka.elect_leaders(ElectionType.PREFERRED, None).result(LIMIT_S), {})
+    eventually(lambda: rdkafka.elect_leaders(ElectionType.PREFERRED, None).result(LIMIT_S), equals={})
     assert result(rdkafka.delete_topics([place])) is None
 
 

@@ -20,11 +20,11 @@ from kbroker.protocol.messages.groups import (
 from kbroker.testing import Cluster
 from tests.compat import registry
 from tests.compat.driver import Client, Record
-from tests.compat.scenario import eventually
 from tests.compat.tools import Done, Tools
 from tests.support.peers import Endpoint
 from tests.support.raw import RawClient
 from tests.support.routing import coordinator_of, leader_of
+from tests.support.waiting import eventually
 
 TOOLS = "org.apache.kafka.tools."
 TOPICS, CONFIGS = f"{TOOLS}TopicCommand", f"{TOOLS}ConfigCommand"
@@ -327,7 +327,7 @@ def test_elections_are_not_needed(
     preferred, unclean = ("--election-type", "preferred"), ("--election-type", "unclean")
 
     # in a cluster, the restarts of other tests have moved leaders
-    eventually(lambda: run(ELECTION, *preferred, "--all-topic-partitions"), "")
+    eventually(lambda: run(ELECTION, *preferred, "--all-topic-partitions"), equals="")
     told = run(ELECTION, *preferred, "--path-to-json-file", str(wanted)).strip()
     elected = "Valid replica already elected for partitions "
     assert {f"{topic}-0", f"{topic}-1"} == set(told.removeprefix(elected).split(", "))
@@ -366,7 +366,7 @@ def test_the_metadata_quorum(run: Run, nodes: dict[str, str]) -> None:
     def status() -> dict[str, str]:
         return dict(re.findall(r"^(\w+): +(.*)$", run(QUORUM, "describe", "--status"), re.M))
 
-    eventually(lambda: status()["MaxFollowerLag"], "0")
+    eventually(lambda: status()["MaxFollowerLag"], equals="0")
     told = status()
     assert "[]" == told["CurrentObservers"]
     assert int(told["LeaderEpoch"]) > 0
@@ -401,9 +401,9 @@ def test_a_vote_is_given_and_taken_by_the_quorum_tool(
         )
 
         assert "Added controller 3" in tool("--command-config", str(config), "add-controller")
-        eventually(lambda: (3 in (found := voters()), len(found)), (True, 3))
+        eventually(lambda: (3 in (found := voters()), len(found)), equals=(True, 3))
         tool("remove-controller", "--controller-id", "3", "--controller-directory-id", voters()[3])
-        eventually(lambda: sorted(voters()), [0, 1, 2])
+        eventually(lambda: sorted(voters()), equals=[0, 1, 2])
 
 
 def test_the_cluster_and_its_endpoints(run: Run, nodes: dict[str, str]) -> None:

@@ -7,9 +7,10 @@ import pytest
 from tests.compat.aged_log import SETTINGS, TOPIC, AgedLog
 from tests.compat.driver import CALL_LIMIT_S
 from tests.compat.group import Member, until
-from tests.compat.scenario import each_client, eventually
+from tests.compat.scenario import each_client
 from tests.support.peers import start_peer
 from tests.support.raw_share import configure
+from tests.support.waiting import eventually
 
 READ_MS_MAX = 30_000
 # These give their user the markers too, and kafka-go also aborted records: with Apache Kafka as well.
@@ -78,7 +79,7 @@ def test_a_share_consumer_gets_each_record_of_an_aged_log(client, aged, topic):
 
     client.call("share_join", aged.at, sharer=topic, group=topic, topic=TOPIC)
     try:
-        eventually(poll, expected)
+        eventually(poll, equals=expected)
     finally:
         client.call("share_leave", aged.at, sharer=topic)
 

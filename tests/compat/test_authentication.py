@@ -16,13 +16,14 @@ from kbroker.security.sasl import scram
 from tests.compat import registry
 from tests.compat.driver import ClientFailed
 from tests.compat.group import Member, places, until
-from tests.compat.scenario import assert_same, eventually, sample
+from tests.compat.scenario import assert_same, sample
 from tests.compat.tools import Tools
 from tests.support.fake_net import frame
 from tests.support.identity_provider import CLIENT_SECRET, IdentityProvider, new_key, token_of
 from tests.support.logins import authenticate, handshake, log_in
 from tests.support.peers import Certificates, Identity, make_peer
 from tests.support.raw_client import RawClient, address_of
+from tests.support.waiting import eventually
 
 CLIENTS = ("kcat", "kafka-python", "confluent", "aiokafka", "java")
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")
@@ -78,7 +79,7 @@ def secured(peer_kind, certificates, tmp_path_factory):
         made = SimpleNamespace(peer=peer, provider=provider, addresses=addresses)
         for mechanism in scram.BY_NAME.values():
             assert [0] == [code for code, _ in alter(made, upsertions=[upsertion("ann", mechanism)])]
-        eventually(lambda: logins(made, "ann", "secret"), {0})
+        eventually(lambda: logins(made, "ann", "secret"), equals={0})
         yield made
 
 
@@ -199,14 +200,14 @@ def test_kafka_configs_manages_a_user_for_all_brokers(secured, tmp_path):
 
     with closing(Tools([*registry.CLIENTS["java"].argv()[:-1], "Tools"], tmp_path / "tools.log")) as tools:
         configs("--alter", "--add-config", "SCRAM-SHA-512=[iterations=8192,password=grüß]")
-        eventually(lambda: logins(secured, "bob", "grüß"), {0})
+        eventually(lambda: logins(secured, "bob", "grüß"), equals={0})
         assert (
             "SCRAM credential configs for user-principal 'bob' are SCRAM-SHA-512=iterations=8192"
             == configs("--describe")
         )
 
         configs("--alter", "--delete-config", "SCRAM-SHA-512")
-        eventually(lambda: logins(secured, "bob", "grüß"), {ErrorCode.SASL_AUTHENTICATION_FAILED})
+        eventually(lambda: logins(secured, "bob", "grüß"), equals={ErrorCode.SASL_AUTHENTICATION_FAILED})
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,9 @@ import pytest
 from confluent_kafka import Producer
 
 from kbroker.testing import Cluster
-from tests.compat.scenario import eventually
 from tests.compat.test_admin_tools import CLUSTER, ELECTION, QUORUM, REASSIGN, TOPICS, fail, run, running  # noqa: F401
 from tests.support.peers import Endpoint
+from tests.support.waiting import eventually
 
 # ruff: noqa: F811 - fixtures are named as arguments
 
@@ -46,7 +46,7 @@ def described(run):
 
 def test_a_move_is_throttled_listed_cancelled_and_completed(cluster, run, fail, move_to, at):
     run(TOPICS, "--create", "--topic", "t", "--replica-assignment", "0")
-    eventually(lambda: described(run), ["0", "0", "0"])
+    eventually(lambda: described(run), equals=["0", "0", "0"])
     values = [bytes([number]) * 500_000 for number in range(12)]
     producer = Producer({"bootstrap.servers": at.servers, "enable.idempotence": True})
     for value in values:
@@ -57,12 +57,12 @@ def test_a_move_is_throttled_listed_cancelled_and_completed(cluster, run, fail, 
     run(*move_to(1, 2), "--execute", "--throttle", "1000")
     assert "t-0: replicas: 1,2,0. adding: 1,2. removing: 0." in run(REASSIGN, "--list")
     assert "Successfully cancelled" in run(*move_to(1, 2), "--cancel")
-    eventually(lambda: described(run), ["0", "0", "0"])
+    eventually(lambda: described(run), equals=["0", "0", "0"])
 
     run(*move_to(1, 2), "--execute")
-    eventually(lambda: "t-0 is completed" in run(*move_to(1, 2), "--verify"), True)
-    eventually(lambda: described(run), ["1", "1,2", "1,2"])
-    eventually(lambda: [each.value for each in cluster.records("t")] == values, True)
+    eventually(lambda: "t-0 is completed" in run(*move_to(1, 2), "--verify"), equals=True)
+    eventually(lambda: described(run), equals=["1", "1,2", "1,2"])
+    eventually(lambda: [each.value for each in cluster.records("t")] == values, equals=True)
 
 
 def test_the_tools_show_a_stopped_broker_and_give_it_its_partition_back(cluster, run, fail):
@@ -74,14 +74,14 @@ def test_the_tools_show_a_stopped_broker_and_give_it_its_partition_back(cluster,
     run(TOPICS, "--create", "--topic", "t", "--replica-assignment", "2:0:1")
     cluster.stop(2)
 
-    eventually(lambda: described(run), ["0", "2,0,1", "0,1"])
+    eventually(lambda: described(run), equals=["0", "2,0,1", "0,1"])
     assert "PreferredLeaderNotAvailableException" in fail(*elect)
-    eventually(lagging, {"0": False, "1": False, "2": True})
+    eventually(lagging, equals={"0": False, "1": False, "2": True})
 
     cluster.start(2)
-    eventually(lambda: described(run), ["0", "2,0,1", "2,0,1"])
+    eventually(lambda: described(run), equals=["0", "2,0,1", "2,0,1"])
     assert "Successfully completed leader election" in run(*elect)
-    eventually(lambda: described(run), ["2", "2,0,1", "2,0,1"])
+    eventually(lambda: described(run), equals=["2", "2,0,1", "2,0,1"])
 
 
 def test_both_kafka_topics_show_the_eligible_leader_of_a_partition(cluster, run, at):
@@ -89,7 +89,7 @@ def test_both_kafka_topics_show_the_eligible_leader_of_a_partition(cluster, run,
     cluster.stop(2)
     expected = "Leader: 0\tReplicas: 2,0\tIsr: 0\tElr: 2\tLastKnownElr: \n"
 
-    eventually(lambda: expected in run(TOPICS, "--describe"), True)
+    eventually(lambda: expected in run(TOPICS, "--describe"), equals=True)
     ours = [
         sys.executable,
         "-m",

@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 
 from tests.compat.driver import Client, Record
-from tests.compat.scenario import eventually
 from tests.support.peers import ROOT, Endpoint, Peer
+from tests.support.waiting import eventually
 
 LIMIT_S = 120
 
@@ -76,7 +76,7 @@ def test_topics_from_their_creation_to_their_end(
         described = json.loads(kbroker("topic", "describe", topic, "-o", "json"))
         return [part["partition"] for part in described["partitions"]], described["configs"]
 
-    eventually(lambda: told()[0], [0, 1, 2, 3, 4])
+    eventually(lambda: told()[0], equals=[0, 1, 2, 3, 4])
     assert "2000000" == told()[1]["segment.bytes"]
     assert "retention.ms" not in told()[1]
     assert f"deleted {topic}\n" == kbroker("topic", "delete", topic)
@@ -173,7 +173,7 @@ def test_members_share_a_topic_and_one_takes_over(
         found: dict[str, Any] = {"members": [], "partitions": []}
         return json.loads(kbroker("group", "describe", topic, "-o", "json")) if topic in listed else found
 
-    eventually(lambda: len({part["member"] for part in told()["partitions"]} - {None}), 2)
+    eventually(lambda: len({part["member"] for part in told()["partitions"]} - {None}), equals=2)
     moving = kbroker("group", "reset-offsets", topic, "--topic", topic, "--to", "end", "--execute", code=1)
     assert f"group {topic} has members" in moving
     assert "NON_EMPTY_GROUP" in kbroker("group", "delete", topic, code=1)
@@ -186,10 +186,10 @@ def test_members_share_a_topic_and_one_takes_over(
         return [part["committed"] for part in told()["partitions"]]
 
     send("first")
-    eventually(committed, [1, 1, 1])
+    eventually(committed, equals=[1, 1, 1])
     read = _ended(members[0])
     send("later")
-    eventually(committed, [2, 2, 2])
+    eventually(committed, equals=[2, 2, 2])
     read += _ended(members[1])
 
     assert sorted(f"{partition} {word}" for partition in range(3) for word in ("first", "later")) == sorted(
@@ -228,7 +228,7 @@ def test_configs_of_a_topic_and_a_broker(kbroker: Callable[..., str], topic: str
     shown = dict(line.split("\t")[:2] for line in kbroker("config", "get", "topic", topic).splitlines())
     assert ("5000000", "compact,delete") == (shown["retention.ms"], shown["cleanup.policy"])
     kbroker("config", "set", "topic", topic, "-u", "retention.ms")
-    eventually(lambda: kbroker("config", "get", "topic", topic, "retention.ms"), "604800000\n")
+    eventually(lambda: kbroker("config", "get", "topic", topic, "retention.ms"), equals="604800000\n")
 
     node = json.loads(kbroker("topic", "describe", topic, "-o", "json"))["partitions"][0]["leader"]
     told = json.loads(kbroker("config", "get", "broker", node, "log.retention.hours", "-o", "json"))

@@ -11,11 +11,11 @@ import pytest
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.storage.files.disk import RealDisk
 from tests.compat.driver import Client, Record
-from tests.compat.scenario import eventually
 from tests.support.clients import require
 from tests.support.compacting import compact, job
 from tests.support.peers import Certificates, Peer, start_peer
 from tests.support.storage import TOPIC_ID, TP, Broker, config
+from tests.support.waiting import eventually
 from tools import kafka
 
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
@@ -71,7 +71,7 @@ def test_the_last_record_of_each_key_stays_where_it_was(
     def left() -> list[int | None]:
         return [record.offset for record in helper.consume(at, topic, "earliest", len(expected))]
 
-    eventually(left, expected, limit_s=DONE_S_MAX)
+    eventually(left, equals=expected, limit_s=DONE_S_MAX)
     assert [sent[offset] for offset in expected] == helper.consume(at, topic, "earliest", len(expected))
     assert (0, 360) == (helper.offset(at, topic, "earliest"), helper.offset(at, topic, "latest"))
     after = helper.consume(at, topic, expected[10] + 1, 5)

@@ -11,11 +11,12 @@ from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeReque
 from kbroker.protocol.messages.groups import ListGroupsRequest
 from tests.compat.driver import Client, Record
 from tests.compat.group import Member, offsets, places, settled, until, write
-from tests.compat.scenario import each_client, eventually
+from tests.compat.scenario import each_client
 from tests.compat.transactional import Transactional
 from tests.support.peers import Endpoint, Peer
 from tests.support.raw_client import RawClient, address_of
 from tests.support.routing import coordinator_of
+from tests.support.waiting import eventually
 
 PARTITIONS = 4
 each_consumer = each_client("new groups")
@@ -28,7 +29,7 @@ def at(consumer_peer: Peer, helper: Client, topic: str) -> Endpoint:
     helper.create(consumer_peer.plain, topic, partitions=PARTITIONS)
     write(helper, consumer_peer.plain, topic, PARTITIONS, 5)
     # librdkafka's admin client crashes when an OffsetFetch gets NOT_COORDINATOR, as it may from a new broker.
-    eventually(partial(error_of_coordinator, consumer_peer.plain, topic), ErrorCode.GROUP_ID_NOT_FOUND)
+    eventually(partial(error_of_coordinator, consumer_peer.plain, topic), equals=ErrorCode.GROUP_ID_NOT_FOUND)
     return consumer_peer.plain
 
 
@@ -109,7 +110,7 @@ def test_a_static_member_changes_its_protocol_in_both_directions_without_a_rebal
     for end, protocol in (10, "consumer"), (15, "classic"):
         static.leave()
         static = Member(client, at, topic, topic, instance_id="one", protocol=protocol)
-        eventually(partial(type_of, at, topic), protocol)
+        eventually(partial(type_of, at, topic), equals=protocol)
         write(helper, at, topic, PARTITIONS, 5)
         read_all(helper, at, topic, end, static, other)
         settled(helper, at, topic, PARTITIONS, [static, other])
@@ -165,5 +166,5 @@ def test_a_member_commits_its_offsets_in_a_transaction(
         producer.copy(topic, topic, target, 2, protocol="consumer")
         producer.end(commit=True)
 
-    eventually(lambda: offsets(helper, at, topic, topic, 1), [2])
+    eventually(lambda: offsets(helper, at, topic, topic, 1), equals=[2])
     assert "consumer" == type_of(at, topic)

@@ -6,8 +6,8 @@ import pytest
 
 from kbroker.errors import ErrorCode as E
 from kbroker.protocol.messages import groups
-from tests.compat.scenario import eventually
 from tests.support.raw_consumers import RawConsumer, Scene
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -15,7 +15,7 @@ def scene(consumer_peer, topic):
     with Scene(consumer_peer.plain, topic) as made:
         if consumer_peer.name == "kafka":  # its coordinator learns of a topic after Metadata shows it
             probe = RawConsumer(made, "probe", group_id=f"{topic}-probe")
-            eventually(lambda: len(probe.join().partitions), 6)
+            eventually(lambda: len(probe.join().partitions), equals=6)
         yield made
 
 
@@ -144,7 +144,7 @@ def test_a_pattern_brings_the_partitions_of_the_topics_that_it_matches(scene):
 
     member.join()
 
-    eventually(lambda: (member.acknowledge().error_code, len(member.partitions)), (E.NONE, 6))
+    eventually(lambda: (member.acknowledge().error_code, len(member.partitions)), equals=(E.NONE, 6))
 
 
 def test_commits_and_fetches_are_fenced_by_the_member_epoch(scene):

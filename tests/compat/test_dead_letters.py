@@ -7,7 +7,8 @@ import pytest
 from kbroker.errors import ErrorCode as E
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from tests.support.raw_client import fetch_request, produce_request
-from tests.support.raw_share import ACCEPT, GAP, REJECT, RELEASE, TAKES_LETTERS, Queue, letters_to, until
+from tests.support.raw_share import ACCEPT, GAP, REJECT, RELEASE, TAKES_LETTERS, Queue, letters_to
+from tests.support.waiting import eventually
 
 
 @pytest.mark.parametrize("copy", [True, False])
@@ -28,12 +29,12 @@ def test_rejected_records_and_those_that_used_up_their_deliveries_get_letters(pe
 
         assert [(0, 3, 1)] == anne.take(partition=2)
         assert E.NONE == anne.acknowledge((0, 3, ACCEPT, REJECT, GAP, RELEASE), partition=2)
-        until(letters, bool)
+        eventually(letters)
         assert [(3, 3, 2)] == anne.take(partition=2)
         assert E.NONE == anne.acknowledge((3, 3, RELEASE), partition=2)
 
-        found = until(letters, lambda found: len(found) > 1)
-        until(lambda: queue.progress(2)[1], lambda lag: lag == 0)
+        found = eventually(letters, such_that=lambda found: len(found) > 1)
+        eventually(lambda: queue.progress(2)[1], such_that=lambda lag: lag == 0)
 
     def expected(offset, deliveries, message):
         texts = {"topic": topic, "partition": 2, "offset": offset, "group": topic}

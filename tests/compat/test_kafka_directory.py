@@ -18,7 +18,7 @@ from kbroker.protocol.messages.groups import DescribeGroupsRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tests.compat.driver import Client, Record
 from tests.compat.registry import ALL_CODECS
-from tests.compat.scenario import eventually, sample
+from tests.compat.scenario import sample
 from tests.support import raw_groups, raw_streams
 from tests.support.clients import require
 from tests.support.long import long_except
@@ -29,6 +29,7 @@ from tests.support.raw_consumers import RawConsumer, Scene
 from tests.support.raw_members import Group
 from tests.support.raw_share import ACCEPT, REJECT, RELEASE, Queue
 from tests.support.raw_streams import RawStreamer, StreamsScene, word_count
+from tests.support.waiting import eventually
 from tools import kafka
 from tools.kafka import Kafka
 
@@ -120,7 +121,7 @@ def led(at: At, topics: dict[str, int]) -> None:
 
         for topic, count in topics.items():
             for partition in range(count):
-                eventually(partial(is_led, topic, partition), True)
+                eventually(partial(is_led, topic, partition), equals=True)
 
 
 def fill(client: Client, at: At) -> None:
@@ -189,7 +190,7 @@ def test_an_idempotent_producer_goes_on_from_kafka_to_kbroker(
             at, ONE, records, idempotent=True, tiny=True, pause_ms=50, give_up_ms=150_000
         )
         with RawClient(address_of(at.servers)) as raw:
-            eventually(lambda: bool(stored(raw, ONE)), True)
+            eventually(lambda: bool(stored(raw, ONE)), equals=True)
         broker.stop()
         assert not producing.done(), producing.result()
 
@@ -272,10 +273,10 @@ def test_a_kafka_directory_with_consumer_groups_is_taken_over(
             a = RawConsumer(
                 scene, "a", instance_id="i", subscribed_topic_names=[], subscribed_topic_regex="ord.*"
             ).join()
-            eventually(lambda: (a.beat().error_code, len(a.partitions)), (0, 6))
+            eventually(lambda: (a.beat().error_code, len(a.partitions)), equals=(0, 6))
             assert [0] == scene.commit("a", a.epoch, [0])
             b = RawConsumer(scene, "b").join()
-            eventually(lambda: (a.beat().error_code, len(a.partitions)), (0, 3))
+            eventually(lambda: (a.beat().error_code, len(a.partitions)), equals=(0, 3))
             before, kept = scene.describe(), a.partitions
         broker.stop()
         successor.start()
@@ -311,7 +312,7 @@ def test_a_kafka_directory_with_a_streams_group_is_taken_over_and_given_back(
             raw_streams.settle(a)
             assert [0] == scene.commit("a", a.epoch, [0])
             b = RawStreamer(scene, "b", word_count("orders")).join()
-            eventually(lambda: (a.beat().error_code, len(a.active)), (0, 6))
+            eventually(lambda: (a.beat().error_code, len(a.active)), equals=(0, 6))
             before, kept = scene.describe(), a.active
         broker.stop()
         successor.start()

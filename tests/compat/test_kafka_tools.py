@@ -13,10 +13,10 @@ from confluent_kafka import Consumer, Producer
 
 from kbroker.cli.kafka_tools import main
 from tests.compat import registry
-from tests.compat.scenario import eventually
 from tests.compat.tools import RUN_LIMIT_S, Tools
 from tests.support.peers import Endpoint, start_peer
 from tests.support.raw_share import ACCEPT, Queue
+from tests.support.waiting import eventually
 
 PACKAGE = "org.apache.kafka.tools"
 CLASSES = {
@@ -115,9 +115,9 @@ def mixed_members(servers):
         return [len(each.assignment()) for each in members]
 
     members[0].subscribe(["orders"])
-    eventually(shares, [2, 0])
+    eventually(shares, equals=[2, 0])
     members[1].subscribe(["orders"])
-    eventually(shares, [1, 1])
+    eventually(shares, equals=[1, 1])
     yield
     for each in members:
         each.close()

@@ -16,11 +16,11 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.compat.application import WAIT_S, Application, java_application, properties
-from tests.compat.scenario import eventually
 from tests.compat.test_init import free_range
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.clients import require
 from tests.support.peers import free_ports
+from tests.support.waiting import eventually
 from tools import kafka
 
 PAGE = (Path(__file__).parents[2] / "docs/moving.md").read_text()
@@ -132,7 +132,7 @@ def fill(operator, servers):
     aborting.abort_transaction(WAIT_S)
     # The marker is written after the response, and must not become the partition's last offset.
     describe = f"kbroker topic describe orders -b {servers} -o json"
-    eventually(lambda: json.loads(operator.run(describe))["partitions"][0]["latest"], 2)
+    eventually(lambda: json.loads(operator.run(describe))["partitions"][0]["latest"], equals=2)
     producer = Producer({"bootstrap.servers": servers, "enable.idempotence": True})
     for number, order in enumerate(ORDERS):
         producer.produce("orders", order, partition=number % 2)
@@ -144,7 +144,7 @@ def assert_guest_is_denied(operator, side):
     operator.run(
         f"kbroker user create guest --if-not-exists --password-file anne.txt --command-config {side}.properties"
     )
-    eventually(lambda: "TOPIC_AUTHORIZATION_FAILED" in operator.consume(side, "guest").stderr, True)
+    eventually(lambda: "TOPIC_AUTHORIZATION_FAILED" in operator.consume(side, "guest").stderr, equals=True)
 
 
 def assert_group_goes_on(operator, side):
@@ -175,7 +175,7 @@ def mirror(operator, exported):
     operator.start_brokers(
         **{f"new-{n}": f"kbroker start --config new/server-{n}.properties" for n in range(3)}
     )
-    eventually(lambda: operator.attempt(importing.splitlines()[0]).stderr, "")
+    eventually(lambda: operator.attempt(importing.splitlines()[0]).stderr, equals="")
 
     assert "`kbroker user create NAME`: anne, guest\n" in operator.run(importing)
     assert_guest_is_denied(operator, "new")

@@ -17,9 +17,9 @@ from kbroker.protocol.messages.quotas import (
 )
 from kbroker.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 from kbroker.protocol.records import build_batch, record
-from tests.compat.scenario import eventually
 from tests.support.peers import Peer
 from tests.support.raw_client import RawClient, address_of, fetch_request, produce_request
+from tests.support.waiting import eventually
 
 INVALID_REQUEST, THROTTLING_QUOTA_EXCEEDED = 42, 89
 PRODUCE, FETCH, MUTATION = "producer_byte_rate", "consumer_byte_rate", "controller_mutation_rate"
@@ -56,7 +56,7 @@ class CountedCall(RawClient):
         """Give this client a quota, and wait until it is known."""
         entity = (("client-id", self.client_id),)
         assert self.alter(entity, dict(values)) == 0
-        eventually(lambda: self.quotas(("client-id", 0, self.client_id)), {entity: values})
+        eventually(lambda: self.quotas(("client-id", 0, self.client_id)), equals={entity: values})
 
 
 @pytest.fixture
@@ -116,11 +116,11 @@ def test_quotas_are_found_by_their_entity_and_removed(client: CountedCall, topic
     for entity, value in (((name,), 1.0), ((default, name), 2.0)):
         assert client.alter(entity, {PRODUCE: value, FETCH: value + 10}) == 0
 
-    eventually(lambda: client.quotas(("user", 0, topic)), {(name,): {PRODUCE: 1.0, FETCH: 11.0}})
+    eventually(lambda: client.quotas(("user", 0, topic)), equals={(name,): {PRODUCE: 1.0, FETCH: 11.0}})
     both = ("user", 0, topic), ("client-id", 1, None)
-    eventually(lambda: client.quotas(*both), {(default, name): {PRODUCE: 2.0, FETCH: 12.0}})
+    eventually(lambda: client.quotas(*both), equals={(default, name): {PRODUCE: 2.0, FETCH: 12.0}})
     assert client.alter((name,), {PRODUCE: None, FETCH: None}) == 0
-    eventually(lambda: client.quotas(("user", 0, topic)), {})
+    eventually(lambda: client.quotas(("user", 0, topic)), equals={})
 
 
 # The rate is that of the last 10 to 11 seconds, by the time since a window began: limits are passed by more than that

@@ -9,8 +9,9 @@ import pytest
 
 from tests.compat.application import Looker
 from tests.compat.driver import Client, Record
-from tests.compat.scenario import each_client, eventually
+from tests.compat.scenario import each_client
 from tests.support.peers import Peer
+from tests.support.waiting import eventually
 
 GIVE_UP_MS = 150_000  # Kafka takes its time to stop and to start
 PRODUCE = 0
@@ -27,7 +28,7 @@ def test_a_producer_goes_on_after_a_restart_and_nothing_is_lost_or_doubled(
         peer.plain, topic, records, idempotent=True, tiny=True, pause_ms=50, give_up_ms=GIVE_UP_MS
     )
     # not by the helper, which may take as long to look as the producer to write all of it
-    eventually(lambda: bool(Looker(peer).values(topic)), True)
+    eventually(lambda: bool(Looker(peer).values(topic)), equals=True)
     assert not producing.done()
     peer.restart()
 

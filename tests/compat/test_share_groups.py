@@ -7,8 +7,9 @@ from contextlib import ExitStack
 import pytest
 
 from tests.compat.driver import CALL_LIMIT_S, Record
-from tests.compat.scenario import each_client, eventually
-from tests.support.raw_share import Queue, until
+from tests.compat.scenario import each_client
+from tests.support.raw_share import Queue
+from tests.support.waiting import eventually
 
 pytestmark = each_client("share groups")
 
@@ -49,7 +50,7 @@ class Sharers(ExitStack):
             self.poll(**verdicts)
             return self.queue.lag()
 
-        eventually(look, 0)
+        eventually(look, equals=0)
 
 
 @pytest.fixture
@@ -74,7 +75,7 @@ def test_consumers_of_one_partition_each_get_other_records(client, helper, new_q
             sent.extend(values)
             sharers.poll()
 
-        until(work, lambda _: len(sharers.served) == 3)
+        eventually(work, such_that=lambda _: len(sharers.served) == 3)
         sharers.work_until_done()
 
     assert Counter((value, 1) for value in sent) == Counter(sharers.got)
@@ -104,7 +105,7 @@ def test_a_consumer_gets_the_records_of_one_that_died_and_none_that_it_accepted(
         sharers.work_until_done()
 
     assert [("held", 2)] == sharers.got
-    eventually(lambda: queue.described().group_state, "Empty")
+    eventually(lambda: queue.described().group_state, equals="Empty")
 
 
 def test_a_group_that_reads_committed_gets_no_aborted_record(client, helper, new_queue):

@@ -21,8 +21,8 @@ from tests.support.raw_share import (
     describe_offsets_request,
     fetch_request,
     heartbeat_request,
-    until,
 )
+from tests.support.waiting import eventually
 
 LONG_WAIT_MS = 50_000
 EXACTLY = {"share_acquire_mode": 1}
@@ -144,7 +144,7 @@ def test_a_new_group_begins_at_the_end_by_default(new_queue):
         queue.produce(1)
         return anne.fetch()
 
-    assert 3 <= until(produce_and_fetch, bool)[0][0]
+    assert 3 <= eventually(produce_and_fetch)[0][0]
 
 
 def test_the_start_offset_follows_the_log_start(queue):
@@ -243,11 +243,11 @@ def test_a_first_share_fetch_that_is_not_well_formed_is_refused(queue, acks, fie
 def test_members_divide_the_partitions_and_share_them_when_they_are_more(new_queue):
     queue = new_queue(partitions=2)
     workers = [queue.worker(), queue.worker()]
-    until(lambda: sorted(each.heartbeat() for each in workers), [[0], [1]].__eq__)
+    eventually(lambda: sorted(each.heartbeat() for each in workers), such_that=[[0], [1]].__eq__)
 
     workers += [queue.worker(), queue.worker()]
 
-    until(lambda: sorted(each.heartbeat() for each in workers), [[0], [0], [1], [1]].__eq__)
+    eventually(lambda: sorted(each.heartbeat() for each in workers), such_that=[[0], [0], [1], [1]].__eq__)
     described = queue.described()
     assert ("Stable", "simple", 4) == (described.group_state, described.assignor_name, len(described.members))
 
@@ -291,7 +291,9 @@ def test_a_share_group_is_no_group_of_another_kind(queue):
 
 
 def test_a_group_with_committed_offsets_takes_no_share_consumer(queue):
-    until(lambda: error_codes(queue.coordinator.ask(group_requests._commit(9, queue), 9)), [0].__eq__)
+    eventually(
+        lambda: error_codes(queue.coordinator.ask(group_requests._commit(9, queue), 9)), such_that=[0].__eq__
+    )
 
     assert (
         E.GROUP_ID_NOT_FOUND
@@ -332,7 +334,7 @@ def test_a_start_offset_of_minus_one_is_none_and_a_lower_one_is_the_logs_start(n
     queue = new_queue(auto_offset_reset="by_duration:PT1H")
     queue.produce(3, timestamp_ms=int(time.time() - 7200) * 1000)
     queue.produce(2)
-    until(lambda: queue.alter(4), E.NONE.__eq__)
+    eventually(lambda: queue.alter(4), such_that=E.NONE.__eq__)
 
     assert E.NONE == queue.alter(offset)
 
@@ -342,7 +344,7 @@ def test_a_start_offset_of_minus_one_is_none_and_a_lower_one_is_the_logs_start(n
 def test_start_offsets_create_their_group_and_name_what_does_not_exist(queue):
     queue.produce(5)
     ask = queue.coordinator.ask
-    until(lambda: queue.alter(3), E.NONE.__eq__)
+    eventually(lambda: queue.alter(3), such_that=E.NONE.__eq__)
 
     assert "Empty" == queue.described().group_state
     [topic] = ask(describe_offsets_request(queue.name), 1).groups[0].topics

@@ -14,8 +14,8 @@ from tests.compat import registry
 from tests.compat.application import PROGRAMS, Application, Looker, java_application
 from tests.compat.driver import Client, Record
 from tests.compat.exact_counts import ExactCounts
-from tests.support.raw_share import until
 from tests.support.raw_streams import StreamsScene
+from tests.support.waiting import eventually
 from tools import kafka
 
 PARTITIONS = 2
@@ -165,6 +165,6 @@ def test_a_stopped_application_changes_its_protocol_both_ways_and_kafkas_tool_kn
                 assert f"{topic}-counts-repartition" in tool("--describe", "--group", topic)
                 assert "ACTIVE" in tool("--describe", "--group", topic, "--members", "--verbose")
             counting.end("only")
-            until(scene.listed, lambda found: found[0][2] == "Empty")
+            eventually(scene.listed, such_that=lambda found: found[0][2] == "Empty")
         counting.start("only")
         counting.check()

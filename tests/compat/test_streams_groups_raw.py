@@ -8,7 +8,6 @@ from kbroker.config import ResourceType
 from kbroker.errors import ErrorCode as E
 from kbroker.protocol.messages import configs, groups, metadata, offsets, topics
 from kbroker.protocol.messages import streams_groups as sg
-from tests.compat.scenario import eventually
 from tests.support.raw_consumers import RawConsumer
 from tests.support.raw_streams import (
     RawStreamer,
@@ -20,6 +19,7 @@ from tests.support.raw_streams import (
     subtopology,
     word_count,
 )
+from tests.support.waiting import eventually
 
 STALE, SOURCE_MISSING, WRONGLY_PARTITIONED, INTERNAL_MISSING, SHUTDOWN, DELAYED, TAGS_MISSING = range(7)
 ALL = [("0", at) for at in range(6)]
@@ -32,7 +32,7 @@ def scene(peers, topic):
             peers["streams"].get().name == "kafka"
         ):  # its coordinator learns of a topic after Metadata shows it
             probe = RawStreamer(made, "probe", group_id=f"{topic}-probe")
-            eventually(lambda: len(probe.join().active), 6)
+            eventually(lambda: len(probe.join().active), equals=6)
         yield made
 
 
@@ -57,7 +57,7 @@ def statuses(member):
 def test_tasks_move_to_a_new_member_once_their_owner_has_given_them_up(scene):
     [a] = stable(scene, "a")
     epoch, b = a.epoch, RawStreamer(scene, "b").join()
-    eventually(lambda: (a.beat().member_epoch, len(a.active)), (epoch, 3))
+    eventually(lambda: (a.beat().member_epoch, len(a.active)), equals=(epoch, 3))
 
     assert (None, None, []) == (a.beat().active_tasks, b.beat().active_tasks, b.active)
     described = scene.describe()
@@ -76,7 +76,7 @@ def test_tasks_move_to_a_new_member_once_their_owner_has_given_them_up(scene):
 
 def test_internal_topics_are_created_with_their_configs_and_then_their_tasks_are_assigned(scene):
     a = RawStreamer(scene, "a", word_count(scene.name)).join()
-    eventually(lambda: INTERNAL_MISSING in a.statuses or statuses(a), True)
+    eventually(lambda: INTERNAL_MISSING in a.statuses or statuses(a), equals=True)
     assert [] == a.active
 
     settle(a)
@@ -139,7 +139,7 @@ def test_internal_topics_get_the_partitions_that_the_topology_needs(scene, shape
 def test_a_group_waits_for_a_missing_source_topic(scene):
     later = f"{scene.name}-later"
     a = RawStreamer(scene, "a", [subtopology("0", [later])]).join()
-    eventually(lambda: statuses(a), [SOURCE_MISSING])
+    eventually(lambda: statuses(a), equals=[SOURCE_MISSING])
     assert (True, [], "NotReady") == (
         later in a.statuses[SOURCE_MISSING],
         a.active,
@@ -164,7 +164,7 @@ def test_topics_with_the_wrong_partitions_are_a_status(scene, other):
 
     a = RawStreamer(scene, "a", [shapes[other]]).join()
 
-    eventually(lambda: statuses(a), [WRONGLY_PARTITIONED])
+    eventually(lambda: statuses(a), equals=[WRONGLY_PARTITIONED])
     assert (True, []) == (narrow in a.statuses[WRONGLY_PARTITIONED], a.active)
 
 
@@ -172,7 +172,9 @@ def test_the_status_names_an_internal_topic_that_cannot_be_created(scene):
     changelog = internal(f"{scene.name}-log", replication_factor=9)
     a = RawStreamer(scene, "a", [subtopology("0", [scene.name], changelogs=[changelog])]).join()
 
-    eventually(lambda: statuses(a) == [INTERNAL_MISSING] and "factor" in a.statuses[INTERNAL_MISSING], True)
+    eventually(
+        lambda: statuses(a) == [INTERNAL_MISSING] and "factor" in a.statuses[INTERNAL_MISSING], equals=True
+    )
 
 
 def test_stateful_tasks_get_standbys_in_other_processes_once_the_group_is_configured_so(scene):
@@ -181,7 +183,7 @@ def test_stateful_tasks_get_standbys_in_other_processes_once_the_group_is_config
 
     scene.configure("streams.num.standby.replicas", "1")
 
-    eventually(lambda: settle(a, b) or len(a.standby + b.standby), 6)
+    eventually(lambda: settle(a, b) or len(a.standby + b.standby), equals=6)
     assert [[task for task in each.active if task[0] == "1"] for each in (a, b)] == [b.standby, a.standby]
 
 
@@ -224,7 +226,7 @@ def test_the_first_assignment_waits_for_the_initial_delay(scene):
         a.beat(member_epoch=-1)
         return found
 
-    eventually(first_statuses, ([DELAYED, TAGS_MISSING], []))
+    eventually(first_statuses, equals=([DELAYED, TAGS_MISSING], []))
     assert [DELAYED] == [each.status_code for each in RawStreamer(scene, "b").try_to_join(version=0).status]
 
 

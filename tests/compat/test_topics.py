@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.compat.driver import CALL_LIMIT_S, Client, ClientFailed, Record
-from tests.compat.scenario import each_client, eventually
+from tests.compat.scenario import each_client
 from tests.support.peers import Endpoint, Peer
+from tests.support.waiting import eventually
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
 TOPIC_ALREADY_EXISTS = 36
@@ -37,7 +38,7 @@ def hundred(clients, peers) -> set[str]:  # type: ignore[no-untyped-def]
     names = {f"hundred-{number}" for number in range(100)}
     for made in [helper.begin("create", at, topic=name, partitions=2, configs={}) for name in sorted(names)]:
         made.result(CALL_LIMIT_S)
-    eventually(lambda: names - set(helper.call("metadata", at, topics=None)["topics"]), set())
+    eventually(lambda: names - set(helper.call("metadata", at, topics=None)["topics"]), equals=set())
     return names
 
 
@@ -137,4 +138,4 @@ def test_configs_are_described_and_altered(client: Client, helper: Client, at: E
         told = client.call("describe", at, topic=topic)["configs"]
         return told["segment.bytes"], told["retention.ms"]
 
-    eventually(after, ("2000000", "7654321"))
+    eventually(after, equals=("2000000", "7654321"))

@@ -11,12 +11,12 @@ from kbroker.cli.kafka_tools import main
 from kbroker.testing import Broker
 from tests.compat import registry
 from tests.compat.driver import Client, ClientFailed
-from tests.compat.scenario import eventually
 from tests.compat.test_kafka_tools import LOG_ENTRY
 from tests.compat.tools import Tools
 from tests.compat.transactional import TIMEOUT_MS, Transactional, values
 from tests.support.peers import Endpoint
 from tests.support.transactions import leave_hanging
+from tests.support.waiting import eventually
 
 Tool = Callable[[Endpoint, str], tuple[int, str]]
 
@@ -140,7 +140,7 @@ def test_a_hanging_transaction_is_found_and_aborted(tool: Tool) -> None:
         leave_hanging(broker, broker.create_topic("orders"), producer_id=4242)
         at = Endpoint(broker.bootstrap_servers)
         finding = "find-hanging --topic orders --max-transaction-timeout 0"
-        eventually(lambda: len(rows(tool(at, finding))), 1)
+        eventually(lambda: len(rows(tool(at, finding))), equals=1)
 
         [found] = rows(tool(at, finding))
         assert ["orders", "0", "4242", "0", "-1", "1"] == list(found.values())[:6]

@@ -17,7 +17,7 @@ from tests.compat import registry
 from tests.compat.application import Looker
 from tests.compat.driver import Client, ClientFailed, Record
 from tests.compat.registry import names
-from tests.compat.scenario import each_client, eventually
+from tests.compat.scenario import each_client
 from tests.compat.test_kafka_directory import Successor
 from tests.compat.transactional import Transactional, values
 from tests.support import kafka_transactions
@@ -25,6 +25,7 @@ from tests.support.kafka_transactions import ARCHIVE, MIXED
 from tests.support.peers import Certificates, Endpoint, Peer, free_ports
 from tests.support.raw_client import RawClient, address_of
 from tests.support.routing import coordinator_of
+from tests.support.waiting import eventually
 
 PARTITIONS = 3
 TRANSACTION = 1  # FindCoordinator's type of key
@@ -78,7 +79,7 @@ def test_a_reader_sees_a_commit_in_all_partitions_and_an_abort_in_none(
         assert ["first"] * PARTITIONS == values(at, topic)
         producer.end(commit=True)
 
-    eventually(lambda: values(at, topic), ["first", "last"] * PARTITIONS)
+    eventually(lambda: values(at, topic), equals=["first", "last"] * PARTITIONS)
     reader = client if "committed" in client.can else helper
     read = reader.consume(at, topic, "earliest", 2, partition=PARTITIONS - 1, committed=True, max_wait_ms=100)
     assert [(0, b"first"), (4, b"last")] == [(record.offset, record.value) for record in read]
@@ -106,12 +107,12 @@ def test_records_are_copied_once_when_their_offsets_are_in_the_transaction(
             producer.copy(group, source, target, count)
             producer.end(commit=commit)
             # aiokafka and KafkaJS do not ask for stable offsets, so their next member must not come before the marker
-            eventually(lambda: Looker(peer).committed(group, source, 1)[0] > 0, True)
+            eventually(lambda: Looker(peer).committed(group, source, 1)[0] > 0, equals=True)
 
-    eventually(lambda: values(at, target), ["A", "B", "C"])
+    eventually(lambda: values(at, target), equals=["A", "B", "C"])
     assert ["A", "B", "C", "B", "C"] == values(at, target, "read_uncommitted")
     eventually(
-        lambda: Looker(peer).committed(group, source, 1)[0] >= 5, True
+        lambda: Looker(peer).committed(group, source, 1)[0] >= 5, equals=True
     )  # franz-go counts the marker too
 
 
@@ -133,7 +134,7 @@ def test_a_second_instance_aborts_the_transaction_of_the_first_and_fences_it(
 
     assert_fenced(refused.value)
     helper.produce(at, topic, [Record(value=b"behind")], partition=PARTITIONS - 1)
-    eventually(lambda: values(at, topic), ["of the second", "behind"])
+    eventually(lambda: values(at, topic), equals=["of the second", "behind"])
 
 
 def left_open(stack: ExitStack, client: Client, at: Endpoint, topic: str) -> Transactional:
@@ -159,7 +160,7 @@ def test_a_transaction_that_times_out_is_aborted_and_cannot_be_committed(
     with ExitStack() as stack:
         slow = left_open(stack, client, at, topic)
         helper.produce(at, topic, [Record(value=b"behind")])
-        eventually(lambda: values(at, topic), ["behind"])
+        eventually(lambda: values(at, topic), equals=["behind"])
         with pytest.raises(ClientFailed) as refused:
             slow.end(commit=True)
     with Transactional(client, at, topic).open() as successor:
@@ -169,7 +170,7 @@ def test_a_transaction_that_times_out_is_aborted_and_cannot_be_committed(
         refused.value.code != ErrorCode.INVALID_TXN_STATE
     ):  # the answer of Kafka 4.3 to EndTxn v5 (KAFKA-20785)
         assert_fenced(refused.value)
-    eventually(lambda: values(at, topic), ["behind", "in time"])
+    eventually(lambda: values(at, topic), equals=["behind", "in time"])
 
 
 @pytest.mark.parametrize("version", [1, 2], ids="transaction.version={}".format)
@@ -191,7 +192,7 @@ def test_another_process_resumes_a_transaction_by_producer_id_and_epoch_and_comm
     for _ in range(2):
         with Transactional(client, at, topic).resume(identity, version=version) as restored:
             restored.end(commit=True)
-        eventually(lambda: values(at, topic), ["before", *["checkpointed"] * PARTITIONS])
+        eventually(lambda: values(at, topic), equals=["before", *["checkpointed"] * PARTITIONS])
 
 
 # They ask for committed records, and show aborted ones or markers as well, also of an Apache Kafka.

@@ -4,7 +4,7 @@ import re
 
 from kbroker.testing import Broker, Cluster
 from tests.support.console import Visitor, console
-from tests.support.prometheus import eventually
+from tests.support.waiting import eventually
 
 
 def test_the_overview_leads_to_a_broker_with_its_listeners_partitions_and_configs(

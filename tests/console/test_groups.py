@@ -11,10 +11,10 @@ from markupsafe import escape
 from kbroker.testing import Broker
 from tests.support.console import KBROKER, LIMIT_S, Visitor, commit, console, run_command_of
 from tests.support.peers import Endpoint
-from tests.support.prometheus import eventually
 from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
 from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopology
 from tests.support.transactions import leave_hanging
+from tests.support.waiting import eventually
 
 
 @pytest.fixture

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 from confluent_kafka import Producer
 
@@ -15,15 +13,12 @@ from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.testing import Cluster
 from kbroker.testing.external import Wire
+from tests.support import waiting
 
 WAIT_SECONDS = 90
 
 
-def eventually(holds: Callable[[], Any], what: str, seen: object = "") -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline, f"not within {WAIT_SECONDS} s: {what} {seen}"
-        time.sleep(0.05)
+eventually = partial(waiting.eventually, limit_s=WAIT_SECONDS, pause_s=0.05)
 
 
 def ask(broker, request, version):

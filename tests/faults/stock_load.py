@@ -102,7 +102,7 @@ class StockLoad:
                     )
             return len(took) == PARTITIONS * len(self._producers)
 
-        eventually(written, "every producer writes to every partition; so far", took)
+        eventually(written, "every producer writes to every partition; so far", explain=lambda: took)
         return took
 
     def wait_for_reads(self) -> None:

@@ -107,7 +107,9 @@ def test_a_copier_goes_on_exactly_once_after_its_cluster_was_lost_under_load(new
 
         def wait_for_commits():
             count = copier.commits + 3
-            eventually(lambda: copier.commits >= count, "the copier commits", (source, copier))
+            eventually(
+                lambda: copier.commits >= count, "the copier commits", explain=lambda: (source, copier)
+            )
 
         for number in range(kills):
             wait_for_commits()

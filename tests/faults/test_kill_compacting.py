@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
-from tests.compat.scenario import eventually
 from tests.support.broker_process import BrokerProcess
 from tests.support.raw_client import RawClient, fetch_request, produce_request
+from tests.support.waiting import eventually
 
 SEED = int(os.environ.get("KBROKER_FAULT_SEED", "1"))
 KILLS = max(1, int(os.environ.get("KBROKER_FAULT_KILLS", "100")) // 10)
@@ -41,14 +41,14 @@ def test_kills_during_compaction_keep_the_last_record_of_every_key(broker):
             fill(client, moments, last)
         time.sleep(moments.uniform(*RUN_S))
         broker.kill()
-        eventually(lambda: compacting(broker), [])
+        eventually(lambda: compacting(broker), equals=[])
         broker.start()
         with RawClient(("127.0.0.1", broker.port)) as client:
             assert last.items() <= stored(client).items(), f"seed {SEED}"
 
     assert "log compacted" in broker.log_text()
     assert broker.stop() == 0
-    eventually(lambda: compacting(broker), [])
+    eventually(lambda: compacting(broker), equals=[])
     assert not [name for name in os.listdir(broker.data / "t-0") if name.endswith((".swap", ".log.cleaned"))]
 
 

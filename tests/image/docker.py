@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import subprocess
-import time
 import uuid
 from contextlib import ExitStack
+from functools import partial
 
+from tests.support import waiting
 from tests.support.clients import require
 from tools.engine import Engine
 from tools.image import IMAGE
@@ -16,13 +17,7 @@ SECONDS_MAX = 90
 READY = "Kafka Server started"
 
 
-def eventually(look, explain=lambda: ""):
-    """Return the first true result of `look`."""
-    deadline = time.monotonic() + SECONDS_MAX
-    while not (found := look()):
-        assert time.monotonic() < deadline, f"not within {SECONDS_MAX} s\n{explain()}"
-        time.sleep(0.1)
-    return found
+eventually = partial(waiting.eventually, limit_s=SECONDS_MAX, pause_s=0.1)
 
 
 def unique_name():
@@ -92,11 +87,13 @@ class Container:
         return self.docker.output("docker", "exec", *options, self.name, "bash", "-ec", script)
 
     def wait_until_ready(self, starts=1):
-        eventually(lambda: self.logs().count(READY) >= starts or not self.state()["Running"], self.logs)
+        eventually(
+            lambda: self.logs().count(READY) >= starts or not self.state()["Running"], explain=self.logs
+        )
         assert self.state()["Running"], self.logs()
 
     def wait_for_health(self, status):
-        eventually(lambda: self.state()["Health"]["Status"] == status, self.state)
+        eventually(lambda: self.state()["Health"]["Status"] == status, explain=self.state)
 
     def exit_code(self):
         return int(self.docker.output("docker", "wait", self.name))

@@ -111,7 +111,7 @@ def test_compaction_runs_in_its_own_process_without_source_files(docker):
     for record in ("tea:1", "tea:2", "milk:3"):
         docker.kcat("-P", "-K:", "-z", "zstd", "-t", "prices", input=record)
 
-    eventually(lambda: "2\n3\n" == docker.kcat("-C", "-e", "-q", "-t", "prices"), broker.logs)
+    eventually(lambda: "2\n3\n" == docker.kcat("-C", "-e", "-q", "-t", "prices"), explain=broker.logs)
 
 
 def test_a_killed_container_keeps_what_it_acknowledged(docker):

@@ -78,8 +78,8 @@ def test_prometheus_scrapes_three_brokers_and_loads_the_alerts(docker, tmp_path)
 
     docker.kcat("-P", "-t", "orders", input="order 1\n")
 
-    eventually(lambda: '"orders"' in ask("label/topic/values"), project.container("prometheus").logs)
-    eventually(lambda: 3 == ask("targets").count('"health":"up"'), lambda: ask("targets"))
+    eventually(lambda: '"orders"' in ask("label/topic/values"), explain=project.container("prometheus").logs)
+    eventually(lambda: 3 == ask("targets").count('"health":"up"'), explain=lambda: ask("targets"))
     (partition,) = json.loads(docker.kcat("-L", "-J", "-t", "orders"))["topics"][0]["partitions"]
     assert 3 == len(partition["replicas"])
     assert '"type":"alerting"' in ask("rules")

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import time
-from collections.abc import Callable
+from functools import partial
 from typing import TypeVar
 
 from tests.kubernetes import programs
+from tests.support import waiting
 
 T = TypeVar("T")
 
@@ -32,17 +32,7 @@ def run(*command, stdin: str = "") -> str:
     return done.stdout
 
 
-def eventually(what: str, look: Callable[[], T]) -> T:
-    """Return the first true result of `look`. A command that fails counts as a false one."""
-    deadline = time.monotonic() + LIMIT_S
-    while True:
-        try:
-            if last := look():
-                return last
-        except CommandFailed as error:
-            last = error
-        assert time.monotonic() < deadline, f"waited {LIMIT_S} s for {what}; last: {last}"
-        time.sleep(0.5)
+eventually = partial(waiting.eventually, despite=CommandFailed, limit_s=LIMIT_S, pause_s=0.5)
 
 
 class Cluster:

@@ -105,7 +105,7 @@ class LocalCluster(Cluster):
         )
         for node in NODES:
             self.boot(node)
-        eventually(f"the nodes (logs: {STATE}/logs)", self._is_ready)
+        eventually(self._is_ready, f"the nodes (logs: {STATE}/logs)")
         self.apply(STORAGE_CLASS)
         self.provide_volumes()
         self.kubectl("create", "--filename", programs.BUILT / "definitions")
@@ -134,7 +134,7 @@ class LocalCluster(Cluster):
             subprocess.run(unplug, capture_output=True, timeout=LIMIT_S, check=False)
         process.kill()
         process.wait(LIMIT_S)
-        eventually(f"the end of {node}", lambda: remove_control_groups(node))
+        eventually(lambda: remove_control_groups(node), f"the end of {node}")
 
     def outside(self, *command) -> list:
         network = f"--net=/proc/{self._processes['outside'].pid}/ns/net"
@@ -171,7 +171,7 @@ class LocalCluster(Cluster):
         def reload(cache_s: int) -> None:
             before = log.read_text().count("Reloading complete")
             write_corefile(cache_s=cache_s)
-            eventually("CoreDNS", lambda: log.read_text().count("Reloading complete") > before)
+            eventually(lambda: log.read_text().count("Reloading complete") > before, "CoreDNS")
 
         reload(30)
         try:
@@ -195,7 +195,7 @@ class LocalCluster(Cluster):
             self._check_processes()
             return not os.path.samefile(f"/proc/{process.pid}/ns/net", "/proc/self/ns/net")
 
-        eventually(f"the namespaces of {name}", is_isolated)
+        eventually(is_isolated, f"the namespaces of {name}")
         return process.pid
 
     def _check_processes(self) -> None:

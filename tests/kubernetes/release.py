@@ -80,7 +80,7 @@ class Release:
     def validate(self, objects) -> list[str]:
         """Return the objects that the API server would create. Unknown fields are errors."""
         strictly = ["--dry-run=server", "--validate=strict", "--output=name"]
-        eventually("the namespace", lambda: self.get("serviceaccount", "default"))
+        eventually(lambda: self.get("serviceaccount", "default"), "the namespace")
         return self.kubectl(
             "create", *strictly, "--filename=-", stdin="".join(map(json.dumps, objects))
         ).split()
@@ -88,7 +88,7 @@ class Release:
     def wait_until_ready(self) -> None:
         pods = [f"kbroker-{id}" for id in range(self.get("statefulset", "kbroker")["spec"]["replicas"])]
         eventually(
-            "ready pods", lambda: self.kubectl("wait", "pod", *pods, "--for=condition=Ready", "--timeout=10s")
+            lambda: self.kubectl("wait", "pod", *pods, "--for=condition=Ready", "--timeout=10s"), "ready pods"
         )
 
     def containers(self) -> dict[str, str]:
@@ -119,7 +119,7 @@ class Release:
 
     def kbroker(self, *arguments, stdin: str = "", pod: str = POD) -> str:
         """Run the command line in a broker's container, once the brokers answer."""
-        eventually("the brokers", lambda: self.inside("kbroker", "group", "list", "--output=json", pod=pod))
+        eventually(lambda: self.inside("kbroker", "group", "list", "--output=json", pod=pod), "the brokers")
         return self.inside("kbroker", *arguments, stdin=stdin, pod=pod)
 
     def as_admin(self, *arguments, stdin: str = "") -> str:
@@ -137,8 +137,8 @@ class Release:
     def waits_for(self, pod: str) -> str:
         """Return the last thing that a pod's init container waits for, once there is one."""
         return eventually(
-            f"the wait of {pod}",
             lambda: re.findall(r"waiting: (.*)", self.kubectl("logs", pod, "--container=prepare")),
+            f"the wait of {pod}",
         )[-1]
 
     def partitions(self, topic: str, pod: str = POD) -> list[dict]:
@@ -156,14 +156,14 @@ class Release:
             'echo "$KBROKER_BOOTSTRAP"',
         ]
         command = self.cluster.outside("sh", "-ec", "\n".join(script))
-        return eventually("an answer from outside", lambda: run(*command)).split()[-1]
+        return eventually(lambda: run(*command), "an answer from outside").split()[-1]
 
     def load_balancer(self, service: str) -> str:
         """Return the address of a load balancer, once it has one."""
-        eventually("the service", lambda: self.get("service", service))
+        eventually(lambda: self.get("service", service), "the service")
         self.cluster.give_address(self.namespace, service)
         ingress = eventually(
-            "the load balancer", lambda: self.get("service", service)["status"]["loadBalancer"].get("ingress")
+            lambda: self.get("service", service)["status"]["loadBalancer"].get("ingress"), "the load balancer"
         )
         return ingress[0].get("hostname") or ingress[0]["ip"]
 

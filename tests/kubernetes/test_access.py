@@ -85,7 +85,7 @@ def test_a_shared_load_balancer_routes_by_server_name(cluster, release):
         options = [f"-b{host}:9094", *(f"{flag}={release.folder / name}" for flag, name in files.items())]
         return run(*cluster.outside(sys.executable, "-c", WITH_WILDCARD_DNS, address, "doctor", *options))
 
-    findings = eventually("an answer", lambda: doctor("kafka.test"))
+    findings = eventually(lambda: doctor("kafka.test"), "an answer")
     assert [0, 1, 2] == [number for number in range(8) if f"broker-{number}.kafka.test:9094" in findings]
     with pytest.raises(CommandFailed, match="TLS"):
         doctor("broker-7.kafka.test")  # the certificate has this name, the router does not
@@ -132,7 +132,7 @@ def put_certificate(release):
 @pytest.mark.long
 def test_a_missing_secret_is_named_and_a_renewed_one_needs_no_restart(release):
     release.install(MUTUAL_TLS, "tls.existingSecret=ours,tls.clientSecret=ours", wait=False)
-    eventually("the event", lambda: 'secret "ours" not found' in release.kubectl("events"))
+    eventually(lambda: 'secret "ours" not found' in release.kubectl("events"), "the event")
     assert not release.is_ready()
     assert "set tls.clientCASecret" in release.helm("get", "notes", "kbroker")
     put_certificate(release)

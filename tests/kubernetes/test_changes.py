@@ -21,7 +21,7 @@ NEW_OPTION = r"overrideConfiguration.log\.retention\.hours=1"
 
 def assert_balanced_over(release, count):
     brokers = eventually(
-        f"{count} registered brokers", lambda: len(found := release.status()["brokers"]) == count and found
+        lambda: len(found := release.status()["brokers"]) == count and found, f"{count} registered brokers"
     )
     replicas = [each["replicas"] for each in brokers]
     assert ({"serving"}, True) == ({each["state"] for each in brokers}, max(replicas) - min(replicas) <= 1), (
@@ -97,17 +97,17 @@ def test_an_abandoned_removal_is_taken_back_and_rollbacks_resize_a_cluster_with_
 
     with pytest.raises(CommandFailed, match="timed out"):
         release.type("helm upgrade kbroker helm/kbroker --reuse-values --set replicaCount=3 --timeout 20s")
-    eventually("the removal", lambda: "leaving" == brokers()[3][0])
+    eventually(lambda: "leaving" == brokers()[3][0], "the removal")
     release.upgrade("replicaCount=4,resizing.waitSeconds=1")
     assert ["serving"] * 4 == [state for state, _ in brokers()]
 
     release.as_admin("config", "set", "broker", "", "kbroker.move.bytes.per.second=20000000")
     release.upgrade("replicaCount=3")
-    eventually("three brokers", lambda: [("serving", 4)] * 3 == brokers())
+    eventually(lambda: [("serving", 4)] * 3 == brokers(), "three brokers")
     release.helm("rollback", "kbroker", "--wait")
-    eventually("four brokers", lambda: [("serving", 3)] * 4 == brokers())
+    eventually(lambda: [("serving", 3)] * 4 == brokers(), "four brokers")
     release.helm("rollback", "kbroker", "--wait")
-    eventually("three brokers", lambda: [("serving", 4)] * 3 == brokers())
+    eventually(lambda: [("serving", 4)] * 3 == brokers(), "three brokers")
     assert 200 == len(release.as_admin("consume", "orders", "--stop-at-end", "-f", r"%k\n").split())
 
 
@@ -153,7 +153,7 @@ def test_force_lets_an_upgrade_stop_a_second_broker(release):
 
     release.upgrade(NEW_OPTION, "forceUpgrade=true", wait=False)
 
-    eventually("a restart", lambda: before != release.containers().get(PODS[2]))
+    eventually(lambda: before != release.containers().get(PODS[2]), "a restart")
     assert "forceUpgrade is true" in release.helm("get", "notes", "kbroker")
 
 
@@ -180,7 +180,7 @@ def test_the_number_of_voters_changes_without_a_restart(release):
 
     for count in (5, 3):
         release.upgrade(f"voterCount={count}")
-        eventually(f"{count} voters", lambda count=count: count == len(release.status()["voters"]))
+        eventually(lambda count=count: count == len(release.status()["voters"]), f"{count} voters")
 
     assert before == release.containers()
 
@@ -203,7 +203,7 @@ def test_reused_values_begin_no_maintenance_after_an_upgrade_has_failed_to_end_o
     assert before == release.containers()
 
     release.upgrade(re.search(r"maintenance\.confirm=\S+", str(refusal.value))[0])
-    eventually("the stop", lambda: not release.containers())
+    eventually(lambda: not release.containers(), "the stop")
     for step in ("maintenance.enabled=false", "maintenance.enabled=true"):
         release.type(commands(step))
     assert {} == release.containers()
@@ -244,7 +244,7 @@ def test_one_volume_of_three_is_recovered_in_maintenance(release):
     release.install(QUICK)
     records = fill(release)
     release.kubectl("delete", *(f"{kind}{pod}" for pod in PODS[1:] for kind in ("pvc/data-", "pod/")))
-    eventually("the cure in the log", lambda: "kbroker recover" in release.logs())
+    eventually(lambda: "kbroker recover" in release.logs(), "the cure in the log")
 
     for step in ("maintenance.enabled=true", "kbroker recover", "maintenance.enabled=false"):
         release.type(commands(step))

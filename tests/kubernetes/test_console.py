@@ -99,8 +99,8 @@ def test_the_link_in_the_pods_log_shows_three_brokers_and_their_records(release)
     link = release.kubectl("logs", "deploy/kbroker-console").split()[-1]
 
     with port_forward(release):
-        eventually("the record", lambda: "order 1" in page_of(release, link, "/topics/orders"))
-        eventually("three brokers", lambda: 3 == page_of(release, link, "/").count(" serving "))
+        eventually(lambda: "order 1" in page_of(release, link, "/topics/orders"), "the record")
+        eventually(lambda: 3 == page_of(release, link, "/").count(" serving "), "three brokers")
 
 
 @pytest.mark.long
@@ -109,14 +109,14 @@ def test_a_person_logs_in_to_a_broker_with_sasl_and_tls(release):
     token = "0123456789abcdef"
     release.kubectl("create", "secret", "generic", "ours", f"--from-literal=token={token}")
     release.install(ONE, ENABLED, "console.tokenSecret=ours", "listeners.client.protocol=SASL_SSL")
-    eventually("the broker", lambda: release.as_admin("topic", "list", "--output=json"))
+    eventually(lambda: release.as_admin("topic", "list", "--output=json"), "the broker")
     release.as_admin("produce", "orders", stdin="order 1\n")
     password = base64.b64decode(release.secrets()["kbroker-users"]["admin"]).decode()
     link = f"http://localhost:9088/?token={token}"
 
     with port_forward(release):
         eventually(
-            "the record", lambda: "order 1" in page_of(release, link, "/topics/orders", "admin", password)
+            lambda: "order 1" in page_of(release, link, "/topics/orders", "admin", password), "the record"
         )
         assert "order 1" not in page_of(release, link, "/topics/orders")
     assert token not in release.kubectl("logs", "deploy/kbroker-console")

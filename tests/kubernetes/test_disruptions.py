@@ -46,8 +46,8 @@ def test_the_others_have_every_acknowledged_record_of_a_crashed_node(local_clust
             acknowledged = set().union(*(load.events("acknowledged") for load in loads))
             gone = {PODS.index(pod), None}
             eventually(
-                "new leaders",
                 lambda: gone.isdisjoint(each["leader"] for each in release.partitions("load", survivor)),
+                "new leaders",
             )
             assert set() == acknowledged - stored(release, survivor)
             for partition in range(3):
@@ -110,7 +110,7 @@ def test_clients_go_on_while_a_node_is_drained_and_no_second_broker_is_evicted(c
     node = release.nodes()[pod]
     only_ours = f"drained-by={release.namespace}"
     release.kubectl("label", "pod", pod, only_ours)
-    eventually("the budget", lambda: release.get("pdb", "kbroker-broker")["status"]["disruptionsAllowed"])
+    eventually(lambda: release.get("pdb", "kbroker-broker")["status"]["disruptionsAllowed"], "the budget")
 
     with nothing_lost_and_no_error(release, pod) as loads:
         try:

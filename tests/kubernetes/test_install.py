@@ -19,8 +19,8 @@ def failure_message(release, pod=POD):
     """Return the message of the container's failure, as `kubectl describe pod` shows it."""
     path = "--output=jsonpath={.status..terminated.message}"
     return eventually(
-        "a failed start",
         lambda: release.kubectl("get", "pod", pod, path).partition("kbroker cannot start: ")[2],
+        "a failed start",
     )
 
 
@@ -43,7 +43,7 @@ def test_default_values_pass_helm_test_and_records_outlive_the_release(release):
     assert 'topic="greetings"' in metrics
 
     release.helm("uninstall", "kbroker", "--wait", "--cascade=foreground")
-    eventually("the end of the test's pod", lambda: not release.get("pods")["items"])
+    eventually(lambda: not release.get("pods")["items"], "the end of the test's pod")
     release.install()
 
     assert "hello\n" == release.kbroker("consume", "greetings", "--stop-at-end")
@@ -69,7 +69,7 @@ def test_a_release_of_the_first_chart_stays_one_broker_and_grows_to_three_with_i
     release.upgrade("replicaCount=3")
 
     assert before.items() < release.containers().items()
-    eventually("three replicas", lambda: 3 == len(release.partitions("greetings")[0]["in_sync"]))
+    eventually(lambda: 3 == len(release.partitions("greetings")[0]["in_sync"]), "three replicas")
     release.kbroker("topic", "create", "later")
     assert 3 == len(release.partitions("later")[0]["replicas"])
     release.kbroker("produce", "greetings", stdin="again\n", pod=PODS[1])

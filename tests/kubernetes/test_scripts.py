@@ -229,8 +229,8 @@ def test_a_growth_that_lacks_a_broker_is_noted_and_the_next_upgrade_gives_all_to
         balance.main()
         assert {} == api["configmaps"]["metadata"]["annotations"]
         eventually(
-            "three replicas",
             lambda: 3 == json.loads(balance.kbroker("export"))["topics"][0]["replication_factor"],
+            "three replicas",
         )
         brokers.kill()
 
@@ -251,7 +251,7 @@ def test_a_stuck_emptying_is_refused_with_its_obstacle_unless_the_upgrade_is_for
                 brokers.produce("single", os.urandom(900_000), partition=partition)
         commands.kbroker("cluster", "remove", "3", "--no-wait")
         brokers.kill(3)
-        eventually("an obstacle", lambda: commands.cluster_status()["plan"]["obstacles"])
+        eventually(lambda: commands.cluster_status()["plan"]["obstacles"], "an obstacle")
         preflight.STUCK_S = 1
 
         if is_forced:

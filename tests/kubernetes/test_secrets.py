@@ -34,7 +34,7 @@ def test_rendering_and_applying_three_times_with_restarts_between_changes_no_sec
 
 def test_a_release_whose_chart_rendered_the_secrets_keeps_them_and_its_records_in_both_directions(release):
     release.install(*ALL_SECRETS, chart=RENDERED_SECRETS)
-    eventually("a record", lambda: release.as_admin("topic", "create", "orders"))
+    eventually(lambda: release.as_admin("topic", "create", "orders"), "a record")
     release.as_admin("produce", "orders", stdin="hello\n")
     before = release.secrets()
 

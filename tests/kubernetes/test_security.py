@@ -143,7 +143,7 @@ def test_an_upgrade_adds_a_user_without_a_restart_and_keeps_the_passwords(releas
 
     release.upgrade("sasl.client.users={shop,billing,late}")
 
-    eventually("the new user's login", lambda: kcat("late", "-L"))
+    eventually(lambda: kcat("late", "-L"), "the new user's login")
     assert before == (password_of(release, "shop"), release.containers())
 
 

@@ -68,7 +68,7 @@ def lose_a_zone_and_change_the_release(cluster, release, loads):
     finally:
         cluster.boot(node)
     release.wait_until_ready()
-    eventually("the zone's replicas", lambda: release.status()["survives_rack_loss"])
+    eventually(lambda: release.status()["survives_rack_loss"], "the zone's replicas")
 
 
 def test_one_three_six_and_three_brokers_a_lost_zone_and_a_mended_value_lose_nothing(local_cluster, release):
@@ -88,7 +88,7 @@ def test_one_three_six_and_three_brokers_a_lost_zone_and_a_mended_value_lose_not
         before = release.containers()
         release.upgrade("replicaCount=3")
         assert_balanced_over(release, 3)
-        eventually("three pods", lambda: {pod: before[pod] for pod in PODS} == release.containers())
+        eventually(lambda: {pod: before[pod] for pod in PODS} == release.containers(), "three pods")
 
         break_first_pod(release)
         extra_volume(release, "second")

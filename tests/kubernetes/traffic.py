@@ -58,12 +58,12 @@ class Load:
             counts = Counter(record.partition(":")[0] for record in new)
             return {partition for partition, count in counts.items() if count > 30}
 
-        eventually("new records", lambda: {"0", "1", "2"} == partitions_with_traffic())
+        eventually(lambda: {"0", "1", "2"} == partitions_with_traffic(), "new records")
 
     def finish(self):
         """End the producer, and return its acknowledged records once the consumer has them all."""
         self.process.stdin.write(b"\n")
-        eventually("the producer's last records", lambda: self.events("flushed"))
+        eventually(lambda: self.events("flushed"), "the producer's last records")
         acknowledged = self.events("acknowledged")
         # An idempotent librdkafka takes a later batch's success for that of a retried one, and reports no offset then.
         unplaced = {record for record in acknowledged if ":None:" in record}
@@ -74,7 +74,7 @@ class Load:
             records = {by_value.get(record, record) for record in acknowledged}
             return records <= consumed and records
 
-        return eventually("the consumer", placed)
+        return eventually(placed, "the consumer")
 
     def close(self):
         self.process.kill()
@@ -113,8 +113,8 @@ def nothing_lost_and_no_error(release, *restarted, settings=()):
         librdkafka.wait_for_traffic()
         yield java, librdkafka
         eventually(
-            "new containers",
             lambda: set(restarted) == dict(release.containers().items() - before.items()).keys(),
+            "new containers",
         )
         release.wait_until_ready()
         wait_until_in_sync(release)
@@ -127,8 +127,8 @@ def nothing_lost_and_no_error(release, *restarted, settings=()):
 def wait_until_in_sync(release):
     count = min(3, len(release.nodes()))
     eventually(
-        f"{count} replicas in sync",
         lambda: {count} == {len(each["in_sync"]) for each in release.partitions("load")},
+        f"{count} replicas in sync",
     )
 
 

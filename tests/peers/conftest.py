@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 import uuid
 from contextlib import ExitStack
 
@@ -16,6 +15,7 @@ from kbroker.net.loop import LoopClock, new_loop
 from kbroker.peers.links import Links
 from kbroker.server.listeners import Listeners
 from kbroker.turn import Turn
+from tests.support.waiting import eventually
 
 WAIT_SECONDS = 60
 
@@ -117,10 +117,10 @@ class Stage:
         return member
 
     def until(self, there):
-        deadline = time.monotonic() + WAIT_SECONDS
-        while not there():
-            assert time.monotonic() < deadline, "waited in vain"
-            self.loop.run_until_complete(asyncio.sleep(0.002))
+        def look():
+            return there() or self.loop.run_until_complete(asyncio.sleep(0.002))
+
+        eventually(look, limit_s=WAIT_SECONDS, pause_s=0)
 
     def linked(self, *members):
         ids = {member.links.node_id for member in members}

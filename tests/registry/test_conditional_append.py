@@ -17,8 +17,8 @@ from kbroker.registry.store import Store
 from kbroker.registry.topic import SchemaTopic
 from kbroker.schemas import Reference
 from kbroker.testing import FaultyBroker
-from tests.support.prometheus import eventually
 from tests.support.registry import optional, record
+from tests.support.waiting import eventually
 
 TOPIC = "_schemas"
 AT_ONCE = {

@@ -6,8 +6,8 @@ from contextlib import suppress
 import pytest
 
 from kbroker.testing import KafkaError, SchemaRegistry, StartError
-from tests.support.prometheus import eventually
 from tests.support.registry import Api, RegistryProcess, optional, record
+from tests.support.waiting import eventually
 
 ORDER, ORDER_2 = record("a"), record("a", optional("b"))
 COMPACTED = {"cleanup.policy": "compact"}

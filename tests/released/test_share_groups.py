@@ -6,12 +6,12 @@ python -m tests.released.test_share_groups    writes the archive, with the insta
 from __future__ import annotations
 
 import signal
-import time
 
 from tests.released import archives
 from tests.released.served import Served
 from tests.released.wire import LIMIT_S, batch_of
 from tests.released.written import Writer
+from tests.support.waiting import eventually
 
 NAME = "5/share-groups/killed"
 FIND_COORDINATOR, HEARTBEAT, DESCRIBE, FETCH, ACKNOWLEDGE, OFFSETS = 10, 76, 77, 78, 79, 90
@@ -21,15 +21,8 @@ IN_2100_MS = 4_102_444_800_000
 FEW = ("--set", "share.coordinator.state.topic.num.partitions=2")
 
 
-def until(ask):
-    deadline = time.monotonic() + LIMIT_S
-    while not (found := ask()):
-        assert time.monotonic() < deadline
-    return found
-
-
 def members_of(wire):
-    members = until(lambda: wire.ask(DESCRIBE, 1, group_ids=["workers"]).groups[0].members)
+    members = eventually(lambda: wire.ask(DESCRIBE, 1, group_ids=["workers"]).groups[0].members)
     return {each.member_id: each.member_epoch for each in members}
 
 
@@ -41,7 +34,7 @@ def join(wire, member_id):
         assignment = wire.ask(HEARTBEAT, 1, **fields).assignment
         return assignment and assignment.topic_partitions
 
-    return until(assigned)[0].topic_id
+    return eventually(assigned)[0].topic_id
 
 
 def fetch(wire, member_id, topic_id):

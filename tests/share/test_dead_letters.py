@@ -22,7 +22,8 @@ from tests.support.batches import with_crc
 from tests.support.inside import Broker as InsideBroker
 from tests.support.peers import Endpoint, free_ports
 from tests.support.raw_client import LIMIT_S, produce_request
-from tests.support.raw_share import ACCEPT, REJECT, TAKES_LETTERS, Queue, configure, letters_to, until
+from tests.support.raw_share import ACCEPT, REJECT, TAKES_LETTERS, Queue, configure, letters_to
+from tests.support.waiting import eventually
 
 SMALL = TAKES_LETTERS | {"max.message.bytes": "900"}
 COMPACTED = TAKES_LETTERS | {"cleanup.policy": "compact"}
@@ -59,7 +60,7 @@ class Scene(ExitStack):
 
     def letters(self):
         """Return the offset and the value of each letter, once no record is left."""
-        until(self.queue.lag, lambda lag: lag == 0)
+        eventually(self.queue.lag, such_that=lambda lag: lag == 0)
         found = self.broker.records(self.name)
         return [(int(dict(each.headers)["__dlq.errors.offset"]), each.value) for each in found]
 
@@ -106,7 +107,7 @@ def test_a_record_waits_for_its_letter_until_the_topic_takes_it(scene, start, re
 
     scene.reject(1)
 
-    [waiting] = until(scene.waiting, bool)
+    [waiting] = eventually(scene.waiting)
     assert ("jobs", 1, 1, reason) == (waiting.topic, waiting.first_offset, waiting.records, waiting.reason)
     assert (1, 1) == scene.queue.progress()
     scene.command(fix)
@@ -131,14 +132,14 @@ def test_the_message_of_a_letter_that_waits_names_the_option_to_change(scene, st
 
     scene.reject()
 
-    assert words in until(scene.waiting, bool)[0].message
+    assert words in eventually(scene.waiting)[0].message
 
 
 def test_a_reset_warns_only_if_it_skips_a_record_whose_letter_waits(scene):
     scene.start(topic=None)
     scene.produce(b"good", b"bad", b"good")
     scene.reject(1)
-    until(scene.waiting, bool)
+    eventually(scene.waiting)
 
     def notices(offset):
         return json.loads(scene.command(f"group reset-offsets jobs --to {offset} -o json").stdout)["notices"]
@@ -162,7 +163,7 @@ def test_the_log_the_metrics_and_group_describe_say_why_letters_wait(scene, capl
 
     scene.reject()
 
-    until(scene.waiting, bool)
+    eventually(scene.waiting)
     why = "the topic dlq.jobs does not exist: create it with errors.deadletterqueue.group.enable=true"
     assert (
         f"jobs-0: 2 dead letters from offset 0 on cannot be written: {why}\n"
@@ -199,7 +200,7 @@ def test_a_client_hears_only_of_the_letters_of_groups_and_topics_that_it_may_des
     scene.start(acls.AUTHORIZER | listeners, topic=None)
     scene.produce(b"a")
     scene.reject()
-    until(scene.waiting, bool)
+    eventually(scene.waiting)
     anne = scene.enter_context(acls.logged_in(("127.0.0.1", sasl), "anne"))
 
     def told(*resources):
@@ -220,7 +221,9 @@ def test_letters_before_one_that_the_topic_refuses_are_written(scene):
 
     scene.reject()
 
-    until(lambda: [each.first_offset for each in scene.waiting()], lambda offsets: offsets == [2])
+    eventually(
+        lambda: [each.first_offset for each in scene.waiting()], such_that=lambda offsets: offsets == [2]
+    )
     assert [b"a", b"b"] == [each.value for each in scene.broker.records("dlq.jobs")]
 
 
@@ -252,7 +255,7 @@ def test_a_topic_that_cannot_be_created_is_the_reason(scene):
 
     scene.reject()
 
-    assert "the topic cannot be created" in until(scene.waiting, bool)[0].message
+    assert "the topic cannot be created" in eventually(scene.waiting)[0].message
 
 
 def test_a_record_that_retention_deletes_while_it_waits_has_a_letter_of_headers_alone(scene):
@@ -286,7 +289,9 @@ def test_a_damaged_record_waits_until_copies_are_turned_off(scene):
 
     scene.broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
 
-    until(lambda: [each.reason for each in scene.waiting()], lambda reasons: reasons == ["unreadable"])
+    eventually(
+        lambda: [each.reason for each in scene.waiting()], such_that=lambda reasons: reasons == ["unreadable"]
+    )
     configure(scene.at, "jobs", **letters_to("dlq.jobs", copy=False))
     assert [(0, None)] == scene.letters()
 
@@ -315,7 +320,7 @@ def test_letters_that_wait_are_written_after_a_kill_without_a_consumer(scene, mo
     scene.broker.start()
 
     scene.queue = scene.enter_context(Queue(scene.at, "jobs", topic_id=scene.queue.topic_id))
-    assert "no_topic" == until(scene.waiting, bool)[0].reason
+    assert "no_topic" == eventually(scene.waiting)[0].reason
     scene.broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
     assert [(0, b"a")] == scene.letters()
 
@@ -343,7 +348,7 @@ def test_the_next_consumer_after_a_reset_begins_at_the_new_start_offset(scene):
     scene.start(topic=None)
     scene.produce(b"a")
     scene.reject()
-    until(scene.waiting, bool)
+    eventually(scene.waiting)
     scene.produce(b"skipped", b"next")
 
     assert E.NONE == scene.queue.alter(2)
@@ -357,10 +362,10 @@ def test_the_letters_of_a_deleted_group_wait_no_longer(scene, monkeypatch):
     scene.start(kind=InsideBroker, topic=None)
     scene.produce(b"a")
     scene.reject()
-    until(scene.waiting, bool)
+    eventually(scene.waiting)
 
     assert E.NONE == scene.queue.delete()
 
-    until(scene.waiting, lambda waiting: not waiting)
+    eventually(scene.waiting, such_that=lambda waiting: not waiting)
     scene.broker.create_topic("dlq.jobs", config=TAKES_LETTERS)
     assert [] == scene.broker.records("dlq.jobs")

@@ -36,8 +36,8 @@ from tests.support.raw_share import (
     delete_offsets_request,
     fetch_request,
     heartbeat_request,
-    until,
 )
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -86,7 +86,10 @@ def test_the_records_of_a_large_session_are_released_when_its_connection_ends(se
 
     anne.client.close()
 
-    until(lambda: broker.call(lambda node: len(node.services.share_sessions)), lambda count: count == 0)
+    eventually(
+        lambda: broker.call(lambda node: len(node.services.share_sessions)),
+        such_that=lambda count: count == 0,
+    )
     assert [(0, 2, 2)] == queue.worker().take()
 
 
@@ -108,7 +111,7 @@ def test_a_group_that_began_at_the_end_keeps_that_start_although_it_acknowledged
     broker, queue = serve(auto_offset_reset="latest")
     queue.produce(2)
     anne = queue.worker()
-    until(lambda: anne.fetch() or queue.progress(), (2, 0).__eq__)
+    eventually(lambda: anne.fetch() or queue.progress(), such_that=(2, 0).__eq__)
     queue.produce(3)
 
     assert [(2, 4, 1)] == restarted(broker, queue).worker().take()
@@ -153,7 +156,7 @@ def test_a_record_that_crashes_its_consumers_is_the_only_one_that_is_archived(se
             assert E.NONE == anne.acknowledge((offset, offset, kind), partition=partition)
         return sum(queue.progress(partition)[1] for partition in range(partitions)) if not got else None
 
-    until(poll, lambda lag: lag == 0)
+    eventually(poll, such_that=lambda lag: lag == 0)
 
     assert (good, limit) == (accepted, crashes)
 
@@ -185,7 +188,7 @@ def test_a_pruned_log_still_has_the_states_of_busy_and_of_idle_partitions(serve,
         busy.acknowledge((first, last, ACCEPT))
         return broker.call(lambda node: node.partitions.get("__share_group_state", 0).log.start)
 
-    until(work, lambda start: start > 30)
+    eventually(work, such_that=lambda start: start > 30)
     before = queue.progress(0), queue.progress(1)
     queue = restarted(broker, queue)
 
@@ -209,7 +212,7 @@ def test_a_state_that_fits_no_batch_does_not_keep_the_log_from_being_pruned(serv
         busy.acknowledge((first, last, ACCEPT))
         return broker.call(lambda node: node.partitions.get("__share_group_state", 0).log.start)
 
-    until(work, lambda start: start > 0)
+    eventually(work, such_that=lambda start: start > 0)
 
     assert (0, 50) == restarted(broker, queue).progress(1)
 
@@ -252,7 +255,7 @@ def test_a_fetch_waits_for_its_min_bytes(serve):
     queue.produce(1)
     anne = queue.worker()
     anne.send_fetch(min_bytes=500, max_wait_ms=int(LIMIT_S * 1000))
-    until(queue.progress, (0, 1).__eq__)
+    eventually(queue.progress, such_that=(0, 1).__eq__)
 
     queue.produce(100)
 
@@ -275,14 +278,14 @@ def test_new_partitions_are_assigned_and_a_deleted_topic_takes_its_offsets_along
     anne = queue.worker()
     grown = CreatePartitionsTopic(name="jobs", count=2, assignments=None)
     queue.coordinator.ask(CreatePartitionsRequest(topics=[grown], timeout_ms=60_000), 3)
-    until(anne.heartbeat, [0, 1].__eq__)
+    eventually(anne.heartbeat, such_that=[0, 1].__eq__)
     queue.produce(1, partition=1)
     assert [(0, 0, 1)] == anne.take(partition=1)
 
     queue.coordinator.ask(DeleteTopicsRequest(topic_names=["jobs"], timeout_ms=60_000), 5)
 
     assert E.UNKNOWN_TOPIC_ID == anne.acknowledge((0, 0, ACCEPT), partition=1)
-    until(anne.heartbeat, [].__eq__)
+    eventually(anne.heartbeat, such_that=[].__eq__)
     anne.leave()
     assert E.NONE == queue.delete()
 
@@ -395,7 +398,7 @@ def test_a_silent_member_is_removed(serve):
     _, queue = serve({"group.share.session.timeout.ms": 100, "group.share.heartbeat.interval.ms": 50})
     queue.heartbeat("anne", 0, ["jobs"])
 
-    until(lambda: queue.described().group_state, "Empty".__eq__)
+    eventually(lambda: queue.described().group_state, such_that="Empty".__eq__)
 
 
 def test_a_test_expires_a_member_and_fails_an_acknowledgement(serve):

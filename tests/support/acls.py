@@ -1,11 +1,10 @@
 """ACLs in tests: short ways to write and to store them, and a naive twin of the authorizer."""
 
-import time
-
 from kbroker.protocol.messages import security
 from kbroker.security.acls import ANY, CLUSTER_NAME, Acl, Operation, Pattern, Permission, Resource
 from tests.support.raw import error_codes
-from tests.support.raw_client import LIMIT_S, RawClient
+from tests.support.raw_client import RawClient
+from tests.support.waiting import eventually
 
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 PASSWORD = "not-for-any-log"
@@ -99,9 +98,7 @@ def set_acls(admin, *acls):
     """Replace all ACLs. Waits for each step: Apache Kafka answers before its broker has the change."""
     for request, after in (deleting(), set()), (creating(*dict.fromkeys(acls)), set(acls)):
         assert not any(error_codes(admin.ask(request, 3)))
-        deadline = time.monotonic() + LIMIT_S
-        while after != listed(admin):
-            assert time.monotonic() < deadline
+        eventually(lambda: listed(admin), equals=after)
 
 
 def logged_in(address, user):

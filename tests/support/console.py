@@ -18,7 +18,7 @@ from urllib.parse import urlencode, urlsplit
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
 from tests.support.peers import line_within
-from tests.support.prometheus import eventually
+from tests.support.waiting import eventually
 
 LIMIT_S = 60
 KBROKER = [sys.executable, "-P", "-m", "kbroker"]

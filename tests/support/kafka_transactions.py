@@ -197,7 +197,7 @@ def aborted_entries(directory: Path) -> dict[str, list[tuple[int, ...]]]:
 
 
 def _make_archive(port: int) -> None:
-    from tests.compat.scenario import eventually
+    from tests.support.waiting import eventually
 
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
@@ -207,7 +207,7 @@ def _make_archive(port: int) -> None:
         try:
             fill(
                 broker.bootstrap_servers,
-                lambda: eventually(lambda: has_cleaned(broker.data_dir), True) or True,
+                lambda: eventually(lambda: has_cleaned(broker.data_dir), equals=True) or True,
             )
             answers = look(broker.bootstrap_servers)
             broker.kill()

@@ -5,8 +5,7 @@ from __future__ import annotations
 import json
 import socket
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
@@ -17,19 +16,11 @@ import yaml
 
 from tests.support import clients
 from tests.support.peers import ROOT, free_ports
+from tests.support.waiting import eventually
 
 FILES = ROOT / "helm" / "kbroker" / "files"
 RULES = yaml.safe_load((FILES / "alerts.yaml").read_text())["groups"][0]["rules"]
 LIMIT_S = 60.0
-
-
-def eventually(find: Callable[[], Any], what: str) -> Any:
-    """Return the first true result of `find`."""
-    deadline = time.monotonic() + LIMIT_S
-    while not (found := find()):
-        assert time.monotonic() < deadline, f"not within {LIMIT_S} s: {what}"
-        time.sleep(0.05)
-    return found
 
 
 class Prometheus:

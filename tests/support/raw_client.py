@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import socket
 import ssl
-import time
 from types import TracebackType
 from typing import Any, Self
 
@@ -23,8 +22,7 @@ from kbroker.protocol.messages.topics import (
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-
-LIMIT_S = 60.0  # every wait ends, also on a machine that stands still for a while
+from tests.support.waiting import LIMIT_S, eventually
 
 
 def address_of(bootstrap_servers: str) -> tuple[str, int]:
@@ -151,9 +149,12 @@ class RawClient:
 
     def _await_leader(self, name: str, partition: int) -> None:
         """Apache Kafka answers a creation before its leaders lead; kbroker leads at once."""
-        deadline = time.monotonic() + LIMIT_S
-        while self.ask(fetch_request(name, partition=partition), 12).responses[0].partitions[0].error_code:
-            assert time.monotonic() < deadline, f"nobody leads {name}"
+        request = fetch_request(name, partition=partition)
+        eventually(
+            lambda: self.ask(request, 12).responses[0].partitions[0].error_code,
+            f"a leader of {name}",
+            equals=0,
+        )
 
     # life
 

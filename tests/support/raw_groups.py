@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -21,7 +20,8 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
 )
-from tests.support.raw_client import LIMIT_S, RawClient
+from tests.support.raw_client import RawClient
+from tests.support.waiting import eventually
 
 # The group is being looked for or read: ask again.
 NOT_YET = (14, 15, 16)
@@ -31,11 +31,9 @@ NO_TOPICS = b"\0\0\0\0\0\0\xff\xff\xff\xff"  # a subscription
 
 def patiently(ask: Callable[[], Any], error: Callable[[Any], int]) -> Any:
     """Ask until there is a coordinator that knows the group."""
-    deadline = time.monotonic() + LIMIT_S
-    while error(answer := ask()) in NOT_YET:
-        assert time.monotonic() < deadline, f"there is no coordinator: {answer}"
-        time.sleep(RETRY_S)
-    return answer
+    return eventually(
+        ask, "a coordinator", such_that=lambda answer: error(answer) not in NOT_YET, pause_s=RETRY_S
+    )
 
 
 def find(raw: RawClient, group: str) -> None:

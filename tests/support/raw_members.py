@@ -7,7 +7,6 @@ b.send_join(); ...; b.receive()
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -29,7 +28,8 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
 )
-from tests.support.raw_client import LIMIT_S, RawClient
+from tests.support.raw_client import RawClient
+from tests.support.waiting import eventually
 
 MEMBER_ID_REQUIRED = 79
 UNDER_WAY = {14, 15, 16}  # the coordinator is not there yet
@@ -174,10 +174,13 @@ class Group:
 
     def find(self) -> None:
         """Wait for the coordinator: Apache Kafka makes the topic of groups after it has answered, and both read it."""
-        deadline = time.monotonic() + LIMIT_S
         asked = FindCoordinatorRequest(key=self.group_id)
-        while UNDER_WAY & {self.client.ask(asked, 3).error_code, self._probe()}:
-            assert time.monotonic() < deadline, "there is no coordinator"
+        eventually(
+            lambda: {self.client.ask(asked, 3).error_code, self._probe()},
+            "a coordinator",
+            such_that=UNDER_WAY.isdisjoint,
+            pause_s=0.002,
+        )
 
     def _probe(self) -> int:
         code: int = self.describe().error_code
@@ -226,9 +229,7 @@ class Group:
 
     def until_rebalancing(self) -> None:
         """The coordinator has seen a join that waits."""
-        deadline = time.monotonic() + LIMIT_S
-        while self.describe().group_state != "PreparingRebalance":
-            assert time.monotonic() < deadline, "the group does not rebalance"
+        eventually(lambda: self.describe().group_state, equals="PreparingRebalance", pause_s=0)
 
     @staticmethod
     def sync_all(members: list[Member]) -> None:

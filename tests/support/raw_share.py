@@ -20,23 +20,15 @@ from kbroker.protocol.messages.share_fetch import (
 from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest, ShareGroupHeartbeatRequest
 from kbroker.protocol.record import Record
 from kbroker.protocol.records import build_batch
-from tests.support.raw_client import LIMIT_S, RawClient, address_of, produce_request
+from tests.support.raw_client import RawClient, address_of, produce_request
 from tests.support.routing import coordinator_of, leader_of
+from tests.support.waiting import eventually
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 TAKES_LETTERS = {"errors.deadletterqueue.group.enable": "true"}
 UNDER_WAY = (14, 15, 16)  # the coordinator is not there yet
 
 _numbers = itertools.count(1)
-
-
-def until(ask, wanted):
-    """Return the first answer that is wanted."""
-    deadline = time.monotonic() + LIMIT_S
-    while not wanted(answer := ask()):
-        assert time.monotonic() < deadline, answer
-        time.sleep(0.01)
-    return answer
 
 
 def heartbeat_request(group, member_id, epoch=0, topics=None):
@@ -114,9 +106,9 @@ def configure(at, group, **options):
             resource_type=ResourceType.GROUP, resource_name=group, configuration_keys=None
         )
         wanted = {(_option(name), str(value)) for name, value in options.items()}
-        until(
+        eventually(
             lambda: client.ask(configs.DescribeConfigsRequest(resources=[asked]), 4).results[0].configs,
-            lambda told: wanted <= {(each.name, each.value) for each in told},
+            such_that=lambda told: wanted <= {(each.name, each.value) for each in told},
         )
 
 
@@ -147,12 +139,14 @@ class Queue(ExitStack):
 
     def heartbeat(self, member_id, epoch=0, topics=None):
         request = heartbeat_request(self.name, member_id, epoch, topics)
-        return until(lambda: self.coordinator.ask(request, 1), lambda told: told.error_code not in UNDER_WAY)
+        return eventually(
+            lambda: self.coordinator.ask(request, 1), such_that=lambda told: told.error_code not in UNDER_WAY
+        )
 
     def worker(self):
         """Return a member that has been assigned partitions."""
         worker = Worker(self)
-        until(worker.heartbeat, lambda assigned: assigned)
+        eventually(worker.heartbeat, such_that=lambda assigned: assigned)
         return worker
 
     def described(self):
@@ -234,7 +228,7 @@ class Worker:
 
     def take(self, **fields):
         """Fetch until records are acquired."""
-        return until(lambda: self.fetch(**fields), bool)
+        return eventually(lambda: self.fetch(**fields))
 
     def acknowledge(self, *acks, epoch=None, partition=0, **fields):
         """Return the error of the request, else that of the partition."""

@@ -7,7 +7,7 @@ from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import configs, groups
 from kbroker.protocol.messages import streams_groups as sg
 from tests.support.raw_consumers import Scene, _settled
-from tests.support.raw_share import until
+from tests.support.waiting import eventually
 
 # A broker whose streams groups rebalance within a second, and soon notice a killed member.
 QUICK = {
@@ -163,5 +163,5 @@ def settle(*members):
             assert ErrorCode.NONE == member.acknowledge().error_code
         return members[0].scene.describe().group_state
 
-    until(state, "Stable".__eq__)
+    eventually(state, such_that="Stable".__eq__)
     state()

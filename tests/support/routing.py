@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tests.support.raw_client import LIMIT_S, RawClient, address_of
+from tests.support.raw_client import RawClient, address_of
+from tests.support.waiting import eventually
 
 
 def leader_of(at, topic, partition=0):
@@ -38,9 +38,5 @@ def _endpoint(at, broker):
 
 
 def _ask_until(at, request, version, wanted):
-    deadline = time.monotonic() + LIMIT_S
     with RawClient(address_of(at.servers)) as client:
-        while not wanted(told := client.ask(request, version)):
-            assert time.monotonic() < deadline, told
-            time.sleep(0.02)
-    return told
+        return eventually(lambda: client.ask(request, version), such_that=wanted)

@@ -8,15 +8,15 @@ from __future__ import annotations
 import fcntl
 import os
 import struct
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 from tests.support.clients import require
-from tests.support.mounts import LIMIT_S, Mount, require_file_system, run
+from tests.support.mounts import Mount, require_file_system, run
+from tests.support.waiting import eventually
 
 FS_IOC_SHUTDOWN = 0x8004587D  # EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN
 WITHOUT_FLUSHING = 2
@@ -110,7 +110,7 @@ class SmallDisk:
     def _unmount_image(self) -> None:
         """Unmount, and wait until the loop device is free. A new mount would else get the old page cache."""
         self._mount.unmount()
-        _wait_until(lambda: not loop_devices_of(self._image), f"no mount namespace holds {self._image}")
+        eventually(lambda: not loop_devices_of(self._image), f"no mount namespace holds {self._image}")
 
 
 class ThinDisk(SmallDisk):
@@ -132,7 +132,7 @@ class ThinDisk(SmallDisk):
             run("fstrim", self.path)
             under_way = _device_of(fd) / "inflight"
         # xfs returns before its discards are done.
-        _wait_until(lambda: under_way.read_text().split() == ["0", "0"], "the device is idle")
+        eventually(lambda: under_way.read_text().split() == ["0", "0"], "the device is idle")
         pool = os.statvfs(self._pool.path)
         self._resize_pool(str((pool.f_blocks - pool.f_bfree) * pool.f_frsize))
 
@@ -192,10 +192,3 @@ def loop_devices_of(image: Path) -> list[str]:
 def _device_of(fd: int) -> Path:
     number = os.fstat(fd).st_dev
     return Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
-
-
-def _wait_until(holds: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + LIMIT_S
-    while not holds():
-        assert time.monotonic() < deadline, f"not within {LIMIT_S} s: {what}"
-        time.sleep(0.01)

@@ -18,8 +18,8 @@ from kbroker.tracing import spans
 from kbroker.tracing.record_contexts import RECORDS_MAX, contexts_in
 from tests.admin.conftest import connect, produce
 from tests.support.inside import Broker
-from tests.support.prometheus import eventually
 from tests.support.raw_client import fetch_request, produce_request
+from tests.support.waiting import eventually
 
 
 class Collector(HTTPServer):

@@ -161,7 +161,7 @@ class Load:
             self._take_told()
             return kinds <= {event.kind for event in self._events[TRANSACTIONS][known:]}
 
-        eventually(is_told, "the clients of the coordinators tell", kinds)
+        eventually(is_told, "the clients of the coordinators tell", explain=lambda: kinds)
 
     def _take_told(self) -> None:
         with self._told.open("rb") as file:

@@ -9,7 +9,8 @@ from kbroker.testing import Broker
 from tests.support.inside import Broker as InsideBroker
 from tests.support.peers import Endpoint
 from tests.support.raw_consumers import RawConsumer, Scene
-from tests.support.raw_share import heartbeat_request, until
+from tests.support.raw_share import heartbeat_request
+from tests.support.waiting import eventually
 
 LONGEST = "x" * 32_767
 
@@ -76,7 +77,10 @@ def test_the_log_names_a_group_id_that_is_taken_by_the_other_kind_of_group(caplo
     options = {"offsets.topic.num.partitions": 1}
     with InsideBroker(options) as broker, Scene(Endpoint(broker.bootstrap_servers), "g") as scene:
         RawConsumer(scene, "a").join()
-        until(lambda: scene.ask(heartbeat_request("queue", "a", 0, ["g"]), 1).error_code, E.NONE.__eq__)
+        eventually(
+            lambda: scene.ask(heartbeat_request("queue", "a", 0, ["g"]), 1).error_code,
+            such_that=E.NONE.__eq__,
+        )
 
         assert E.GROUP_ID_NOT_FOUND == scene.ask(heartbeat_request("g", "b", 0, ["g"]), 1).error_code
         assert E.GROUP_ID_NOT_FOUND == join(scene, group_id="queue").error_code

@@ -13,8 +13,8 @@ from tests.support.acls import AUTHORIZER, JAAS, allow, logged_in, set_acls
 from tests.support.inside import Broker as InsideBroker
 from tests.support.peers import Endpoint, free_ports
 from tests.support.raw_consumers import RawConsumer
-from tests.support.raw_share import until
 from tests.support.raw_streams import RawStreamer, StreamsScene, internal, settle, subtopology, word_count
+from tests.support.waiting import eventually
 
 INTERNAL_MISSING = 3
 LONGEST = "x" * 32_767
@@ -105,6 +105,6 @@ def test_internal_topics_are_created_with_the_rights_of_a_member():
         assert "User:anne may not create it" in member.join().statuses[INTERNAL_MISSING]
 
         set_acls(admin, *rights, describing, allow("CREATE", "TOPIC", "g-", prefixed=True))
-        until(member.beat, lambda answer: not answer.status)
+        eventually(member.beat, such_that=lambda answer: not answer.status)
         settle(member)
         assert 12 == len(member.active)

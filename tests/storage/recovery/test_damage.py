@@ -18,9 +18,9 @@ from kbroker.testing import StartError
 from tests.support.inside import Broker
 from tests.support.journalled import LARGE, Logs, segment, tp
 from tests.support.memory_disk import Crashed
-from tests.support.prometheus import eventually
 from tests.support.raw_client import RawClient, address_of, produce_request
 from tests.support.storage import batch
+from tests.support.waiting import eventually
 
 STRAY = f"{segment(0)}.0-stray"
 
