@@ -26,7 +26,7 @@ from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchT
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import build_batch, record, split_batches
 from tests.support.inside import Broker
-from tests.support.raw import RawClient
+from tests.support.raw_client import RawClient, address_of
 
 NODE = "1"
 SET, DELETE = 0, 1
@@ -42,9 +42,9 @@ EFFECTS: dict[tuple[str, str], Callable[[Place], bool]] = {}
 class Place:
     """A topic of a running broker, and what a test does with it."""
 
-    def __init__(self, broker: Broker, ask: RawClient) -> None:
+    def __init__(self, broker: Broker, client: RawClient) -> None:
         self.broker = broker
-        self.ask = ask
+        self.ask = client.ask
         self.topic = broker.create_topic(f"t{next(_numbers)}")
 
     def produce(self, value: bytes = b"v", *, key: bytes | None = b"k", timestamp: int | None = None) -> Any:
@@ -167,9 +167,8 @@ def broker() -> Iterator[Broker]:
 
 @pytest.fixture
 def at(broker: Broker) -> Iterator[Place]:
-    host, port = broker.bootstrap_servers.split(":")
-    with RawClient(host, int(port)) as ask:
-        yield Place(broker, ask)
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        yield Place(broker, client)
 
 
 def broker_option(of_topic: str) -> str:

@@ -17,8 +17,14 @@ from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.protocol.messages.transactions import EndTxnRequest
 from kbroker.protocol.records import build_batch, decode_records, record, split_batches
 from tests.compat.transaction_requests import TIMEOUT_MS, Producer, add_partitions
-from tests.support.raw import error_codes
-from tests.support.raw_client import LIMIT_S, RawClient, address_of, fetch_request, produce_request
+from tests.support.raw_client import (
+    LIMIT_S,
+    RawClient,
+    address_of,
+    error_codes,
+    fetch_request,
+    produce_request,
+)
 from tests.support.routing import coordinator_of, leader_of
 
 TOPIC = "aged"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 from kbroker.protocol.messages.groups import (
     DeleteGroupsRequest,
@@ -35,7 +35,7 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequestTopics,
 )
 from kbroker.protocol.wire import Message
-from tests.support.raw import RawClient, error_codes
+from tests.support.raw_client import error_codes
 
 LIMIT_S = 60.0
 UNDER_WAY = {14, 15, 16}  # the coordinator is not there yet
@@ -50,7 +50,7 @@ class At(Protocol):
 
     name: str
     id: bytes
-    ask: RawClient
+    ask: Callable[[Message, int], Any]
     member: tuple[str, int] | None
 
 

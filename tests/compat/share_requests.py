@@ -4,7 +4,7 @@ from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.share_fetch import ShareAcknowledgeRequest
 from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
 from tests.support import raw_share
-from tests.support.raw import error_codes
+from tests.support.raw_client import error_codes
 from tests.support.waiting import eventually
 
 MEMBER = "AAAAAAAAAAAAAAAAAAAAAQ"

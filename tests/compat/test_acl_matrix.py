@@ -29,8 +29,7 @@ from tests.compat.acl_probes import (
     resetting_idle_sharers,
 )
 from tests.support.acls import allow, deny, logged_in, random_acl, set_acls, twin_allows
-from tests.support.raw import error_codes
-from tests.support.raw_client import RawClient, address_of
+from tests.support.raw_client import RawClient, address_of, error_codes
 from tests.support.waiting import eventually
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED

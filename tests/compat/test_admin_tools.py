@@ -22,7 +22,7 @@ from tests.compat import registry
 from tests.compat.driver import Client, Record
 from tests.compat.tools import Done, Tools
 from tests.support.peers import Endpoint
-from tests.support.raw import RawClient
+from tests.support.raw_client import RawClient, address_of
 from tests.support.routing import coordinator_of, leader_of
 from tests.support.waiting import eventually
 
@@ -513,12 +513,11 @@ def test_a_group_with_a_member(run: Run, helper: Client, at: Endpoint, topic: st
 @contextmanager
 def member(at: Endpoint, topic: str) -> Iterator[str]:
     """A member of the group named as the topic, with all of its two partitions; its id."""
-    host, port = coordinator_of(at, topic).servers.split(":")
     name = len(topic).to_bytes(2, "big") + topic.encode()
     none, one, two = (number.to_bytes(4, "big", signed=True) for number in (-1, 1, 2))
     subscription = b"\0\0" + one + name + none
     assignment = b"\0\0" + one + name + two + bytes(4) + one + none
-    with RawClient(host, int(port)) as ask:
+    with RawClient(address_of(coordinator_of(at, topic).servers)) as raw:
         joining = JoinGroupRequest(
             group_id=topic,
             session_timeout_ms=LONG_MS,
@@ -526,10 +525,10 @@ def member(at: Endpoint, topic: str) -> Iterator[str]:
             protocol_type="consumer",
             protocols=[JoinGroupRequestProtocol(name="range", metadata=subscription)],
         )
-        joined = ask(joining, 3)
+        joined = raw.ask(joining, 3)
         assert 0 == joined.error_code
         mine = SyncGroupRequestAssignment(member_id=joined.member_id, assignment=assignment)
-        synced = ask(
+        synced = raw.ask(
             SyncGroupRequest(
                 group_id=topic,
                 generation_id=joined.generation_id,
@@ -540,7 +539,7 @@ def member(at: Endpoint, topic: str) -> Iterator[str]:
         )
         assert 0 == synced.error_code
         yield joined.member_id
-        ask(LeaveGroupRequest(group_id=topic, member_id=joined.member_id), 2)
+        raw.ask(LeaveGroupRequest(group_id=topic, member_id=joined.member_id), 2)
 
 
 def test_quotas(run: Run, fail: Run, topic: str) -> None:

@@ -8,7 +8,7 @@ from kbroker.errors import ErrorCode as E
 from kbroker.protocol.messages.groups import DescribeGroupsRequest, ListGroupsRequest
 from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from tests.compat import group_requests
-from tests.support.raw import error_codes
+from tests.support.raw_client import error_codes
 from tests.support.raw_share import (
     ACCEPT,
     GAP,

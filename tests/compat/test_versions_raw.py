@@ -97,9 +97,9 @@ from kbroker.protocol.records import Record, build_batch
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS
 from tests.compat import group_requests, share_requests, transaction_requests
-from tests.support import raw_client, raw_streams
+from tests.support import raw_streams
 from tests.support.peers import Endpoint
-from tests.support.raw import RawClient, error_codes
+from tests.support.raw_client import RawClient, address_of, error_codes
 
 TOPIC = 2  # a type of resources, of configs and of ACLs
 ANY, READ, ALLOW = 1, 3, 3  # in ACLs and filters of them
@@ -123,10 +123,10 @@ LIMIT_S = 60.0
 class Place:
     """Where a request points: a topic made for it, by name and by id."""
 
-    def __init__(self, name: str, topic_id: bytes, ask: RawClient) -> None:
+    def __init__(self, name: str, topic_id: bytes, raw: RawClient) -> None:
         self.name = name
         self.id = topic_id
-        self.ask = ask
+        self.ask = raw.ask
         self.member: tuple[str, int] | None = None  # the only one of the group of this name
 
 
@@ -304,27 +304,26 @@ SERVED = [
 
 
 @pytest.fixture
-def ask(coordinator: Endpoint) -> Iterator[RawClient]:
-    host, port = coordinator.servers.split(":")
-    with RawClient(host, int(port)) as client:
+def raw(coordinator: Endpoint) -> Iterator[RawClient]:
+    with RawClient(address_of(coordinator.servers)) as client:
         yield client
 
 
 @pytest.fixture
-def place(ask: RawClient, topic: str, coordinator: Endpoint) -> Place:
+def place(raw: RawClient, topic: str, coordinator: Endpoint) -> Place:
     """A topic with one record."""
-    with raw_client.RawClient(raw_client.address_of(coordinator.servers)) as admin:
-        at = Place(topic, admin.create_led_here(topic, 1, coordinator.replicas), ask)
-    assert [0] == error_codes(settled(ask, PRODUCE, 9, at))
+    with RawClient(address_of(coordinator.servers)) as admin:
+        at = Place(topic, admin.create_led_here(topic, 1, coordinator.replicas), raw)
+    assert [0] == error_codes(settled(raw, PRODUCE, 9, at))
     return at
 
 
-def settled(ask: RawClient, key: int, version: int, at: Place) -> Any:
+def settled(raw: RawClient, key: int, version: int, at: Place) -> Any:
     """The answer once the broker has caught up with what it acknowledged: Kafka takes a moment after a new topic, and
     before its first producer id."""
     deadline = time.monotonic() + LIMIT_S
     while True:
-        response = ask(REQUESTS[key](version, at), version)
+        response = raw.ask(REQUESTS[key](version, at), version)
         if not UNDER_WAY & set(error_codes(response)) or time.monotonic() > deadline:
             return response
         time.sleep(0.02)
@@ -332,9 +331,9 @@ def settled(ask: RawClient, key: int, version: int, at: Place) -> Any:
 
 @pytest.mark.parametrize(("key", "version"), SERVED)
 def test_every_version_is_answered_in_its_own_shape(
-    key: int, version: int, ask: RawClient, place: Place
+    key: int, version: int, raw: RawClient, place: Place
 ) -> None:
-    response = settled(ask, key, version, place)
+    response = settled(raw, key, version, place)
 
     assert set(error_codes(response)) <= {REFUSED.get(key, 0)}
     LOOK.get(key, lambda told: None)(response)
@@ -389,10 +388,10 @@ def _equal(expected: object, found: object) -> None:
     assert expected == found
 
 
-def test_each_advertised_range_is_kafkas(ask: RawClient, peer_kind: str) -> None:
+def test_each_advertised_range_is_kafkas(raw: RawClient, peer_kind: str) -> None:
     told = {
         api.api_key: (api.min_version, api.max_version)
-        for api in ask(REQUESTS[API_VERSIONS](3, Place("", b"", ask)), 3).api_keys
+        for api in raw.ask(REQUESTS[API_VERSIONS](3, Place("", b"", raw)), 3).api_keys
     }
 
     assert {key: api.advertised for key, api in APIS.items()} == {key: told[key] for key in APIS}
@@ -400,13 +399,13 @@ def test_each_advertised_range_is_kafkas(ask: RawClient, peer_kind: str) -> None
         assert set(APIS) == set(told)
 
 
-def test_a_client_that_means_another_cluster_or_broker_is_told_to_bootstrap_again(ask: RawClient) -> None:
+def test_a_client_that_means_another_cluster_or_broker_is_told_to_bootstrap_again(raw: RawClient) -> None:
     """KIP-1242."""
-    told = ask(MetadataRequest(topics=[]), 12)
+    told = raw.ask(MetadataRequest(topics=[]), 12)
 
     def error(**meant: Any) -> int:
         request = ApiVersionsRequest(client_software_name="a", client_software_version="1", **meant)
-        return int(ask(request, 5).error_code)
+        return int(raw.ask(request, 5).error_code)
 
     by_broker = sorted(error(cluster_id=told.cluster_id, node_id=each.node_id) for each in told.brokers)
     assert [0] + [129] * (len(told.brokers) - 1) == by_broker
@@ -415,27 +414,26 @@ def test_a_client_that_means_another_cluster_or_broker_is_told_to_bootstrap_agai
     assert [0, 42, 42] == [error(), error(cluster_id=told.cluster_id), error(node_id=77)]
 
 
-def test_an_unknown_version_of_api_versions_is_answered_in_version_0(ask: RawClient) -> None:
+def test_an_unknown_version_of_api_versions_is_answered_in_version_0(raw: RawClient) -> None:
     """KIP-511: error 35 and our own range, so that the client can ask again."""
-    ask.send(bytes.fromhex("0000000e 0012 0063 00000007 0003 726177 00".replace(" ", "")))
+    raw.send_bytes(bytes.fromhex("0000000e 0012 0063 00000007 0003 726177 00".replace(" ", "")))
 
-    frame = bytes(ask.frame())
+    frame = raw.receive_frame()
 
     assert (7).to_bytes(4, "big") + UNSUPPORTED_VERSION.to_bytes(2, "big") == frame[:6]
     assert (1).to_bytes(4, "big") + (18).to_bytes(2, "big") == frame[6:12]
 
 
 @pytest.mark.parametrize("version", [0, 1, 2], ids="v{}".format)
-def test_produce_before_version_3_closes_the_connection(version: int, ask: RawClient) -> None:
-    ask.send(bytes([0, 0, 0, 10, 0, 0, 0, version, 0, 0, 0, 1, 255, 255]))
+def test_produce_before_version_3_closes_the_connection(version: int, raw: RawClient) -> None:
+    raw.send_bytes(bytes([0, 0, 0, 10, 0, 0, 0, version, 0, 0, 0, 1, 255, 255]))
 
-    with pytest.raises(ConnectionError):
-        ask.frame()
+    assert raw.receive_frame() is None
 
 
-def test_bytes_after_a_request_are_ignored(ask: RawClient) -> None:
+def test_bytes_after_a_request_are_ignored(raw: RawClient) -> None:
     """Kafka ignores them, and librdkafka sends some: its Metadata v9+ for all topics has three too many."""
     frame = "00000018 0003 000d 00000003 0006 636f6d706174 00 00 000000 010000"
-    ask.send(bytes.fromhex(frame.replace(" ", "")))
+    raw.send_bytes(bytes.fromhex(frame.replace(" ", "")))
 
-    assert (3).to_bytes(4, "big") == bytes(ask.frame()[:4])
+    assert (3).to_bytes(4, "big") == raw.receive_frame()[:4]

@@ -13,7 +13,7 @@ from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.protocol.wire import Message
 from tests.compat.group_requests import At, _asked, committed
-from tests.support.raw import error_codes
+from tests.support.raw_client import error_codes
 
 MANY_TRANSACTIONS_FROM = 4  # AddPartitionsToTxn
 TIMEOUT_MS = 600_000

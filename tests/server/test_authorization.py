@@ -33,8 +33,14 @@ from tests.support.acls import (
     set_acls,
 )
 from tests.support.batches import three
-from tests.support.raw import error_codes
-from tests.support.raw_client import RawClient, address_of, fetch_request, produce_request, stored
+from tests.support.raw_client import (
+    RawClient,
+    address_of,
+    error_codes,
+    fetch_request,
+    produce_request,
+    stored,
+)
 from tests.support.waiting import eventually
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED

@@ -17,7 +17,7 @@ from tests.sim.cluster import SimCluster
 from tests.sim.runs.sharers import GROUP, SimSharer
 from tests.sim.test_transactions import place
 from tests.support.memory_disk import MemoryFile
-from tests.support.raw import error_codes
+from tests.support.raw_client import error_codes
 from tests.support.raw_share import (
     ACCEPT,
     RELEASE,

@@ -2,8 +2,7 @@
 
 from kbroker.protocol.messages import security
 from kbroker.security.acls import ANY, CLUSTER_NAME, Acl, Operation, Pattern, Permission, Resource
-from tests.support.raw import error_codes
-from tests.support.raw_client import RawClient
+from tests.support.raw_client import RawClient, error_codes
 from tests.support.waiting import eventually
 
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}

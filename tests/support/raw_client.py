@@ -240,3 +240,19 @@ def stored(client: RawClient, topic: str, partition: int = 0) -> list[tuple[int,
         for batch in split_batches(memoryview(bytearray(data.records)), cut_tail=True):
             found += [(record.offset, record.value) for record in decode_records(batch)]
             offset = batch.next_offset
+
+
+def error_codes(message: Any) -> list[int]:
+    """Every `error_code` in a response, wherever it is."""
+    if isinstance(message, list):
+        return [code for item in message for code in error_codes(item)]
+    if not hasattr(type(message), "__slots__") or isinstance(message, str | bytes | memoryview):
+        return []
+    found = []
+    for name in type(message).__slots__:
+        value = getattr(message, name, None)
+        if name in ("error_code", "partition_error_code"):
+            found.append(value)
+        else:
+            found += error_codes(value)
+    return found
