@@ -6,9 +6,9 @@ from kbroker.cli.moving.definitions import WrongDefinition, decode, encode
 from kbroker.node.takeover.metadata_log import read_metadata
 from kbroker.storage.files.disk import RealDisk
 from tests.cli.test_moving import EXAMPLE
+from tests.node.takeover.test_adopted_acls import FIRST, batch, only_hr_reads
 from tests.security.test_fuzz import ROUNDS, SEED, mutated
 from tests.support.acls import allow
-from tests.test_adopted_acls import FIRST, batch, only_hr_reads
 
 
 def test_an_import_file_is_refused_or_can_be_written_again():

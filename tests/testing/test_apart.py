@@ -35,7 +35,7 @@ from kbroker.testing.messages import pack_error, pack_records, receive, send, un
 from tests.support.histories import produce
 
 LIMIT_S = 60
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 
 PATCHED = [time, socket, io, select, selectors, subprocess, shutil, tempfile, pathlib, threading, os]
 

@@ -8,8 +8,8 @@ import pytest
 from kbroker.protocol.records import split_batches
 from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
 from kbroker.testing import StartError
+from tests.node.takeover.test_adoption import ARCHIVE
 from tests.support.inside import Broker
-from tests.test_adoption import ARCHIVE
 
 FIRST, SECOND = (f"plain-0/{base:020}" for base in (0, 1121))
 CHECKPOINT_AT_0 = "0\n1\nplain 0 0\n"

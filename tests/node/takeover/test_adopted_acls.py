@@ -14,12 +14,12 @@ from kbroker.model import uuid_of
 from kbroker.node import startup
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import StartError
+from tests.node.takeover.test_adoption import ARCHIVE, IDEMPOTENT
 from tests.released.served import COMMAND, Served
 from tests.support.acls import AUTHORIZER
 from tests.support.inside import Broker
 from tests.support.peers import free_ports
 from tests.support.raw_client import RawClient, address_of, fetch_request
-from tests.test_adoption import ARCHIVE, IDEMPOTENT
 
 OPEN = AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}
 CONFIRMED = {"kbroker.adopt.without.acls": "true"}

@@ -13,7 +13,7 @@ from kbroker.node.takeover.steps import PRODUCER_IDS_SKIPPED
 from kbroker.testing import StartError
 from tests.support.inside import Broker
 
-ARCHIVE = Path(__file__).parent / "storage" / "data" / "kafka-4.3-log-directories.tar.gz"
+ARCHIVE = Path(__file__).parents[2] / "storage" / "data" / "kafka-4.3-log-directories.tar.gz"
 IDEMPOTENT = "idem.potent_x-1"
 
 

@@ -10,8 +10,8 @@ from kbroker.errors import ErrorCode
 from kbroker.protocol.frames import decode_response
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from kbroker.storage.segments.segment import RECENT_BATCHES
+from tests.node.test_slow_logs import SLOW, SMALL, VERSION, WAIT_S, serve, until
 from tests.support.memory_disk import MemoryFile
-from tests.test_slow_logs import SLOW, SMALL, VERSION, WAIT_S, serve, until
 
 WARM = SLOW + 1
 
