@@ -96,7 +96,6 @@ async def open_storage(
 
 async def _open_directory(directory: LogDirectory, settings: Settings, disk: Disk) -> Opened:
     """Open it with pauses: there may be ten thousands of folders to read, and a signal must be handled."""
-    _make_parents(settings.log_dir, disk)
     with closing(directory.open_in_slices(settings.node_id, settings.kbroker_cluster_id)) as steps:
         while True:
             try:
@@ -114,14 +113,6 @@ async def _open_directory(directory: LogDirectory, settings: Settings, disk: Dis
             else "none is needed if it has other replicas: it is fetched from them",
         )
     return opened
-
-
-def _make_parents(path: str, disk: Disk) -> None:
-    missing = []
-    while not disk.exists(path := path.rpartition("/")[0] or "/"):
-        missing.append(path)
-    for folder in reversed(missing):
-        disk.mkdir(folder)
 
 
 def is_of_disk(error: BaseException) -> bool:

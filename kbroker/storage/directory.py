@@ -20,6 +20,7 @@ from kbroker.storage.checkpoints.checkpointer import Checkpointer
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.context import PRODUCER_EXPIRATION_MS, LogContext
 from kbroker.storage.files import presence
+from kbroker.storage.files.folders import make_folders
 from kbroker.storage.files.locks import NO_LOCKS
 from kbroker.storage.flushing.flusher import Flusher
 from kbroker.storage.flushing.write_back import WriteBack
@@ -195,8 +196,7 @@ class LogDirectory:
     def open_in_slices(self, node_id: int, cluster_id: str | None) -> Work[Opened]:
         """Open the directory as `open` does, in slices. An early end releases it."""
         disk, path = self.disk, self.path
-        if not disk.exists(path):
-            disk.mkdir(path)
+        make_folders(disk, path)
         try:
             self._lock = disk.lock(f"{path}/{LOCK_FILE}")
         except BlockingIOError as error:

@@ -259,6 +259,23 @@ async def test_the_first_start_makes_its_folders_and_a_cluster(lives, disk):
     assert {"cluster", "meta.properties", ".lock"} <= set(disk.list("/some/where/deep"))
 
 
+async def test_a_first_start_goes_on_when_another_process_makes_each_folder_just_before_it(
+    lives, disk, monkeypatch
+):
+    mkdir = disk.mkdir
+
+    def second_to_make(folder):
+        if "/new/shared/broker-0".startswith(folder):
+            mkdir(folder)
+        mkdir(folder)
+
+    monkeypatch.setattr(disk, "mkdir", second_to_make)
+
+    await lives(log_dirs="/new/shared/broker-0").start()
+
+    assert "meta.properties" in disk.list("/new/shared/broker-0")
+
+
 async def test_a_listener_on_port_0_registers_the_port_that_it_was_given(lives):
     node = await lives().start()
     [endpoint] = node.endpoints

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import io
 import os
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -24,9 +25,14 @@ def source_of(commit: str) -> Path:
         packed = subprocess.run(
             ["git", "archive", commit, "kbroker"], cwd=ROOT, stdout=subprocess.PIPE, check=True
         )
+        unfinished = folder.with_name(f"{commit}.{os.getpid()}")
         with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as archive:
             archive.extraction_filter = getattr(tarfile, "data_filter", None)
-            archive.extractall(folder)
+            archive.extractall(unfinished)
+        try:
+            unfinished.rename(folder)
+        except OSError:  # another worker was first
+            shutil.rmtree(unfinished)
     return folder
 
 
