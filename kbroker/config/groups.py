@@ -41,12 +41,14 @@ def check_offset_reset(value: str) -> str | None:
 
 def duration_ms_of(reset: str) -> int:
     """Return the time of a `by_duration:` that `check_offset_reset` has passed. A negative one is 0."""
+    from decimal import Decimal  # few brokers need it, and every start would pay for it
+
     found = _DURATION.fullmatch(reset.removeprefix(_BY_DURATION))
     assert found is not None
     sign, *parts = found.groups("0")
     units = (86_400_000, 3_600_000, 60_000, 1000)
-    total = sum(float(part.replace(",", ".")) * unit for part, unit in zip(parts, units, strict=True))
-    return int(min(max(0.0, -total if sign == "-" else total), 2.0**62))
+    total = sum(Decimal(part.replace(",", ".")) * unit for part, unit in zip(parts, units, strict=True))
+    return int(min(max(0, -total if sign == "-" else total), 2**62))
 
 
 def _row(name: str, *, at_least: int, doc: str) -> Any:

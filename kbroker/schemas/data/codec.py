@@ -85,12 +85,19 @@ def float_text(number: float) -> str:
 
 
 def parsed(
-    text: str, parse_float: Callable[[str], Any] = float, parse_constant: Callable[[str], Any] = str
+    text: str,
+    parse_float: Callable[[str], Any] = float,
+    parse_int: Callable[[str], Any] = int,
+    parse_constant: Callable[[str], Any] = str,
 ) -> Any:
     """Return the value of JSON that a person or a program wrote. A bare NaN is the string, as both formats want it."""
     try:
         return json.loads(
-            text, parse_float=parse_float, parse_constant=parse_constant, object_pairs_hook=_object_of
+            text,
+            parse_float=parse_float,
+            parse_int=parse_int,
+            parse_constant=parse_constant,
+            object_pairs_hook=_object_of,
         )
     except json.JSONDecodeError as error:
         line = f"line {error.lineno}, " * (error.lineno > 1)

@@ -6,6 +6,7 @@ from itertools import islice
 from typing import Any
 
 from kbroker.schemas.data.codec import TOO_DEEP, BadData, Encoded, Readable, parsed, short
+from kbroker.schemas.data.numbers import ExactFloat, ExactInt
 
 ERRORS_MAX = 20  # among which the most telling one is chosen
 MESSAGE_CHARACTERS_MAX = 300
@@ -25,7 +26,7 @@ class JsonCodec:
         """Return valid JSON as UTF-8."""
         from jsonschema.exceptions import best_match
 
-        value = parsed(text, parse_constant=_refuse)
+        value = parsed(text, ExactFloat, ExactInt, _refuse)
         try:
             error = best_match(islice(self._validator.iter_errors(value), ERRORS_MAX))
             data = text.strip().encode()

@@ -19,6 +19,7 @@ from kbroker.schemas.data.codec import (
     values_allowed,
     zigzag,
 )
+from kbroker.schemas.data.numbers import ExactFloat
 from kbroker.schemas.data.protobuf_json import json_of
 
 # The parser takes room for all fields of each message, and an empty message has two bytes. Bytes that could ask for
@@ -64,7 +65,7 @@ class ProtobufCodec:
     def encode(self, text: str, message: str = "") -> Encoded:
         """Return the bytes of JSON, in which fields have their own names or those in camel case."""
         indexes = self._indexes_of(message)
-        descriptor, value = self._by_indexes[indexes], parsed(text)
+        descriptor, value = self._by_indexes[indexes], parsed(text, ExactFloat)
         if not isinstance(value, dict):
             raise BadData(f"it is no object of the fields of {descriptor.full_name}")
         built = message_factory.GetMessageClass(descriptor)()
