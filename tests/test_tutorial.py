@@ -7,12 +7,13 @@ import re
 import signal
 import subprocess
 import sys
-import time
 import urllib.request
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
+
+from tests.support.waiting import eventually
 
 PAGE = (Path(__file__).parents[1] / "docs/tutorial.md").read_text()
 SERVERS = "localhost:9092,localhost:9093,localhost:9094"
@@ -43,7 +44,7 @@ class Reader:
         self.environment = inherited | {"TMPDIR": str(folder)}
 
     def start(self, command):
-        """Type a command into the first terminal. Return its output up to the console's link."""
+        """Type a command into the first terminal. Return its output up to the registry's address."""
         with self.log.open("wb") as log:
             self.dev = subprocess.Popen(
                 ["sh", "-c", f"{ACTIVATE}; exec {command}"],
@@ -53,12 +54,12 @@ class Reader:
                 stderr=log,
                 start_new_session=True,
             )
-        deadline = time.monotonic() + LIMIT_S
-        while not re.search(r"console at .*\n", self.log.read_text()):
+
+        def output():
             assert self.dev.poll() is None, self.log.read_text()
-            assert time.monotonic() < deadline, self.log.read_text()
-            time.sleep(0.05)
-        return self.log.read_text()
+            return self.log.read_text()
+
+        return eventually(output, such_that=re.compile(r"schema registry.*\n").search, limit_s=LIMIT_S)
 
     def type(self, command):
         """Type a command into the second terminal, after those of `session`. Return its output."""

@@ -7,6 +7,7 @@ from importlib.util import find_spec
 
 from kbroker.bucket.store import Bucket, BucketRefused
 from kbroker.config.bucket_url import BucketUrl
+from kbroker.extras import installing
 
 
 def open_bucket(url: BucketUrl, environment: Mapping[str, str] | None = None) -> Bucket:
@@ -20,7 +21,7 @@ def open_bucket(url: BucketUrl, environment: Mapping[str, str] | None = None) ->
         return FolderBucket(url)
     if find_spec("obstore") is None:
         raise BucketRefused(
-            f"{url} needs the package obstore: run `pip install 'kbroker[bucket]'`, or use the image `full`"
+            f"{url} needs the package obstore: {installing('bucket')}, or use the image `full`"
         )
     from kbroker.bucket.cloud import CloudBucket
 

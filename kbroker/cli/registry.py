@@ -68,7 +68,7 @@ async def registry(
 ) -> None:
     """Serve Avro, Protobuf and JSON schemas by Confluent's REST API.
 
-    Keeps them in a topic, so several instances may run at once. Needs: pip install 'kbroker[registry]'
+    Keeps them in a topic, so several instances may run at once. Needs, in kbroker's clone: pip install '.[registry]'
     """
     from kbroker.observe.logs import to_stderr
     from kbroker.registry.server import serve

@@ -76,9 +76,11 @@ class Monitoring:
             from kbroker.tracing.export import SpanExport
             from kbroker.tracing.spans import RequestTracer
         except ModuleNotFoundError as error:
+            from kbroker.extras import installing
+
             raise StartError(
                 f"kbroker.tracing.endpoint needs OpenTelemetry, and {error.name} is not installed: "
-                "install kbroker with the extra tracing (in a clone: pip install '.[tracing]'), or leave the option out"
+                f"{installing('tracing')}, or leave the option out"
             ) from None
         self._export = SpanExport(endpoint, self._settings.node_id)
         ratio = self._settings.kbroker_tracing_sample_ratio

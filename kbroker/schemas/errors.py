@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from kbroker.extras import installing
+
 
 class SchemaError(Exception):
     """The base of the errors that this package raises."""
@@ -23,4 +25,4 @@ class MissingLibrary(SchemaError):
     """A library of the extra `registry` is not installed."""
 
     def __init__(self, library: str) -> None:
-        super().__init__(f"schemas need the package {library}: run pip install 'kbroker[registry]'")
+        super().__init__(f"schemas need the package {library}: {installing('registry')}")

@@ -70,4 +70,4 @@ def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatc
 
     assert console.startswith("console at ")
     assert registry.startswith(f"no schema registry: port {port} of 127.0.0.1 is taken")
-    assert lines(0)[1].endswith("run pip install 'kbroker[registry]'")
+    assert lines(0)[1].endswith(f"in kbroker's clone, run {sys.executable} -m pip install '.[registry]'")

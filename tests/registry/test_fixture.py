@@ -2,6 +2,7 @@
 
 import pytest
 
+from kbroker.extras import installing
 from kbroker.testing import Broker, SchemaRegistry, StartError
 from kbroker.testing import registry as registry_module
 from tests.support.peers import free_ports
@@ -54,7 +55,7 @@ def test_without_the_extra_a_test_fails_with_the_command_that_installs_it(tmp_pa
     out = run(tmp_path, WITHOUT_EXTRA + TESTS, plugins=ALONE, status=1)
 
     assert (
-        "the schema registry cannot start: schemas need the package jsonschema: run pip install 'kbroker[registry]'"
+        f"the schema registry cannot start: schemas need the package jsonschema: {installing('registry')}"
         in out
     )
     assert "Traceback" not in out

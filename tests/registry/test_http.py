@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.registry import LIMIT_S
 
-pytest.importorskip("httptools", reason="pip install 'kbroker[registry]'")
+pytest.importorskip("httptools", reason="pip install '.[registry]'")
 
 GET = b"GET /schemas/types HTTP/1.1\r\nHost: localhost\r\n"
 POST = b"POST /subjects/a/versions HTTP/1.1\r\nHost: localhost\r\n"

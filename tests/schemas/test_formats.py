@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from kbroker import schemas
+from kbroker.extras import installing
 from kbroker.schemas import InvalidSchema, Reference, SchemaTooLarge, limits, parse, resolve
 from kbroker.schemas.comparison import Comparison
 
@@ -88,4 +89,4 @@ def test_a_missing_library_names_the_extra(module, package, call):
         "except MissingLibrary as error: print(error)"
     )
 
-    assert f"schemas need the package {package}: run pip install 'kbroker[registry]'" == run_python(code)
+    assert f"schemas need the package {package}: {installing('registry')}" == run_python(code)
