@@ -14,7 +14,7 @@ from kbroker import __version__
 from kbroker.cli import GivenPath
 from kbroker.cli.common import Session, remote
 from kbroker.cli.registry_option import registry_option, settings_of
-from kbroker.console.site import DEFAULT_PORT, LOOPBACK, TOKEN_VARIABLE, Site, listen, new_token
+from kbroker.console.site import DEFAULT_PORT, LOOPBACK, Site, chosen_token, listen
 
 _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
 
@@ -68,8 +68,7 @@ async def console(
 
     if not host.strip() or host.count(":") == 1:
         raise click.UsageError("--listen takes an address such as 0.0.0.0, and --port the port")
-    given_token = os.environ.get(TOKEN_VARIABLE, "").strip()
-    site = Site(given_token or new_token(), host, url, behind_proxy, https_cert, https_key, read_only)
+    site = Site(chosen_token(), host, url, behind_proxy, https_cert, https_key, read_only)
     if port is None and url is not None:
         port = DEFAULT_PORT  # no other one will do: the address or its proxy names it
     async with AsyncExitStack() as stack:
@@ -82,8 +81,6 @@ async def console(
             listen(host, port) if socket_fd is None else socket.socket(fileno=socket_fd)
         )
         link = site.link(listener.getsockname()[1])
-        if given_token:  # a secret that was given stays out of the logs
-            link = f"{link.partition('=')[0]}=${TOKEN_VARIABLE}"
 
         def on_ready() -> None:
             os.environ["TZ"] = (

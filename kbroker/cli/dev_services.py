@@ -14,7 +14,7 @@ import click
 from kbroker.children.spawning import child_command
 from kbroker.cli.registry_option import LOGIN_VARIABLE
 from kbroker.client.errors import ClientError
-from kbroker.console.site import LOOPBACK, TOKEN_VARIABLE, Site, listen, new_token
+from kbroker.console.site import LOOPBACK, TOKEN_VARIABLE, Site, chosen_token, listen
 from kbroker.schemas import MissingLibrary, require_libraries
 from kbroker.web import listening
 
@@ -30,13 +30,16 @@ def offer(
     ports: Mapping[str, int | None],
 ) -> list[str]:
     """Listen on the `ports` of "console" and "registry". Return lines with their addresses, or with why there is none."""
-    lines, console, registry, site = [], None, None, Site(new_token())
+    lines, console, registry, variables = [], None, None, {}
     if "console" in ports:
+        site = None
         try:
+            site = Site(chosen_token())
+            variables[TOKEN_VARIABLE] = site.token
             console = stack.enter_context(listen(LOOPBACK, ports["console"]))
             lines.append(f"console at {site.link(console.getsockname()[1])}")
         except ClientError as error:
-            lines.append(f"no console: {error} (--console-port)")
+            lines.append(f"no console: {error}{' (--console-port)' if site else ''}")
     if "registry" in ports:
         try:
             require_libraries()
@@ -50,7 +53,6 @@ def offer(
     if listeners:
         name = "console" if console else "registry"
         arguments = [name, "-b", servers, "--socket-fd", str(listeners[0].fileno())]
-        variables = {TOKEN_VARIABLE: site.token}
         if console and registry:
             arguments += ["--registry-fd", str(registry.fileno())]
             variables[LOGIN_VARIABLE] = ""  # that of another registry

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import socket
 from dataclasses import dataclass, field
@@ -19,9 +20,13 @@ TOKEN_VARIABLE = "KBROKER_CONSOLE_TOKEN"
 TOKEN_LENGTH_MIN = 16
 
 
-def new_token() -> str:
-    """Return a random token for a link."""
-    return secrets.token_urlsafe(24)
+def chosen_token() -> str:
+    """Return the token of the environment, or a random one."""
+    return _given_token() or secrets.token_urlsafe(24)
+
+
+def _given_token() -> str:
+    return os.environ.get(TOKEN_VARIABLE, "").strip()
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,9 +89,10 @@ class Site:
         return is_loopback(name) or name == self.url_host
 
     def link(self, port: int) -> str:
-        """Return the link with the token, for a console that listens on `port`."""
+        """Return the link for a console that listens on `port`. A token of the environment stays out of the logs."""
         origin = self.origin or origin_of(self.host, port, is_https=self.is_https)
-        return f"{origin}/?token={quote(self.token, safe='')}"
+        token = f"${TOKEN_VARIABLE}" if self.token == _given_token() else quote(self.token, safe="")
+        return f"{origin}/?token={token}"
 
 
 def listen(host: str, port: int | None) -> socket.socket:

@@ -58,6 +58,27 @@ def test_the_first_request_starts_the_registry_in_the_one_process_beside_the_bro
     assert (b"", 0) == (running.communicate(timeout=LIMIT_S)[1], running.returncode)
 
 
+def test_the_console_takes_the_token_of_the_environment_and_does_not_print_it(process, environment):
+    environment["KBROKER_CONSOLE_TOKEN"] = "0123456789abcdef"
+    running = process("dev", "--brokers", "1", "--port", "0", "--no-registry")
+
+    origin, _, token = line_with(running, "console at").partition("=")
+
+    assert "$KBROKER_CONSOLE_TOKEN" == token
+    assert "Topics" in Visitor.with_link(f"{origin}=0123456789abcdef").get("/topics").text
+
+
+def test_a_short_token_leaves_only_the_console_out(monkeypatch):
+    monkeypatch.setenv("KBROKER_CONSOLE_TOKEN", "short")
+
+    with ExitStack() as stack:
+        selector = stack.enter_context(selectors.DefaultSelector())
+        console, registry = offer("localhost:1", selector, stack, ports={"console": 0, "registry": 0})
+
+    assert console.endswith("has fewer than 16 characters: take one from `openssl rand -hex 16`")
+    assert registry.startswith("schema registry at ")
+
+
 def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatch):
     def lines(port):
         with ExitStack() as stack:

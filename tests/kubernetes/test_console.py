@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from kbroker.cli.console import console
-from kbroker.console.site import Site, new_token
+from kbroker.console.site import Site, chosen_token
 from tests.kubernetes import programs
 from tests.kubernetes.chart import ONE, pod_specs, render
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed, eventually, run
@@ -23,7 +23,7 @@ def options_in(objects):
     [container] = pod_specs(objects)["Deployment/kbroker-console"]["containers"]
     assert ["kbroker", "console"] == container["command"][:2]
     options = console.make_context("console", container["command"][2:]).params
-    assert Site(new_token(), options["host"], options["url"], options["behind_proxy"]).is_shared
+    assert Site(chosen_token(), options["host"], options["url"], options["behind_proxy"]).is_shared
     return options
 
 
