@@ -67,3 +67,16 @@ def test_a_dead_letter_is_edited_and_a_search_is_sent_to_another_topic(page, bro
     assert [(JAVA["integer"], b'\n{"total": 1}', tuple(headers))] == [
         each[2:] for each in broker.records(target)
     ]
+
+
+def test_values_get_the_room_that_the_keys_do_not_need(page, topic, send):
+    widths = []
+    for key in (None, b"customer-12345", b"a key that needs its share of the row"):
+        send(b"value", key=key)
+        page.goto(f"/topics/{topic}")
+        widths.append(page.locator(".value").first.bounding_box()["width"])
+        assert (
+            page.locator(".key").first.evaluate("key => key.scrollWidth <= key.clientWidth") or len(key) > 14
+        )
+
+    assert widths[0] > widths[1] > widths[2]
