@@ -22,9 +22,11 @@ FIRST_CLUSTER = "7894063"
 FIRST_REPLICATED = "062f96f"
 FIRST_RELEASE = "12eea7e"
 LAST_WITHOUT_JOURNAL = "c7b9579"
-LAST_RELEASE = "b8c787d"
+VERSION_0_5 = "b8c787d"
+LAST_RELEASE = "955dba7a"
 UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
     LAST_RELEASE,
+    pytest.param(VERSION_0_5, marks=pytest.mark.long),
     pytest.param(FIRST_CLUSTER, marks=pytest.mark.long),
     pytest.param(LAST_WITHOUT_JOURNAL, marks=pytest.mark.long),
     pytest.param(FIRST_REPLICATED, marks=pytest.mark.long),

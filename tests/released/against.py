@@ -1,7 +1,7 @@
 """Run these tests on a released version, which must pass all of them; or let it make the tables of what it offers.
 
-python -m tests.released.against b8c787d
-python -m tests.released.against b8c787d --tables
+python -m tests.released.against 955dba7a
+python -m tests.released.against 955dba7a --tables
 """
 
 from __future__ import annotations

@@ -116,7 +116,7 @@ def _group(wires: Sequence[Wire], coordinator: Wire, name: str, kind: str) -> di
         "protocol": group.assignor_name,
         "members": [
             [each.member_id, getattr(each, "instance_id", None), each.client_id, each.member_epoch]
-            for each in sorted(group.members, key=lambda member: member.client_id)
+            for each in sorted(group.members, key=lambda member: member.member_id)
         ],
         "partitions": {read.name_of(place): [*at, clients.get(place)] for place, at in progress.items()},
     }

@@ -2,7 +2,7 @@
 
 The released version makes them:
 
-    python -m tests.released.against b8c787d --tables
+    python -m tests.released.against 955dba7a --tables
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The first promise for `data/6`: brokers and clusters of `b8c787d` with every kind of state that it stores."""
+"""The first promise for brokers and clusters of `b8c787d` and `955dba7a`, with many kinds of state at once."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from tests.released.served import Served
 from tests.released.test_data import assert_same, repeat_last_batches, write_more
 from tests.released.test_three_brokers import Leaders, opened, write_as
 
+RELEASES = [(6, "b8c787d"), (9, "955dba7a")]
 END_TXN = 26
 KAFKAS_NAMES = {"_AUTHENTICATION": "SASL_AUTHENTICATION_FAILED"}  # the expectations have librdkafka's
 # The stored members send no heartbeats, and must outlast a slow start.
@@ -25,9 +26,10 @@ SESSIONS = {
 }
 
 
+@pytest.mark.parametrize(("version", "commit"), RELEASES)
 @pytest.mark.parametrize("end", ["clean", "killed"])
-def test_a_released_broker_has_every_kind_of_state_and_goes_on_with_it(end, tmp_path):
-    data, expected = archives.unpack(f"6/data-b8c787d-{end}", tmp_path)
+def test_a_released_broker_has_every_kind_of_state_and_goes_on_with_it(end, version, commit, tmp_path):
+    data, expected = archives.unpack(f"{version}/data-{commit}-{end}", tmp_path)
     options = [f"--set={name}={value}" for name, value in SESSIONS.items()]
 
     with Served(data, *options) as broker, broker.wire() as wire:
@@ -35,9 +37,10 @@ def test_a_released_broker_has_every_kind_of_state_and_goes_on_with_it(end, tmp_
         go_on(expected, [wire])
 
 
+@pytest.mark.parametrize(("version", "commit"), RELEASES)
 @pytest.mark.parametrize("end", ["clean", "killed"])
-def test_a_released_cluster_has_every_kind_of_state_and_goes_on_with_it(end, tmp_path):
-    data, expected = archives.unpack(f"6/cluster-b8c787d-{end}", tmp_path)
+def test_a_released_cluster_has_every_kind_of_state_and_goes_on_with_it(end, version, commit, tmp_path):
+    data, expected = archives.unpack(f"{version}/cluster-{commit}-{end}", tmp_path)
     logins = expected.pop("logins")
 
     with opened(data, len(expected["brokers"]), **SESSIONS) as (cluster, wires):
