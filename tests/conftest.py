@@ -16,6 +16,8 @@ from hypothesis import HealthCheck, settings
 
 import kbroker
 from tests.support import clients
+from tests.support.times import FileTimes
+from tools.stages import TIMES_VARIABLE
 
 settings.register_profile(
     "kbroker",
@@ -49,6 +51,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Tell the helpers what was asked for."""
     keep_bytecode()
+    if path := os.environ.pop(TIMES_VARIABLE, None):  # workers report to this process, and must not write too
+        config.pluginmanager.register(FileTimes(Path(path)))
     clients.required = bool(config.getoption("--require-clients"))
     wanted = os.environ.get("KBROKER_TESTS_ON", "source")
     if (wanted == "compiled") != kbroker.is_compiled():

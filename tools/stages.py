@@ -1,6 +1,7 @@
 """Run targets of the Makefile as stages, and print the time that each took.
 
 Stages run in the order given. `a+b` runs two side by side, and prints the output of b when both have ended.
+The seconds of each test file are kept in .cache/times/STAGE.tsv, and the slowest files are printed at the end.
 """
 
 # ruff: noqa: T201, TID251 -- a command line
@@ -15,6 +16,11 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
+
+TIMES = Path(".cache/times")
+TIMES_VARIABLE = "TEST_FILE_TIMES"  # names the file to which tests/conftest.py appends
+SLOWEST_SHOWN = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +50,25 @@ def main() -> int:
             results.append(result)
         if not (arguments.keep_going or all(result.passed for result in results)):
             break
+    print_slowest_files([result.target for result in results])
     print("", *results, f"{time.monotonic() - began:.0f} s in all", sep="\n")
     return 0 if all(result.passed for result in results) else 1
+
+
+def print_slowest_files(targets: list[str]) -> None:
+    rows = [
+        (float(seconds), name, target)
+        for target in targets
+        for seconds, name in (line.split("\t") for line in times_of(target).read_text().splitlines())
+    ]
+    if rows:
+        print(f"\nThe slowest test files (all are in {TIMES}):")
+    for seconds, name, target in sorted(rows, reverse=True)[:SLOWEST_SHOWN]:
+        print(f"{seconds:6.1f} s  {name} ({target})")
+
+
+def times_of(target: str) -> Path:
+    return TIMES.absolute() / f"{target}.tsv"
 
 
 def run_side_by_side(first: str, *others: str) -> list[Result]:
@@ -57,9 +80,14 @@ def run_side_by_side(first: str, *others: str) -> list[Result]:
 def run(target: str, *, capture: bool) -> Result:
     """Run one target. Its time limit is in the Makefile."""
     began = time.monotonic()
+    TIMES.mkdir(parents=True, exist_ok=True)
+    times_of(target).write_text("")
+    environment = {**os.environ, TIMES_VARIABLE: str(times_of(target))}
     with tempfile.TemporaryFile("w+", errors="replace") as output:
         command = ["make", "--no-print-directory", target]
-        process = subprocess.Popen(command, stdout=output if capture else None, stderr=subprocess.STDOUT)
+        process = subprocess.Popen(
+            command, env=environment, stdout=output if capture else None, stderr=subprocess.STDOUT
+        )
         _, status, usage = os.wait4(process.pid, 0)
         process.returncode = os.waitstatus_to_exitcode(status)
         output.seek(0)

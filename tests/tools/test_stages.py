@@ -1,13 +1,15 @@
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from tests.support.clients import require
 from tools import stages
 
-MAKEFILE = """
+ROOT = Path(__file__).parents[2]
+MAKEFILE = f"""
 good:
 \t@echo output of good
 bad:
@@ -16,6 +18,8 @@ writer:
 \t@echo through the pipe >pipe
 reader:
 \t@cat pipe
+tests:
+\t@cd {ROOT} && {sys.executable} -m pytest -q -n 1 tests/test_model.py tests/test_racks.py
 pipe:
 \t@mkfifo pipe
 """
@@ -54,3 +58,11 @@ def test_stages_joined_by_a_plus_run_at_the_same_time(run):
 
     assert 0 == status
     assert "through the pipe" in output
+
+
+def test_the_time_of_each_test_file_is_kept_once_and_printed(run, tmp_path):
+    status, _, output = run("tests")
+
+    kept = [line.split("\t")[1] for line in (tmp_path / ".cache/times/tests.tsv").read_text().splitlines()]
+    assert (0, ["tests/test_model.py", "tests/test_racks.py"]) == (status, sorted(kept))
+    assert re.search(r"^ +\d+\.\d s  tests/test_racks.py \(tests\)$", output, re.MULTILINE)
