@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.shown_commands import as_pattern, commands_in
 from tests.support.waiting import eventually
 
 PAGE = (Path(__file__).parents[1] / "docs/tutorial.md").read_text()
@@ -24,13 +25,7 @@ LIMIT_S = 60
 def steps(heading):
     """Return the commands below a heading, each with the lines that the page shows as its output."""
     section = PAGE.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    blocks = "".join(re.findall(r"^```console\n(.*?)^```$", section, re.DOTALL | re.MULTILINE))
-    return re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", blocks, re.MULTILINE)
-
-
-def as_pattern(shown):
-    """Return the pattern of an output in which `...` stands for any text."""
-    return ".*".join(map(re.escape, shown.split("...")))
+    return commands_in(section)
 
 
 class Reader:

@@ -36,7 +36,7 @@ TESTS = {
     "jinja2": "console/test_display.py",
     "jmespath": "client/test_record_filters.py",
     "joserfc": "security/sasl/test_tokens.py",
-    "jsonschema": "schemas/test_json_schema.py schemas/test_protobuf_data.py",
+    "jsonschema": "schemas/test_json_schema.py schemas/test_protobuf_data.py schemas/test_numbers.py",
     "msgspec": "peers/test_hello.py cluster/test_commands.py cluster/test_journal.py cluster/test_state.py"
     " client/test_decoding.py",
     "obstore": "bucket/test_cloud.py",
