@@ -1,6 +1,7 @@
 """Run targets of the Makefile as stages, and print the time that each took.
 
-Stages run in the order given. `a+b` runs two side by side, and prints the output of b when both have ended.
+Stages run in the order given. `a,b+c` runs two lanes side by side: a and then b, beside c. The output of the first lane is
+printed at once, and that of the others when all have ended.
 The seconds of each test file are kept in .cache/times/STAGE.tsv, and the slowest files are printed at the end.
 """
 
@@ -33,7 +34,7 @@ class Result:
 
     def __str__(self) -> str:
         outcome = "passed" if self.passed else "FAILED"
-        return f"{self.target:<20} {outcome} in {self.seconds:4.0f} s, {self.cpu_seconds:4.0f} s of CPU"
+        return f"{self.target:<22} {outcome} in {self.seconds:4.0f} s, {self.cpu_seconds:4.0f} s of CPU"
 
 
 def main() -> int:
@@ -45,9 +46,7 @@ def main() -> int:
     results: list[Result] = []
     for stage in arguments.stages:
         print(f"\n--- {stage}", flush=True)
-        for result in run_side_by_side(*stage.split("+")):
-            print(f"{result.output}--- {result}", flush=True)
-            results.append(result)
+        results += run_side_by_side(*stage.split("+"), keep_going=arguments.keep_going)
         if not (arguments.keep_going or all(result.passed for result in results)):
             break
     print_slowest_files([result.target for result in results])
@@ -71,10 +70,25 @@ def times_of(target: str) -> Path:
     return TIMES.absolute() / f"{target}.tsv"
 
 
-def run_side_by_side(first: str, *others: str) -> list[Result]:
+def run_side_by_side(first: str, *others: str, keep_going: bool) -> list[Result]:
     with ThreadPoolExecutor() as threads:
-        running = [threads.submit(run, target, capture=True) for target in others]
-        return [run(first, capture=False), *(each.result() for each in running)]
+        running = [threads.submit(run_lane, lane, capture=True, keep_going=keep_going) for lane in others]
+        shown = run_lane(first, capture=False, keep_going=keep_going)
+        captured = [result for each in running for result in each.result()]
+    for result in captured:
+        print(f"{result.output}--- {result}", flush=True)
+    return shown + captured
+
+
+def run_lane(lane: str, *, capture: bool, keep_going: bool) -> list[Result]:
+    results = []
+    for target in lane.split(","):
+        results.append(result := run(target, capture=capture))
+        if not capture:
+            print(f"--- {result}", flush=True)
+        if not (result.passed or keep_going):
+            break
+    return results
 
 
 def run(target: str, *, capture: bool) -> Result:

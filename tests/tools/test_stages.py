@@ -53,6 +53,11 @@ def test_a_stage_that_fails_beside_another_fails_the_run_and_shows_its_output(ru
     assert "output of bad" in output
 
 
+def test_a_failure_ends_its_lane_unless_the_run_keeps_going(run):
+    assert (1, [("good", "passed"), ("bad", "FAILED")]) == run("good+bad,pipe")[:2]
+    assert (1, [("bad", "FAILED"), ("good", "passed")]) == run("--keep-going", "bad,good")[:2]
+
+
 def test_stages_joined_by_a_plus_run_at_the_same_time(run):
     status, _, output = run("pipe", "writer+reader")
 
@@ -60,6 +65,7 @@ def test_stages_joined_by_a_plus_run_at_the_same_time(run):
     assert "through the pipe" in output
 
 
+@pytest.mark.slow
 def test_the_time_of_each_test_file_is_kept_once_and_printed(run, tmp_path):
     status, _, output = run("tests")
 
