@@ -6,7 +6,8 @@ each, and where there is none for the Python at hand the module beside it is imp
     HATCH_BUILD_HOOK_ENABLE_CUSTOM=true python -m pip wheel --no-deps .
 
 With KBROKER_COMPILE_CACHE=FOLDER the generated C and the extensions stay there. If the next build generates the same C,
-as after most changes of other modules, the C compiler does not run.
+as after most changes of other modules, the C compiler does not run. KBROKER_COMPILE_OPTIMIZATION=0 makes a slower build in
+a fraction of the time, for tests.
 
 An editable install is never compiled: what is edited would not be what runs.
 """
@@ -27,6 +28,7 @@ _QUIET = "-Wno-misleading-indentation"
 # Python needs only the functions `PyInit_*`. The table of all other names would stay in every broker's memory.
 C_OPTIONS = (_QUIET, "-fvisibility=hidden")
 CACHE_VARIABLE = "KBROKER_COMPILE_CACHE"
+OPTIMIZATION_VARIABLE = "KBROKER_COMPILE_OPTIMIZATION"
 
 
 class CompileHook(BuildHookInterface[Any]):
@@ -66,7 +68,7 @@ def _compile(root: Path, modules: list[str], work: Path) -> dict[str, Path]:
     os.chdir(root)
     extensions = mypycify(
         [*MYPY_OPTIONS, *modules],
-        opt_level="2",
+        opt_level=os.environ.get(OPTIMIZATION_VARIABLE, "2"),
         debug_level="0",
         target_dir=str(work / "c"),
         group_name="kbroker",
