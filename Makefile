@@ -38,17 +38,23 @@ ON ?= source
 # SHORT=yes leaves repetitions to `make everything`: the tests with the marker `long`, two thirds of a property's examples,
 # and the types for macOS. `make test` and `make integration` set it.
 SHORT ?= no
+COMPILED := .cache/compiled
+OPTIMIZATION := 2
 ifeq ($(SHORT),yes)
-SELECTED := -m 'not long' --hypothesis-profile=short
+SELECTED := -m 'not long$(if $(MARKED), and $(MARKED))' --hypothesis-profile=short
+# The same generated C, compiled in a quarter of the time. The image, and so Kubernetes, has the optimised build.
+COMPILED := .cache/compiled-short
+OPTIMIZATION := 0
 endif
 
 # Without bytecode, each of the hundreds of processes that the tests start would compile its modules anew.
 unexport PYTHONDONTWRITEBYTECODE
+# Maven only copies jars here, and ends before the optimizing compiler has paid off.
+export MAVEN_OPTS ?= -XX:TieredStopAtLevel=1
 
 # Exact versions of every dependency; /dev/null takes the newest.
 CONSTRAINTS ?= constraints.txt
 
-COMPILED := .cache/compiled
 COMPILED_STAMP := $(COMPILED)/.made
 CAN_COMPILE = $(shell command -v cc >/dev/null && $(BIN)/python -c 'import os, sysconfig; \
 	print(os.path.exists(sysconfig.get_path("include") + "/Python.h") or "")' 2>/dev/null)
@@ -73,7 +79,7 @@ SIM_TESTS ?= tests/sim
 # The part of them that `make test` runs: the model, and each rule of replication on real brokers.
 SIM_RULES := tests/sim/spec tests/sim/rules
 UNIT_TESTS ?= tests --ignore=tests/sim --ignore=tests/compat --ignore=tests/faults --ignore=tests/image --ignore=tests/kubernetes \
-	--ignore=tests/browser
+	--ignore=tests/browser --ignore=tests/readme
 # One process per core; PYTEST_ARGS="-n 0" runs all in one.
 SPREAD := -n auto --dist worksteal
 # Many unit tests wait for a broker, so one more process fills the idle time.
@@ -81,8 +87,10 @@ UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 # Scenarios with real processes mostly wait, so more of them run than there are cores. The tests of a file share brokers.
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
-WITH_CLIENTS := compiled-tenth compiled-compat+aimed-others compiled-cluster-tenth browser
-WITH_FAULTS := compiled-faults compiled-power-cuts
+# Lanes of tools/stages.py. At most two that depend on the real clock run side by side; the simulation fills their idle time.
+WITH_CLIENTS := compiled-compat,compiled-tenth,compiled-cluster-tenth,browser
+WITH_FAULTS := compiled-faults,compiled-power-cuts
+SLOW := slow-unit,python-clients
 # The Python of Debian 13, which docker/Dockerfile builds on.
 IMAGE_PYTHON := 3.13
 # macOS has no timeout(1); there each test's own limit must do.
@@ -92,7 +100,7 @@ LIMIT := $(shell command -v timeout >/dev/null && echo timeout -s INT -k 60)
 # Stages print one after the other, also under `make -j`.
 .NOTPARALLEL:
 
-.PHONY: help run test integration everything style format types unit sim fuzz compiled faults failover power-cuts compat \
+.PHONY: help run test slow readme integration everything style format types unit sim fuzz compiled faults failover power-cuts compat \
 	integration-clients integration-faults integration-containers browser screenshot oldest docs image containers kubernetes dist bench clean
 
 help:  ## this list
@@ -103,24 +111,28 @@ help:  ## this list
 run: $(RUN_STAMP) $(BUILT)  ## install what the broker needs and start it on 127.0.0.1:9092 (ARGS="--data-dir DIR ...")
 	@exec env KBROKER_PORT_OPTION='make run ARGS="--port 9093"' $(KBROKER) start $(ARGS)
 
-test: $(DEV_STAMP)  ## style, types, unit tests, the simulation of the rules and the Python clients: needs only Python and make
-	@SHORT=yes $(STAGES) style python-clients+types+collected+few-seeds unit+aimed-rules
+test: $(DEV_STAMP)  ## style, types, the quick tests of every package, the simulated rules, a stock client: needs only Python and make
+	@SHORT=yes $(STAGES) style collected,quick-unit+types,aimed-rules
 
-integration: $(DEV_STAMP)  ## the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
-	@SHORT=yes $(STAGES) --keep-going beside-image+image $(WITH_CLIENTS) $(WITH_FAULTS) kubernetes+beside-kubernetes
+slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scenarios of the Python clients: needs only Python and make
+	@SHORT=yes $(STAGES) --keep-going $(SLOW)
+
+integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
+	@SHORT=yes $(STAGES) --keep-going compiled,oldest,readme+drivers,kubernetes-programs+image \
+		$(WITH_CLIENTS),$(WITH_FAULTS)+aimed-others,more-seeds kubernetes+containers,$(SLOW)
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+drivers $(WITH_CLIENTS) oldest
+	@SHORT=yes $(STAGES) --keep-going compiled+drivers $(WITH_CLIENTS)+aimed-others oldest+readme
 
 integration-faults: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+jars+more-seeds $(WITH_FAULTS)
+	@SHORT=yes $(STAGES) --keep-going compiled+jars+more-seeds $(WITH_FAULTS) $(SLOW)
 
 integration-containers: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going image+jars+kubernetes-programs kubernetes+containers
 
 everything: $(DEV_STAMP)  ## all tests on all set-ups, Apache Kafka too: before a release (hours)
-	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest aimed many-seeds spec fuzz recipes-and-chaos faults failover \
+	@$(STAGES) --keep-going style+types docs jars unit unit-image-python oldest readme aimed many-seeds spec fuzz recipes-and-chaos faults failover \
 		many-power-cuts compat compiled-unit compiled-faults compiled-compat compiled-cluster compat-kafka browser browser-kafka \
 		image containers kubernetes dist
 
@@ -184,6 +196,9 @@ screenshot: $(BROWSER_STAMP)  ## docs/console.png anew (ARGS="--all DIR": every 
 oldest: $(DEV_STAMP)  ## the lower bounds of pyproject.toml in an environment of their own, and the wheel beside an old FastAPI
 	$(if $(LIMIT),$(LIMIT) $(UNIT_LIMIT)) $(BIN)/python -m tools.oldest $(PYTEST_ARGS)
 
+readme: $(DEV_STAMP)  ## README's first screen to the letter, in a copy of the clone with an environment of its own
+	$(PYTEST) tests/readme $(PYTEST_ARGS)
+
 docs: $(DOCS_STAMP)  ## the manual as a site in .cache/manual/site; a broken link fails (ARGS=--serve: show it on 127.0.0.1:8000)
 	$(BIN)/python -m tools.manual $(ARGS)
 
@@ -212,14 +227,6 @@ clean:  ## remove the environment, caches and build results
 compiled-%:
 	@$(MAKE) ON=compiled $*
 
-# The image's build keeps one core busy for minutes. This is the work of the other one.
-beside-image:
-	@$(STAGES) --keep-going compiled+drivers+kubernetes-programs oldest
-
-# The chart's tests mostly wait for pods, and last longer than these two together.
-beside-kubernetes:
-	@$(STAGES) --keep-going containers more-seeds
-
 jars: $(RUN_STAMP)
 	$(BIN)/python -m tools.kafka install
 
@@ -229,7 +236,13 @@ drivers: jars $(DEV_STAMP)
 
 # Writes the bytecode of the tests once, beside mypy. Each of pytest's workers would do it for itself.
 collected: $(DEV_STAMP)
-	$(PYTEST) tests --ignore=tests/browser --collect-only -qqqq
+	$(PYTEST) $(UNIT_TESTS) --collect-only -qqqqq
+
+quick-unit:
+	@$(MAKE) unit SHORT=yes MARKED="not slow"
+
+slow-unit:
+	@$(MAKE) unit SHORT=yes MARKED=slow
 
 python-clients:
 	@$(MAKE) compat COMPAT_TESTS="tests/compat --python-clients"
@@ -240,9 +253,6 @@ aimed-rules:
 # One process, for the time in which the compat scenarios wait for their clients.
 aimed-others:
 	@$(MAKE) aimed SIM_TESTS="tests/sim $(addprefix --ignore=,$(SIM_RULES))" SPREAD=
-
-few-seeds:
-	@$(MAKE) seeds SEEDS=3
 
 more-seeds:
 	@$(MAKE) seeds SEEDS=40 SEED_OPTIONS=--jobs=1
@@ -320,7 +330,7 @@ $(DOCS_STAMP): $(RUN_STAMP)
 $(COMPILED_STAMP): $(DEV_STAMP) packaging/compile.py $(shell find kbroker -name '*.py')
 	@[ -n "$(CAN_COMPILE)" ] || { echo 'the build needs a C compiler and Python headers: apt-get install gcc python3-dev' >&2; exit 1; }
 	rm -rf $(COMPILED)
-	HATCH_BUILD_HOOK_ENABLE_CUSTOM=true KBROKER_COMPILE_CACHE=$(CURDIR)/.cache/compiling \
-		$(BIN)/python -m hatchling build -t wheel -d $(COMPILED)/wheel
+	HATCH_BUILD_HOOK_ENABLE_CUSTOM=true KBROKER_COMPILE_CACHE=$(CURDIR)/.cache/compiling-$(OPTIMIZATION) \
+		KBROKER_COMPILE_OPTIMIZATION=$(OPTIMIZATION) $(BIN)/python -m hatchling build -t wheel -d $(COMPILED)/wheel
 	$(BIN)/python -m pip install --quiet --no-deps --target $(COMPILED)/lib $(COMPILED)/wheel/*.whl
 	@touch $@

@@ -24,6 +24,7 @@ CERTIFICATES = (ROOT / "docs/certificates.md").read_text()
 TEXTS = [
     *ROOT.glob("*.md"),
     *(ROOT / "docs").rglob("*.md"),
+    *ROOT.glob("tests/*.md"),
     *ROOT.glob("tests/*/*.md"),
     *ROOT.glob("helm/*/*.md"),
 ]
@@ -93,6 +94,7 @@ def test_the_certificate_of_a_broker_alone_is_accepted_by_strict_clients(tmp_pat
     assert ("localhost", None) == seen
 
 
+@pytest.mark.slow
 def test_certificates_of_both_sides_are_accepted_by_strict_clients_and_a_strict_broker(tmp_path):
     """RFC 5280: an authority says what its key is for. OpenSSL's `req -x509` does not by itself."""
     follow(recipe_with("our authority"), tmp_path)
@@ -109,6 +111,7 @@ def test_certificates_of_both_sides_are_accepted_by_strict_clients_and_a_strict_
     assert ("broker", "client") == seen
 
 
+@pytest.mark.slow
 def test_the_recipe_signs_no_name_that_a_request_asks_for(tmp_path):
     asking = "/CN=$name -addext subjectAltName=URI:urn:kbroker:broker"
     follow(recipe_with("our authority").replace("/CN=$name", asking), tmp_path)
@@ -118,6 +121,7 @@ def test_the_recipe_signs_no_name_that_a_request_asks_for(tmp_path):
     assert (True, False) == (b"urn:kbroker" in request, b"urn:kbroker" in certificate)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "code", blocks(CLIENTS, "First lines", "python"), ids=["kafka-python", "confluent", "aiokafka"]
 )
@@ -135,6 +139,7 @@ def test_first_lines_of_a_client_print_what_they_have_sent(code):
             program.communicate(timeout=LIMIT_S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["README.md", "docs/testing.md", "docs/faults.md"])
 def test_the_first_test_of_a_text_passes_in_a_folder_of_its_own(text, tmp_path):
     test = re.findall(r"^```python\n(.*?)^```$", (ROOT / text).read_text(), re.DOTALL | re.MULTILINE)[0]

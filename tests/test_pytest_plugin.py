@@ -17,6 +17,8 @@ from tests.support.peers import free_ports
 from tests.support.raw_client import RawClient, address_of
 from tools.kafka import Kafka, missing
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 100
 ROOT = Path(__file__).resolve().parents[1]
 

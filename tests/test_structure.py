@@ -67,6 +67,7 @@ def test_all_that_pyproject_names_is_compiled_or_none_of_it():
     assert {is_compiled()} == {path.suffix == ".so" for path in origins}
 
 
+@pytest.mark.slow
 def test_imports_point_one_way():
     result = subprocess.run(
         [Path(sys.executable).parent / "lint-imports", "--no-cache"],

@@ -16,6 +16,8 @@ import pytest
 from tests.support.shown_commands import as_pattern, commands_in
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 PAGE = (Path(__file__).parents[1] / "docs/tutorial.md").read_text()
 SERVERS = "localhost:9092,localhost:9093,localhost:9094"
 ACTIVATE = ". .venv/bin/activate"

@@ -1,4 +1,4 @@
-# The stages of .ci/run as jobs side by side, and `make test` on macOS.
+# The stages of .ci/run as jobs side by side, and `make test slow` on macOS.
 name: ci
 
 on:
@@ -76,4 +76,4 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
-      - run: make test PYTHON=python
+      - run: make test slow PYTHON=python

@@ -24,7 +24,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - uses: azure/setup-helm@v4
-      - run: make test PYTHON=python
+      - run: make test slow PYTHON=python
       - run: make dist PYTHON=python ARGS="--tag $GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4
         with:

@@ -33,7 +33,10 @@ from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
 from tests.support.routing import coordinator_of
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, fdatasync and namespaces")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, fdatasync and namespaces"),
+]
 
 LARGE = build_batch([record(bytes(700_000), key=b"key")])
 

@@ -15,6 +15,8 @@ from tests.support import raw_groups
 from tests.support.inside import Broker
 from tests.support.prometheus import FILES, scraping
 
+pytestmark = pytest.mark.slow
+
 DASHBOARD = json.loads((FILES / "dashboard.json").read_text())
 VARIABLES = {"instance": "127.0.0.1:.*", "topic": "orders", "__rate_interval": "5m"}
 

@@ -76,6 +76,7 @@ def test_a_client_that_uses_all_its_cpu_is_marked_as_busy():
     assert "reached (client busy)" == row("fetch", values, {"fetch": {"kafka": 0.97, "kbroker": 0.5}})[-1]
 
 
+@pytest.mark.slow
 def test_every_page_holds_every_metric_that_was_measured():
     values = {metric.key: {"kafka": [1.0], "kbroker": [1.0], BEFORE: [1.0]} for metric in METRICS}
 

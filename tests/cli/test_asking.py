@@ -70,6 +70,7 @@ def test_ctrl_c_at_the_question_ends_it_at_once(process, deleting):
     assert is_there()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("typed", "code", "stays"), [(b"y\n", 0, False), (b"\n", 1, True), (b"no\n", 1, True)]
 )

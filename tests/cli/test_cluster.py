@@ -10,6 +10,8 @@ from tests.cli.conftest import LIMIT_S, on_terminal
 from tests.support.long import long_except
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 
 def status_when(cli, holds):
     return eventually(

@@ -26,6 +26,7 @@ def test_a_cordon_must_name_the_log_directory(cli):
     assert "must be * or" in cli("config", "set", "broker", 0, "cordoned.log.dirs=/elsewhere", code=1).err
 
 
+@pytest.mark.slow
 def test_a_fourth_broker_is_filled_emptied_and_unregistered(cli, monkeypatch):
     with Cluster(3, config={"kbroker.move.disk.percent.max": 100}) as cluster:
         monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster.bootstrap_servers)

@@ -40,6 +40,7 @@ def line_with(process, words):
     return next(line.decode().split()[-1] for line in process.stderr if words in line.decode())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["console", pytest.param("registry", marks=pytest.mark.long)])
 def test_the_first_request_starts_the_registry_in_the_one_process_beside_the_broker(
     process, cli, tmp_path, name
@@ -58,6 +59,7 @@ def test_the_first_request_starts_the_registry_in_the_one_process_beside_the_bro
     assert (b"", 0) == (running.communicate(timeout=LIMIT_S)[1], running.returncode)
 
 
+@pytest.mark.slow
 def test_the_console_takes_the_token_of_the_environment_and_does_not_print_it(process, environment):
     environment["KBROKER_CONSOLE_TOKEN"] = "0123456789abcdef"
     running = process("dev", "--brokers", "1", "--port", "0", "--no-registry")

@@ -387,6 +387,7 @@ NAMES = [f"00000000000000000000{suffix}" for suffix in DUMPERS] + list(CHECKPOIN
 FLAGS = [(), ("--verify",), ("--deep-iteration",), ("--print-data-log",)]
 
 
+@pytest.mark.slow
 @settings(max_examples=150, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.sampled_from(NAMES), st.binary(max_size=300), st.sampled_from(FLAGS))
 def test_random_files_end_in_an_exit_code(tmp_path, name, data, flags):
@@ -395,6 +396,7 @@ def test_random_files_end_in_an_exit_code(tmp_path, name, data, flags):
     assert run(written(tmp_path, name, data), flags=flags).exit_code in (0, 1)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.data(), st.sampled_from(FLAGS), st.booleans())
 def test_mutated_segments_end_in_an_exit_code(tmp_path, data, flags, sealed):

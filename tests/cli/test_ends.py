@@ -9,6 +9,8 @@ import pytest
 from kbroker.protocol.records import Record, build_batch
 from tests.cli.conftest import LIMIT_S, on_terminal
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(("how", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
 def test_a_signal_ends_following_without_a_word(process, cli, topic, how, code):

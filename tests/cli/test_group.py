@@ -60,6 +60,7 @@ def test_groups_are_listed_and_described_with_their_lag(cli, filled, group):
     assert ("Empty", 2, []) == (told["state"], told["lag"], told["members"])
 
 
+@pytest.mark.slow
 def test_a_lag_that_is_not_known_is_not_zero(cli, process, filled, group):
     cli("group", "reset-offsets", group, "--topic", f"{filled}:0", "--to", "1", "--execute")
     assert 2 == cli("group", "describe", group, "-o", "json").json["lag"]
@@ -75,6 +76,7 @@ def test_a_lag_that_is_not_known_is_not_zero(cli, process, filled, group):
     ending(member)
 
 
+@pytest.mark.slow
 def test_rows_carry_the_state_and_members_without_partitions(cli, process, topic, group):
     """Four members for three partitions: one has none."""
     cli("produce", topic, stdin=b"one\n")

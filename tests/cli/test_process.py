@@ -19,6 +19,8 @@ from kbroker.cli import process as process_module
 from tests.support.memory_disk import MemoryDisk
 from tests.support.peers import free_ports
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[2]
 LIMIT_S = 60
 

@@ -35,6 +35,7 @@ def test_every_compression_and_acknowledgement(cli, broker, topic, codec, acks):
     assert [b"value"] * 100 == values(broker, topic)
 
 
+@pytest.mark.slow
 def test_more_than_a_batch_holds_goes_in_several(cli, broker, topic):
     big = b"x" * 300_000
 

@@ -2,6 +2,8 @@
 
 from collections import Counter
 
+import pytest
+
 from kbroker.client.replicas import plan
 from kbroker.protocol.messages.metadata import MetadataResponsePartition, MetadataResponseTopic
 from kbroker.testing import Cluster
@@ -30,6 +32,7 @@ def test_replicas_that_are_not_in_sync_go_first_and_a_move_under_way_is_left_alo
     )
 
 
+@pytest.mark.slow
 def test_topics_gain_and_lose_replicas_with_their_records(cli, monkeypatch):
     with Cluster(3) as cluster:
         monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster.bootstrap_servers)

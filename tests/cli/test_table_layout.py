@@ -128,6 +128,7 @@ def dry_run_with_a_move(name):
         return streams[0].getvalue().decode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "length", [70, pytest.param(6, marks=pytest.mark.long), pytest.param(200, marks=pytest.mark.long)]
 )

@@ -16,6 +16,8 @@ from tests.support.acls import AUTHORIZER
 from tests.support.transactions import leave_hanging
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 Cli = Callable[..., Done]
 TIMEOUT_MS = 600_000
 STRAY = 4242  # a producer id that no coordinator knows

@@ -66,6 +66,7 @@ async def everything(reader, *, backwards, count=7, seconds=math.inf, **options)
     return entries[::-1] if backwards else entries
 
 
+@pytest.mark.slow
 @BOTH_WAYS
 @pytest.mark.parametrize("fetch_bytes", [1, 400, 1 << 20])
 async def test_pages_have_every_record_once_in_the_order_of_time(cluster, mixed, backwards, fetch_bytes):

@@ -13,6 +13,8 @@ from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
 from kbroker.testing import Broker
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60
 
 

@@ -170,6 +170,7 @@ def test_a_cancelled_move_keeps_new_members_until_enough_old_ones_are_in_sync():
     assert (ALL, (0, 1)) == (scene.partition.replicas, scene.partition.isr)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_any_order_of_commands_keeps_a_majority_in_the_set_and_the_leader_in_it(seed):
     chance, scene, copy = random.Random(seed), Scene(ALL, brokers=5), ClusterState()

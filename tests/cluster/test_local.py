@@ -608,6 +608,7 @@ def count_operations():
     return disk.operations - new_disk().operations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep, seeds", [("none", 1), ("all", 1), ("torn", 8)])
 def test_a_power_cut_at_any_operation_loses_nothing_that_was_answered(keep, seeds):
     for crash_at in range(1, count_operations() + 1):

@@ -50,11 +50,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         config.hook.pytest_deselected(items=[item for item in items if not _needs_only_python(item)])
         items[:] = filter(_needs_only_python, items)
         return
-    for item in filter(_repeats_make_test, items):
+    for item in filter(_repeats_make_slow, items):
         item.add_marker(pytest.mark.long)
 
 
-def _repeats_make_test(item: pytest.Item) -> bool:
+def _repeats_make_slow(item: pytest.Item) -> bool:
     """Tell whether `--python-clients` runs all of this test. One that asks for `clients` meets fewer of them there."""
     return (
         HERE in item.path.parents

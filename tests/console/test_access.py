@@ -98,6 +98,7 @@ def test_a_link_on_another_site_opens_a_page_and_changes_nothing(broker, visitor
     assert topic in broker.topics()
 
 
+@pytest.mark.slow
 def test_a_read_only_console_behind_a_proxy_wants_the_token_of_a_broker_without_logins(broker, topic):
     [port] = free_ports(1)
     options = (*PROXIED, "--read-only", "--port", str(port))
@@ -115,6 +116,7 @@ def test_a_read_only_console_behind_a_proxy_wants_the_token_of_a_broker_without_
             assert "--read-only" in visitor.post(path, public, confirmed=1).text
 
 
+@pytest.mark.slow
 def test_a_shared_console_takes_a_login_over_https_and_limits_the_attempts(with_logins, tmp_path):
     certificates, [port] = Certificates.make(tmp_path), free_ports(1)
     url = f"https://localhost:{port}"

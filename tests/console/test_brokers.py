@@ -2,9 +2,13 @@
 
 import re
 
+import pytest
+
 from kbroker.testing import Broker, Cluster
 from tests.support.console import Visitor, console
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow
 
 
 def test_the_overview_leads_to_a_broker_with_its_listeners_partitions_and_configs(

@@ -13,6 +13,8 @@ from kbroker.testing import Cluster, FaultyBroker
 from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console
 from tests.support.long import long_except
 
+pytestmark = pytest.mark.slow
+
 NEVER_S = 10 * LIMIT_S
 ONLY_SHORT_WAITS = {
     "console.app:PAGE_SECONDS_MAX": NEVER_S,

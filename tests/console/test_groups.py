@@ -16,6 +16,8 @@ from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopo
 from tests.support.transactions import leave_hanging
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def stand_at(broker, topic):

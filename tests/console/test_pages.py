@@ -197,6 +197,7 @@ def test_destructive_changes_ask_first(broker, visitor, topic):
     assert ([], before) == (broker.records(topic), visitor.get(f"/topics/{topic}/configs").text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["-", "-dash"])
 def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
     created = visitor.follow(
@@ -269,6 +270,7 @@ def test_a_refused_form_names_the_cause_and_keeps_what_was_typed(visitor, topic,
     assert fields.get("topic", fields.get("value")).encode() in answer.body
 
 
+@pytest.mark.slow
 def test_pages_say_that_the_broker_is_dead_and_work_again_when_it_is_back():
     with Broker() as broker, console(broker.bootstrap_servers) as running:
         visitor = Visitor.with_link(running.link)
@@ -282,6 +284,7 @@ def test_pages_say_that_the_broker_is_dead_and_work_again_when_it_is_back():
         assert 200 == visitor.get("/topics").status
 
 
+@pytest.mark.slow
 def test_a_page_says_that_the_broker_hangs():
     with (
         socket.create_server(("127.0.0.1", 0)) as mute,
@@ -292,6 +295,7 @@ def test_a_page_says_that_the_broker_hangs():
     assert (503, True) == (page.status, "did not answer within" in page.text)
 
 
+@pytest.mark.slow
 def test_looking_creates_no_topic_and_no_group():
     with Broker() as broker, console(broker.bootstrap_servers) as running:
         visitor = Visitor.with_link(running.link)
@@ -303,6 +307,7 @@ def test_looking_creates_no_topic_and_no_group():
         assert "No groups to show" in visitor.get("/groups").text
 
 
+@pytest.mark.slow
 def test_a_download_that_is_broken_off_logs_no_error_and_harms_no_page():
     with Broker() as broker, console(broker.bootstrap_servers) as running:
         producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
@@ -319,6 +324,7 @@ def test_a_download_that_is_broken_off_logs_no_error_and_harms_no_page():
         assert [59] == visitor.get("/topics/large", **{"from": 59}).offsets
 
 
+@pytest.mark.slow
 def test_dev_starts_the_console_at_the_first_request_and_again_after_its_death():
     command = [*KBROKER, "dev", "--brokers", "1", "--port", "0"]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as dev:

@@ -105,6 +105,7 @@ def test_a_download_and_a_send_have_the_records_of_a_key_in_all_partitions(broke
     assert "Send 12 records" in visitor.get(search.link("Send to a topic")).text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "query, offsets",
     [
@@ -192,6 +193,7 @@ def test_many_records_are_sent_in_rounds_and_once_even_to_their_own_topic(broker
     assert values * 2 == [each.value for each in broker.records(topic)]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("jq") is None, reason="needs jq")
 @pytest.mark.parametrize("is_same_topic", [True, False])
 def test_the_command_of_a_round_sends_its_records_to_the_same_partitions(

@@ -20,6 +20,8 @@ from tests.support.raw_client import address_of
 from tests.support.registry import Api, RegistryProcess
 from tests.support.with_schemas import COUNTED, NOTE, application, log, order, order_schema
 
+pytestmark = pytest.mark.slow
+
 LIMITS = PATIENT | {
     "console.pages.selection:SCHEMA_SECONDS": 30,
     "console.pages.schemas:SUGGESTION_SECONDS": 30,

@@ -51,6 +51,7 @@ def names_from(visitor, address):
     return names
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("address", "expected"),
     [

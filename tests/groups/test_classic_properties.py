@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -20,6 +21,8 @@ from kbroker.groups.events import Answer, JoinResult, Leave, LeavingMember, Tick
 from kbroker.groups.limits import SESSION_GRAIN_S_MAX, GroupLimits
 from tests.support.group_stage import Asked, Stage
 from tests.support.long import more_examples
+
+pytestmark = pytest.mark.slow
 
 NONE = ErrorCode.NONE
 WHO = st.sampled_from("abcd")  # c and d are static members

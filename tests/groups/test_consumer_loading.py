@@ -1,5 +1,6 @@
 """Consumer groups from their log: after restarts and crashes, from compacted logs, and with records that do not fit."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -149,6 +150,7 @@ class Reader(Consumer):
             self.reading |= set(self.partitions)
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(st.lists(STEPS, min_size=10, max_size=50))
 def test_three_members_converge_without_a_partition_owned_twice(steps):

@@ -424,6 +424,7 @@ def test_an_unknown_group_is_described_as_dead(house):
     assert (ErrorCode.GROUP_ID_NOT_FOUND, "Dead") == house.groups.describe("nobody")[:2]
 
 
+@pytest.mark.slow
 def test_groups_without_members_are_deleted(house):
     house.commit("simple", {T: 5, ("t", 1): 6})
     house.stable("busy")

@@ -117,6 +117,7 @@ def test_committed_offsets_behave_like_a_dictionary_that_survives_restarts(histo
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep", ["none", "all", "torn"])
 @pytest.mark.parametrize("seed", long_except(range(3), 0))
 def test_answered_commits_and_generations_survive_a_power_cut_anywhere(seed, keep):

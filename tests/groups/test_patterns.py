@@ -91,6 +91,7 @@ def random_names(rng):
 # -- beside RE2
 
 
+@pytest.mark.slow
 def test_random_patterns_match_the_names_that_they_match_in_re2():
     rng, telling = random.Random(SEED), 0
     for _ in range(ROUNDS):
@@ -101,6 +102,7 @@ def test_random_patterns_match_the_names_that_they_match_in_re2():
     assert telling > ROUNDS / 4
 
 
+@pytest.mark.slow
 def test_damaged_patterns_are_valid_when_they_are_valid_in_re2():
     rng, refused = random.Random(SEED), 0
     names = random_names(rng)
@@ -114,6 +116,7 @@ def test_damaged_patterns_are_valid_when_they_are_valid_in_re2():
     assert ROUNDS / 4 < refused < 1.75 * ROUNDS
 
 
+@pytest.mark.slow
 def test_large_counts_match_the_longest_names_as_in_re2():
     rng = random.Random(SEED)
     names = [(unit * 249)[:length] for unit in ("a", "ab", "a.") for length in (1, 247, 248, 249)]
@@ -182,6 +185,7 @@ def test_a_refusal_names_the_fault_of_the_pattern(pattern, why):
     assert ErrorCode.INVALID_REGULAR_EXPRESSION == refused.value.code
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unit", ["a{249}", "(ab|c){249}", "((ab)*c){249}", "(a?b){0,249}", "(a|bc|){249}"])
 def test_the_largest_pattern_that_fitted_re2s_limit_of_a_release_is_accepted(unit):
     options, times = re2.Options(), 0

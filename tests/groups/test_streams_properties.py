@@ -133,6 +133,7 @@ class Life:
                 thread.stop_revoked()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [*range(12), *(pytest.param(n, marks=pytest.mark.long) for n in range(12, 400))]
 )

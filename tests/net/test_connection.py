@@ -779,7 +779,7 @@ def region_of(file: FakeFile, at: int, size: int) -> Region:
     return Region(SimpleNamespace(truncations=0), file, at, size)
 
 
-DATA = bytes(n * 7 % 251 for n in range(3 << 20))
+DATA = (bytes(n * 7 % 251 for n in range(251)) * 12_533)[: 3 << 20]
 
 
 @pytest.mark.parametrize("mapped", [True, False])

@@ -31,6 +31,8 @@ from kbroker.turn import Turn
 from tests.support.long import long_except
 from tests.support.memory_disk import MemoryDisk
 
+pytestmark = pytest.mark.slow
+
 WAIT_S = 60
 VERSION = 9
 SMALL, MEDIUM, LARGE = 100, 30_000, 600_000

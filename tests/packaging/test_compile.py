@@ -47,6 +47,7 @@ def build_data():
     return {"force_include": {}}
 
 
+@pytest.mark.slow
 def test_a_module_that_does_not_compile_leaves_no_folder(compile_py, root, temporary, capfd):
     (root / "one.py").write_text("def broken(:\n")
 

@@ -58,6 +58,7 @@ def test_addresses_with_many_handshakes_push_out_only_their_own(connect, address
     assert kept == [state_of(each) for each in flood].count("waits")
 
 
+@pytest.mark.slow
 def test_addresses_take_turns_at_tls_and_the_loop_runs_between_the_steps(stage, connect):
     socks = [connect(ip, client_hello()) for ip in [STRANGER] * 20 + [BROKER]]
     rounds = []  # the sockets that each round of the loop has answered

@@ -92,6 +92,7 @@ def has_ended(sock):
     return True
 
 
+@pytest.mark.slow
 def test_damaged_and_misplaced_hellos_leave_the_links_of_others_alone(stage, caplog):
     a, _ = stage.linked(stage.start(0, cluster_id="ours"), stage.start(1, cluster_id="ours"))
     chance = random.Random(2)

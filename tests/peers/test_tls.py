@@ -35,6 +35,7 @@ def test_brokers_exchange_large_messages_and_kafka_frames_over_tls(stage, certif
     assert payload == a.messages[0][2] == b.messages[0][2] == frames[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("issue", "logged", "told"),
     [
@@ -118,6 +119,7 @@ def test_a_listener_that_cannot_connect_brokers_stops_the_start(stage, protocol,
         stage.start(0, options, protocol=protocol)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("listener", "issue", "names", "fault"),
     [

@@ -59,6 +59,7 @@ def refused(cls, version, body) -> str:
     return str(caught.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", APIS, ids=NAMES)
 def test_unknown_tagged_fields_survive_a_round_trip(key):
     for cls, version in every_version(key):
@@ -71,6 +72,7 @@ def test_unknown_tagged_fields_survive_a_round_trip(key):
             assert body == body_of(again, version), version
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", APIS, ids=NAMES)
 def test_a_frame_cut_anywhere_is_refused(key):
     for cls, version in every_version(key):
@@ -158,6 +160,7 @@ def test_elements_are_bounded_for_the_message_as_a_whole():
     assert "partitions of 1200003 elements" in refused(ListOffsetsRequest, 1, body)
 
 
+@pytest.mark.slow
 def test_tagged_fields_are_bounded_for_the_message_as_a_whole():
     """101 topics with 10,000 tagged fields each."""
     topic = bytes(16) + b"\x02t" + bytes.fromhex("904e") + b"\x05\x00" * 10_000

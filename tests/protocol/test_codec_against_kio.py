@@ -20,6 +20,7 @@ SAMPLES = 6
 OF_KAFKA = {key: name for key, (_, name) in APIS.items() if key < OWN_KEYS_FROM}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["request", "response"])
 @pytest.mark.parametrize("key", OF_KAFKA, ids=OF_KAFKA.values())
 def test_kio_reads_what_we_write_and_we_read_what_kio_writes(key, kind):

@@ -76,6 +76,7 @@ def test_the_decompression_limit_is_exact_to_the_byte(codec, size):
     assert ErrorCode.MESSAGE_TOO_LARGE == code_of(codec, packed, size - 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", REAL_CODECS)
 def test_a_compression_bomb_takes_no_more_memory_than_the_limit(codec, tmp_path):
     """64 MiB of zeros, taken apart in a process whose greatest size tells. Beside the bound of 8 MiB there is room
@@ -149,6 +150,7 @@ def test_garbage_and_cut_data_are_invalid(codec):
     assert ErrorCode.INVALID_RECORD == code_of(codec, packed + b"more")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", REAL_CODECS)
 @more_examples(4)
 @given(data=st.data())

@@ -337,6 +337,7 @@ OTHERS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", OTHERS)
 @pytest.mark.parametrize("codec", ALL_CODECS)
 @given(records=record_lists())
@@ -347,6 +348,7 @@ def test_batches_built_by_other_libraries_are_decoded(module, codec, records):
     assert batch.crc_ok
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", OTHERS)
 @pytest.mark.parametrize("codec", ALL_CODECS)
 @given(records=record_lists())

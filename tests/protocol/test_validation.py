@@ -332,6 +332,7 @@ def test_runs_of_equal_records_are_walked_as_if_one_by_one(runs, damage, miscoun
     assert expected == code_of(with_fields(bytes(batch), count=count, last_offset_delta=count - 1))
 
 
+@pytest.mark.slow
 @more_examples(5)
 @given(
     st.data(), record_lists(), st.sampled_from(list(CODECS.values())), st.sampled_from([CONFIG, COMPACTED])
@@ -614,6 +615,7 @@ def test_a_batch_is_big_by_bytes_or_by_records():
     assert is_big(writable(many(validation.BIG_RECORDS + 1)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", [CONFIG, COMPACTED])
 @pytest.mark.parametrize("codec", ALL_CODECS)
 def test_sliced_and_unsliced_validation_give_the_same_result(codec, config):

@@ -167,6 +167,7 @@ async def test_an_append_without_a_clear_answer_is_sent_again_and_counts_once(br
     assert 1 == len(broker.records(TOPIC))
 
 
+@pytest.mark.slow
 async def test_a_write_that_cannot_be_made_is_refused_with_its_cause(broker, start, monkeypatch):
     instance = await start()
     broker.error("Produce", "TOPIC_AUTHORIZATION_FAILED")

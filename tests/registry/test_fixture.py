@@ -9,6 +9,8 @@ from tests.support.peers import free_ports
 from tests.support.registry import Api
 from tests.test_pytest_plugin import ALONE, run
 
+pytestmark = pytest.mark.slow
+
 TESTS = """
 from tests.support.registry import Api
 

@@ -6,6 +6,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
+import pytest
+
 from kbroker.client.connection import Address
 from kbroker.client.sasl import Credentials
 from kbroker.client.settings import ClientSettings
@@ -17,6 +19,8 @@ from kbroker.web.attempts import Attempts
 from kbroker.web.listening import listen
 from tests.support.raw_client import address_of
 from tests.support.registry import LIMIT_S, Api, optional, record
+
+pytestmark = pytest.mark.slow
 
 ORDER = record("a")
 

@@ -9,6 +9,8 @@ from kbroker.testing import KafkaError, SchemaRegistry, StartError
 from tests.support.registry import Api, RegistryProcess, optional, record
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow
+
 ORDER, ORDER_2 = record("a"), record("a", optional("b"))
 COMPACTED = {"cleanup.policy": "compact"}
 

@@ -15,6 +15,8 @@ from tests.released.served import Served
 from tests.released.test_data import assert_same, repeat_last_batches, write_more
 from tests.released.test_three_brokers import Leaders, opened, write_as
 
+pytestmark = pytest.mark.slow
+
 RELEASES = [(6, "b8c787d"), (9, "955dba7a")]
 END_TXN = 26
 KAFKAS_NAMES = {"_AUTHENTICATION": "SASL_AUTHENTICATION_FAILED"}  # the expectations have librdkafka's

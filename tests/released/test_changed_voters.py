@@ -18,6 +18,8 @@ from tests.released.wire import LIMIT_S, Wire
 from tests.released.written import Writer
 from tests.released.written_by_three import take_snapshot
 
+pytestmark = pytest.mark.slow
+
 FOLDER = "8/voters"
 DESCRIBE_QUORUM = 55
 LEFT = (1, 2, 3)

@@ -20,7 +20,10 @@ from tests.released.contents import contents
 from tests.released.served import COMMAND, Served
 from tests.released.wire import LIMIT_S, Wire
 
-pytestmark = pytest.mark.skipif(not hasattr(testing, "Cluster"), reason="this release has no clusters")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not hasattr(testing, "Cluster"), reason="this release has no clusters"),
+]
 
 KEPT = sorted(f"{path.parts[-3]}/cluster/killed" for path in archives.FOLDER.glob("*/cluster/killed.tar.xz"))
 HOLDER = 0  # the broker that ran alone: it leads all partitions

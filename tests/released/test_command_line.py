@@ -10,6 +10,8 @@ import pytest
 from tests.released import tables
 from tests.released.commands import Commands, has
 
+pytestmark = pytest.mark.slow
+
 OPTIONS = tables.read("options")
 
 

@@ -13,6 +13,8 @@ from tests.released.contents import contents
 from tests.released.served import Served
 from tests.released.wire import Wire, batch_of
 
+pytestmark = pytest.mark.slow
+
 PRODUCE, INIT_PRODUCER_ID = 0, 22
 ALL = -1
 NO_PRODUCER = (-1, -1, -1)

@@ -196,6 +196,7 @@ def test_a_broker_of_ones_own(kafka_broker_factory):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind, counts", [("Broker", "2 passed"), ("ExternalBroker", "1 passed, 1 skipped")])
 def test_fixtures_are_there_for_whoever_installed_kbroker(tmp_path, embedded, kind, counts):
     (tmp_path / "test_it.py").write_text(FIXTURES.format(kind=kind))
@@ -228,6 +229,7 @@ def test_a_test_creates_kafka_topic_on_its_own_broker_with_an_admin_client(kafka
     assert [b"order"] == [record.value for record in broker.records(kafka_topic)]
 
 
+@pytest.mark.slow
 def test_a_test_creates_kafka_topic_on_its_cluster_with_an_admin_client(kafka_cluster, kafka_topic):
     assert [] == kafka_cluster.topics()
 

@@ -41,6 +41,7 @@ def delete_all(wire):
     return [[each.resource_name, each.host, each.permission_type] for each in result.matching_acls]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["ignored", "killed", "snapshot"])
 def test_the_acls_for_networks_of_a_release_hold_and_can_be_deleted(tmp_path, name):
     data, stored = archives.unpack(f"{FOLDER}/{name}", tmp_path)

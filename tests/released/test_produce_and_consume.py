@@ -12,6 +12,8 @@ from tests.released.commands import has
 from tests.released.served import COMMAND
 from tests.released.wire import LIMIT_S
 
+pytestmark = pytest.mark.slow
+
 YEAR_2030_MS = 1_893_456_000_000
 
 

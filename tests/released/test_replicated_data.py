@@ -17,7 +17,10 @@ from tests.released import archives
 from tests.released.served import COMMAND
 from tests.released.wire import LIMIT_S
 
-pytestmark = pytest.mark.skipif(not hasattr(testing, "Cluster"), reason="this release has no clusters")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not hasattr(testing, "Cluster"), reason="this release has no clusters"),
+]
 
 KEPT = sorted(
     f"{path.parts[-3]}/cluster/replicated" for path in archives.FOLDER.glob("*/cluster/replicated.*")

@@ -17,6 +17,8 @@ from tests.released.commands import Commands
 from tests.released.served import COMMAND, Served
 from tests.released.wire import LIMIT_S
 
+pytestmark = pytest.mark.slow
+
 # What stands in a server.properties for configs that have no default, where nothing is no value.
 VALUES = {
     "inter.broker.listener.name": "PLAINTEXT",

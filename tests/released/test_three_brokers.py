@@ -13,7 +13,10 @@ from tests.released.test_data import PRODUCE, WRITTEN_MS, assert_same, repeat_la
 from tests.released.test_replicated_data import OPTIONS
 from tests.released.wire import ScramClient, Wire, batch_of
 
-pytestmark = pytest.mark.skipif(not hasattr(testing, "Cluster"), reason="this release has no clusters")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not hasattr(testing, "Cluster"), reason="this release has no clusters"),
+]
 
 KEPT = sorted(
     f"{path.parts[-3]}/three/{path.name.removesuffix('.tar.xz')}"

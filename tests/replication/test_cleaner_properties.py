@@ -8,6 +8,7 @@ import random
 from typing import Any
 from uuid import UUID
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -229,6 +230,7 @@ def table(of: list[tuple[int, bytes | None, bytes | None]]) -> dict[bytes, tuple
     return made
 
 
+@pytest.mark.slow
 @more_examples(4)
 @given(events=st.lists(EVENTS, min_size=5, max_size=40), buffer=st.integers(2, 12), seed=st.integers(0, 1000))
 def test_a_compacted_log_gives_the_same_last_values_as_an_uncompacted_one(events, buffer, seed):

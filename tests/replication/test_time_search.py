@@ -32,6 +32,7 @@ def fill(house, batch):
     return partitions
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timestamp", [9_999, -3])
 def test_list_offsets_passes_the_records_of_few_large_batches_in_one_turn(house, monkeypatch, timestamp):
     fill(house, build_batch([record(b"x", timestamp=time) for time in range(10_000)], codec=compression.LZ4))

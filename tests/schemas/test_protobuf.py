@@ -196,6 +196,7 @@ def test_a_parser_that_was_killed_while_idle_is_replaced():
     assert "message B" in proto("message B {}").text
 
 
+@pytest.mark.slow
 def test_a_parser_that_takes_too_long_is_ended(tmp_path):
     """protoc waits for ever to read a named pipe."""
     os.mkfifo(tmp_path / "slow.proto")

@@ -168,6 +168,7 @@ def test_the_chain_and_a_truststore_that_only_links_use_have_a_metric_and_a_warn
     assert "a certificate in ssl.truststore.* expires" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", [(), (crl(ROOT), crl(STRANGER))], ids=["first list", "next list"])
 @pytest.mark.parametrize(
     ("fault", "why"),

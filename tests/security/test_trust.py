@@ -140,6 +140,7 @@ def let_in(*trusted):
     return {name for name, chain in SENT.items() if is_accepted(server, client_that_sends(chain))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("trusted", "expected"),
     [

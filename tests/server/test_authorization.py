@@ -265,6 +265,7 @@ def test_invalid_acls_are_refused_one_by_one(stage):
     assert {good} == listed(stage.admin)
 
 
+@pytest.mark.slow
 def test_a_request_creates_and_deletes_ten_thousand_acls_at_most(stage):
     acls = [allow("READ", "TOPIC", f"t{number}") for number in range(ACLS_PER_REQUEST_MAX + 1)]
 

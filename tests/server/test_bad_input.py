@@ -120,6 +120,7 @@ def test_a_slow_sender_is_served_in_the_end(connect):
     assert client.receive_frame() is not None
 
 
+@pytest.mark.slow
 def test_many_requests_at_once_are_all_answered(connect):
     """More than may be unanswered, and more answers than may be unsent: the broker stops reading, and goes on."""
     client = connect()
@@ -151,6 +152,7 @@ def bomb(kind: str) -> bytes:
     return with_fields(with_records(good, lying + bytes(40)), attributes=3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["gzip", "zstd", "broken lz4"])
 def test_what_does_not_decompress_within_bounds_is_refused_and_not_stored(connect, client, topic, kind):
     client.create(topic, max_message_bytes=8 * MIB)
@@ -330,6 +332,7 @@ def settled_kb(process: Process) -> int:
     return process.rss_kb()
 
 
+@pytest.mark.slow
 def test_partial_frames_that_declare_a_large_size_take_little_memory(process):
     with RawClient(process.address) as client:
         client.ask(MetadataRequest(topics=[]), 9)
@@ -344,6 +347,7 @@ def test_partial_frames_that_declare_a_large_size_take_little_memory(process):
         peer.close()
 
 
+@pytest.mark.slow
 def test_clients_that_never_read_take_little_memory(process):
     with RawClient(process.address) as client:
         client.create("big", max_message_bytes=2 * MIB)
@@ -363,6 +367,7 @@ def test_clients_that_never_read_take_little_memory(process):
         reader.close()
 
 
+@pytest.mark.slow
 def test_idle_connections_take_little_memory_and_release_it(process):
     for _ in range(2):  # the first round warms up what is kept: tables that grew
         before = settled_kb(process)

@@ -23,6 +23,8 @@ from tests.server.test_large_requests import fetch, stored, told
 from tests.support.served import Served
 from tests.support.services import House
 
+pytestmark = pytest.mark.slow
+
 NAMES = [f"x{number}" for number in range(2 * SLICE + 5)]
 
 

@@ -387,6 +387,7 @@ async def test_many_partitions_are_waited_for(wide):
     assert expected == told(wide.response(request, 11))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("turn", range(3 * SLICES))
 async def test_records_that_come_between_two_slices_are_not_missed(wide, turn):
     request = waiting()

@@ -151,6 +151,7 @@ def test_an_unusable_store_leaves_the_former_one(secret, connect, caplog, issued
     assert 1 == caplog.text.count(said)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("identity", "trusted", "why", "cure"),
     [

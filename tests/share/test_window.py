@@ -74,6 +74,7 @@ def acknowledge(window, twin, member, now, random):
             twin.end_lock(at, each.type)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_a_window_and_its_stored_state_agree_with_the_twin(seed):
     random, twin = Random(seed), Twin()

@@ -134,6 +134,7 @@ def test_markers_stay_from_the_tombstone_bound_on():
     assert markers[1:] == [each.base_offset for each in batches(life.log) if each.is_control and each.count]
 
 
+@pytest.mark.slow
 def test_read_committed_sees_exactly_the_committed_records_after_any_power_cut():
     whole = MemoryDisk()
     scenario(Life(whole))

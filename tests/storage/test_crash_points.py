@@ -178,6 +178,7 @@ def _operations(scenario: Callable[[Life], None]) -> int:
     return disk.operations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "copied_max", long_except([COPIED_BATCH_BYTES_MAX, 150], 150), ids=["copied", "lent"]
 )
@@ -319,6 +320,7 @@ def _delete_and_make_again(
     broker.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_between", [False, True], ids=["", "deleted-in-a-checkpoint"])
 @pytest.mark.parametrize("checkpoint", [False, True], ids=["", "checkpoint"])
 @pytest.mark.parametrize("keep", ["none", "torn", "all"])
@@ -393,6 +395,7 @@ def _go_on(disk: MemoryDisk, acked: list[int]) -> None:
     broker.directory.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["folder", "metadata"])
 @pytest.mark.parametrize("keep", ["none", "torn", "all"])
 def test_records_appended_after_a_lost_folder_get_new_offsets_and_survive_a_crash(

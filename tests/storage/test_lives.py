@@ -485,36 +485,42 @@ def live(seed: int, kind: type[Lives] = Lives) -> None:
     lives._lives(lives.settle)
 
 
+@pytest.mark.slow
 @more_examples(2)
 @given(seed=st.integers(0, 1 << 32))
 def test_no_acknowledged_record_is_lost_in_random_histories(seed: int) -> None:
     live(seed)
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(seed=st.integers(0, 1 << 32))
 def test_the_check_for_missing_files_ignores_files_that_the_broker_removed(seed: int) -> None:
     live(seed, WatchedLives)
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(seed=st.integers(0, 1 << 32))
 def test_nothing_acknowledged_is_lost_when_the_disk_fails(seed: int) -> None:
     live(seed, LivesOnABadDisk)
 
 
+@pytest.mark.slow
 @more_examples(2)
 @given(seed=st.integers(0, 1 << 32))
 def test_read_committed_sees_the_committed_records_in_random_histories(seed: int) -> None:
     live(seed, LivesWithTransactions)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [LivesOnASlowDisk, LivesOnASlowAndBadDisk])
 @pytest.mark.parametrize("seed", long_except(range(40), *range(12)))
 def test_nothing_acknowledged_is_lost_when_threads_write(kind: type[Lives], seed: int) -> None:
     live(seed, kind)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 32))
 def test_nothing_acknowledged_is_lost_in_sequences_of_kills_failed_fsyncs_restores_and_power_cuts(

@@ -117,12 +117,14 @@ def _operations() -> list[tuple[str, str]]:
     return disk.log
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep", long_except(["none", "torn", "all"], "torn"))
 def test_the_last_record_of_every_key_survives_any_power_cut(keep):
     for crash_at in range(1, len(_operations()) + 1):
         _check_after(_crashed(crash_at, seed=crash_at), keep, seed=crash_at)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", long_except([range(3), range(3, SEEDS)], range(3)))
 def test_a_swap_recovers_whichever_unsynced_renames_survive_a_power_cut(seeds):
     """The steps of a swap once more, each with many outcomes: what was not synced is there or not, each for itself."""
@@ -175,6 +177,7 @@ def _check_after(life: Life, keep: str, *, seed: int) -> None:
         ) from error
 
 
+@pytest.mark.slow
 def test_the_start_that_completes_a_swap_may_be_cut_short_too():
     operations = _operations()
     first = next(at for at, (what, path) in enumerate(operations) if ".log.swap" in path)

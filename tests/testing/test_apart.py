@@ -34,6 +34,8 @@ from kbroker.testing.host import Owner
 from kbroker.testing.messages import pack_error, pack_records, receive, send, unpack_error, unpack_records
 from tests.support.histories import produce
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -18,6 +18,8 @@ from kbroker.cli.start import cluster_of
 from kbroker.testing import Cluster, ExternalBroker, KafkaError, StartError
 from tests.faults.clusters import eventually
 
+pytestmark = pytest.mark.slow
+
 DEV = [sys.executable, "-P", "-m", "kbroker", "dev"]
 
 

@@ -7,6 +7,8 @@ from tests.support import raw_groups
 from tests.support.orders import values, write
 from tests.support.raw_client import RawClient, address_of
 
+pytestmark = pytest.mark.slow
+
 NOT_LEADER = 6
 
 

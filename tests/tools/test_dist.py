@@ -17,6 +17,7 @@ from tools import dist
 KBROKER = Path(sys.executable).with_name("kbroker")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(
     not shutil.which("git") or not (dist.ROOT / ".git").exists(), reason="needs git and a clone"
 )
@@ -42,6 +43,7 @@ def test_users_compile_with_the_minor_version_of_mypy_that_is_tested():
     assert [tested] == list(allowed.filter([tested, f"{major}.{int(minor) + 1}.0"]))
 
 
+@pytest.mark.slow
 def test_an_installed_command_is_started_and_gets_a_record(tmp_path):
     dist.try_command(KBROKER, tmp_path, compiled=False)
 

@@ -131,6 +131,7 @@ def test_a_restart_of_a_single_broker_keeps_a_transaction_open(scene, version, c
     assert ([b"before", b"after"], 5) == (scene.committed(), scene.offset())
 
 
+@pytest.mark.slow
 @BOTH
 def test_a_power_cut_at_any_write_leaves_a_transaction_whole_or_not_at_all(scene, version):
     sim, outcomes = scene.sim, set()

@@ -161,6 +161,7 @@ def test_a_line_that_is_no_record_is_named_with_what_helps(cli, broker, topic, s
     assert [] == broker.records(topic)
 
 
+@pytest.mark.slow
 def test_what_came_before_a_bad_line_is_told(cli, broker, topic):
     """Lines are taken in chunks: those of the bad line's own are not sent."""
     chunk = b'{"value": "good"}\n' * 50_000

@@ -178,6 +178,7 @@ def test_the_end_of_a_balance_does_not_end_a_later_one():
     assert stage.state.intents.balancing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topics, racks", [(1, "abcab"), (2000, [None] * 5)])
 def test_a_plan_for_ten_thousand_partitions_pauses_often(topics, racks, monkeypatch):
     """Counts the planner's decisions between two pauses. `pytest -s` shows the processor's time."""

@@ -39,6 +39,7 @@ def commit_without_broker_2(group, damage):
     return DAMAGE[damage](group.disks[1].read(PATH), older)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", DAMAGE)
 def test_a_damaged_voter_elects_no_broker_that_lacks_a_committed_entry(group, damage):
     damaged = commit_without_broker_2(group, damage)

@@ -83,6 +83,7 @@ def test_a_broker_that_ran_alone_leads_first_and_the_others_get_its_topics():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", long_except([0, 1], 0))
 @pytest.mark.parametrize("topics", [[], ["old"]], ids=["empty", "broker 0 ran alone"])
 @pytest.mark.parametrize("everybody", [False, True])

@@ -51,6 +51,7 @@ def test_a_thousand_proposals_share_their_writes(group):
     assert ["append", "sync"] == [what for what, path in group.disks[0].log if path == PATH]
 
 
+@pytest.mark.slow
 def test_a_snapshot_of_fifty_thousand_partitions_reaches_a_new_broker_in_pieces(
     small_journal, group, monkeypatch
 ):

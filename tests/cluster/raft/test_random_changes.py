@@ -18,6 +18,8 @@ from tests.support.changing_voters import ChangingGroup
 from tests.support.long import long_except
 from tests.support.raft import create
 
+pytestmark = pytest.mark.slow
+
 FAULTS = ("crash", "power cut in a write", "isolate", "silence", "cut", "pause", "hand over")
 LOSSES = ("lose one", "wipe", "restore")
 

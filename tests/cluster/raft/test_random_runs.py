@@ -17,6 +17,8 @@ from kbroker.cluster.state import Topic
 from tests.support.long import long_except
 from tests.support.raft import FOLDER, PATH, Group, create
 
+pytestmark = pytest.mark.slow
+
 FAULTS = ("crash", "power cut in a write", "wipe", "isolate", "silence", "cut", "pause", "hand over")
 
 

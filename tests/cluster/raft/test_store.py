@@ -16,6 +16,7 @@ from tests.support.long import long_except
 from tests.support.raft import FOLDER, PATH, Group, create
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", long_except(range(3), 0))
 def test_a_power_cut_at_any_step_of_appending_and_compacting_loses_no_acknowledged_command(
     small_journal, seed
@@ -36,6 +37,7 @@ def test_a_power_cut_at_any_step_of_appending_and_compacting_loses_no_acknowledg
     assert 3 <= sum(what == "rename" and PATH in path for what, path in group.disks[0].log)
 
 
+@pytest.mark.slow
 def test_a_power_cut_at_any_step_of_installing_a_snapshot_leaves_a_journal_that_opens(small_journal):
     for step in itertools.count(1):
         group = Group(seed=step).formed()

@@ -21,6 +21,8 @@ from tests.support.inside import Broker
 from tests.support.peers import free_ports
 from tests.support.raw_client import RawClient, address_of, fetch_request
 
+pytestmark = pytest.mark.slow
+
 OPEN = AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}
 CONFIRMED = {"kbroker.adopt.without.acls": "true"}
 METADATA = "__cluster_metadata-0"

@@ -44,6 +44,7 @@ def assert_whole_also_after_a_crash(directory, offsets, config=None):
     assert CHECKPOINT_AT_0 == (directory / "cleaner-offset-checkpoint").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suffix", [".log", ".log.swap"])
 @pytest.mark.parametrize(
     "kept",
@@ -74,6 +75,7 @@ def test_a_log_whose_first_segment_retention_has_deleted_is_not_treated_as_compa
     assert "plain" not in (directory / "cleaner-offset-checkpoint").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["recovery-point-offset-checkpoint", "cleaner-offset-checkpoint"])
 def test_a_takeover_that_cannot_save_a_checkpoint_is_refused_until_there_is_space(
     directory, monkeypatch, name

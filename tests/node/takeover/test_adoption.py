@@ -62,6 +62,7 @@ def test_a_leader_epoch_without_records_counts(directory: Path) -> None:
         broker.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "where",
     [

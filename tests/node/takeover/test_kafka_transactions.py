@@ -13,6 +13,8 @@ from tests.support import raw_groups
 from tests.support.kafka_transactions import ARCHIVE, HELD, MIXED, PARTITIONS, aborted_entries, look
 from tests.support.raw_client import RawClient, address_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=["stopped", "killed"])
 def directory(request: pytest.FixtureRequest, tmp_path: Path) -> Path:

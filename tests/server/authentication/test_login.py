@@ -320,6 +320,7 @@ def test_at_the_brokers_limit_the_oldest_unauthenticated_connection_makes_way(li
     assert [False, True, False, False] == [client.closed for client in clients]
 
 
+@pytest.mark.slow
 def test_closed_connections_leave_no_login_and_no_timer(listen):
     def logins():
         gc.collect()

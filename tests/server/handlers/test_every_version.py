@@ -433,6 +433,7 @@ EVERY = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key, version", EVERY)
 async def test_requests_and_answers_fit_their_version(tmp_path, key, version):
     house = House(tmp_path, {"group.initial.rebalance.delay.ms": "0"})

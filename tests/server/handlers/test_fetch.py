@@ -57,6 +57,7 @@ def offsets(data) -> list[tuple[int, int]]:
 # -- what is sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", range(4, 19))
 def test_whole_batches_are_sent_in_every_version(client, topic, version):
     topic_id = client.create(topic)
@@ -436,6 +437,7 @@ def test_a_partition_that_joins_a_session_is_named_in_the_first_answer_even_afte
     assert [] == indexes(client.ask(session_request(topic, session, 2, max_wait_ms=50), 12))
 
 
+@pytest.mark.slow
 def test_a_log_start_that_moves_during_a_wait_is_told_with_the_next_answer(connect, topic):
     writer, reader = connect(), connect()
     writer.create(topic, 2)

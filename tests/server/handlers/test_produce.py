@@ -405,6 +405,7 @@ def test_a_large_batch_that_cannot_get_another_codec_is_refused_and_the_connecti
     assert 0 == answer_of(client.receive()).base_offset
 
 
+@pytest.mark.slow
 def test_batches_of_many_records_on_two_connections_do_not_mix(connect, topic):
     """They are checked while others are served, whose frames come into the same buffer."""
     clients = [connect() for _ in range(8)]

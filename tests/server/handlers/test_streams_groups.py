@@ -81,6 +81,7 @@ def test_only_a_member_that_is_let_in_begins_the_use_of_the_feature_level():
         assert features.STREAMS_GROUPS == state.level_in_use
 
 
+@pytest.mark.slow
 def test_internal_topics_are_created_with_the_rights_of_a_member():
     plain, sasl = free_ports(2)
     options = AUTHORIZER | {

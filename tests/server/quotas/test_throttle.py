@@ -307,6 +307,7 @@ def test_changes_of_partitions_beyond_the_limit_are_done_in_older_versions(conne
     assert 0 < deleted.throttle_time_ms <= 300
 
 
+@pytest.mark.slow
 def test_an_address_that_connects_too_often_is_closed(connect):
     client = connect()
     limit(client, ("ip", None), connection_creation_rate=1)

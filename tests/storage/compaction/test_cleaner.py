@@ -606,6 +606,7 @@ def bare(of: list[Record]) -> list[tuple[int, int, bytes | None, bytes | None]]:
     return [(each.offset, each.timestamp, each.key, each.value) for each in of]
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(rounds=st.lists(BATCHES, min_size=1, max_size=3), buffer=st.integers(1, 12), killed=st.booleans())
 def test_a_log_after_its_rounds_is_what_a_naive_cleaner_leaves(rounds, buffer, killed):

@@ -14,6 +14,8 @@ from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config, region_bytes
 from tests.support.transactions import Writer
 
+pytestmark = pytest.mark.slow
+
 CONFIG = config(segment_bytes=500)
 STEPS = st.lists(
     st.tuples(st.sampled_from(["send", "send", "commit", "abort", "idempotent", "epoch"]), st.integers(1, 3)),

@@ -12,6 +12,8 @@ from tests.support.journalled import JOURNAL_FILES, LARGE, Logs
 from tests.support.long import long_except
 from tests.support.memory_disk import Crashed, MemoryDisk
 
+pytestmark = pytest.mark.slow
+
 
 def writing(logs: Logs) -> None:
     """Small and large writes, which go on while the journal is made, retired and full; a checkpoint; a clean stop."""

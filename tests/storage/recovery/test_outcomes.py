@@ -8,12 +8,16 @@ from __future__ import annotations
 import itertools
 from pathlib import Path
 
+import pytest
+
 from kbroker.cooperative import run_now
 from kbroker.errors import KafkaError
 from kbroker.node.takeover.steps import open_log
 from kbroker.protocol.records import split_batches
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, batch, config, region_bytes
+
+pytestmark = pytest.mark.slow
 
 EXPECTED = Path(__file__).with_name("outcomes.txt")
 FOLDER = "/data/orders-0"

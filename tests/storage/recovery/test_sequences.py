@@ -43,6 +43,7 @@ def goes_on_and_survives_a_power_cut(logs, written=()):
     logs.check()
 
 
+@pytest.mark.slow
 def test_records_acknowledged_after_a_kill_at_any_point_survive_a_power_cut():
     for operation in count(1):
         logs = new_logs()

@@ -52,6 +52,7 @@ def test_a_seed_hits_the_same_requests_in_every_run(kafka_faults, connect):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", long_except(SEEDS, 0))
 @pytest.mark.parametrize("client", ["aiokafka", "confluent", "kafka-python"])
 def test_a_client_loses_nothing_in_chaos(kafka_faults, client, seed):

@@ -29,6 +29,7 @@ def test_the_table_of_the_page_lists_its_recipes():
     assert list(RECIPES) == re.findall(r"^\| \[(.*?)\]", PAGE, re.MULTILINE) != []
 
 
+@pytest.mark.slow
 @each_recipe
 def test_the_faulty_version_fails_at_the_last_assertion(kafka_faults, title, round_number):
     with pytest.raises(AssertionError) as failure:
@@ -39,6 +40,7 @@ def test_the_faulty_version_fails_at_the_last_assertion(kafka_faults, title, rou
     assert ("recipe", RECIPES[title].count("\n")) == (place.filename, place.lineno)
 
 
+@pytest.mark.slow
 @each_recipe
 def test_the_mended_version_passes(kafka_faults, title, round_number):
     run(title, "mended", kafka_faults)

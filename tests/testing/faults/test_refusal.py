@@ -25,6 +25,7 @@ def filled(struct, version):
     return struct(**values)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("api", API_KEYS)
 def test_the_refusal_of_a_request_carries_its_error_in_every_version(api):
     request, response = REQUESTS[API_KEYS[api]], RESPONSES[API_KEYS[api]]

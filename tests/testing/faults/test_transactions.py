@@ -9,6 +9,8 @@ from kbroker.protocol.messages.transactions import DescribeTransactionsRequest
 from tests.support import raw_groups
 from tests.support.raw_client import LIMIT_S
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(int(os.environ.get("KBROKER_CHAOS_SEEDS", "1")))
 
 
