@@ -23,6 +23,7 @@ pytestmark = pytest.mark.slow
 VALUES = {
     "inter.broker.listener.name": "PLAINTEXT",
     "kbroker.admin.port": "0",
+    "kbroker.default.replication.factor.max": "3",
     "kbroker.cluster.voter.count": "1",
     "kbroker.cluster.voters": "7@localhost:9092",
     "log.flush.interval.ms": "1000",
