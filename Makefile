@@ -88,7 +88,7 @@ UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
 # Lanes of tools/stages.py. At most two that depend on the real clock run side by side; the simulation fills their idle time.
-WITH_CLIENTS := compiled-compat,compiled-tenth,compiled-cluster-tenth,browser
+WITH_CLIENTS := compiled-tenth,compiled-cluster-tenth,browser
 WITH_FAULTS := compiled-faults,compiled-power-cuts
 SLOW := slow-unit,python-clients
 # The Python of Debian 13, which docker/Dockerfile builds on.
@@ -119,11 +119,11 @@ slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scena
 
 integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
 	@SHORT=yes $(STAGES) --keep-going compiled,oldest,readme+drivers,kubernetes-programs+image \
-		$(WITH_CLIENTS),$(WITH_FAULTS)+aimed-others,more-seeds kubernetes+containers,$(SLOW)
+		compiled-compat+aimed-others,python-clients+more-seeds $(WITH_FAULTS)+$(WITH_CLIENTS) kubernetes+containers,slow-unit
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+drivers $(WITH_CLIENTS)+aimed-others oldest+readme
+	@SHORT=yes $(STAGES) --keep-going compiled+drivers compiled-compat+aimed-others $(WITH_CLIENTS) oldest+readme
 
 integration-faults: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going compiled+jars+more-seeds $(WITH_FAULTS) $(SLOW)
