@@ -209,6 +209,33 @@ async def check(
         raise Failure(printable(f"the schema is not compatible with {subject}"))
 
 
+@schema.command("id-floor")
+@click.argument("number", type=click.IntRange(0), required=False)
+@with_registry
+async def id_floor(session: Session, registry: Registry, number: int | None) -> None:
+    """Print the highest id that is taken, or have new ids begin above NUMBER.
+
+    After a loss in its topic, kbroker's registry gives out no new id until it has a NUMBER that no record's id exceeds.
+    """
+    from kbroker.client.schemas.registry import NO_ROUTE
+
+    try:
+        found = await registry.id_floor(number)
+    except RegistryRefusal as error:
+        if error.code != NO_ROUTE:
+            raise
+        raise Failure(
+            f"{registry.settings} has no floor of ids: that needs kbroker's registry, 0.10 or later"
+        ) from None
+    words = f"the next id is {found.floor + 1}"
+    if found.needed:
+        words = (
+            f"the topic has lost records, and the highest id that is left is {found.floor}: no new id is given out "
+            "until this command names a number above all ids in use"
+        )
+    session.done(words, {"floor": found.floor, "needed": found.needed})
+
+
 async def _print_versions(session: Session, registry: Registry, wanted: list[tuple[str, int | None]]) -> None:
     rows = [
         (subject, stored.version, stored.id, stored.type) if stored else (subject, version, None, None)

@@ -7,8 +7,8 @@ from typing import Generic, TypeVar
 
 from kbroker.registry import records
 from kbroker.registry.errors import Code, Refusal, no_subject
-from kbroker.registry.model import IMPORT, LATEST, READONLY, READONLY_OVERRIDE, Document, Version
-from kbroker.registry.records import CONFIG, DELETE_SUBJECT, HIGHEST_ID, MODE, SCHEMA, Key, Record
+from kbroker.registry.model import IMPORT, LATEST, NUMBER_MAX, READONLY, READONLY_OVERRIDE, Document, Version
+from kbroker.registry.records import CONFIG, DELETE_SUBJECT, HIGHEST_ID, ID_FLOOR, MODE, SCHEMA, Key, Record
 from kbroker.registry.state import State
 
 T = TypeVar("T")
@@ -78,9 +78,24 @@ def delete_subject(state: State, subject: str, *, permanent: bool) -> Change[lis
 
 def delete_everything(state: State) -> Change[None]:
     """Remove all subjects, configs and modes. Their ids are not given out again."""
-    others = [key for key in state.document_keys() if key != HIGHEST_ID]
+    others = [key for key in state.document_keys() if key not in (HIGHEST_ID, ID_FLOOR)]
     tombstones = [tombstone for key in others for tombstone in state.tombstones(key)]
     return Change([*_removal(state, list(state.all_versions())), *tombstones], None)
+
+
+def set_id_floor(state: State, floor: int) -> Change[int]:
+    """State that no id above `floor` was given out, and skip all ids up to it. The answer is the highest id."""
+    if not 0 <= floor < NUMBER_MAX:
+        raise Refusal(
+            Code.NOT_PERMITTED, f"The floor must be from 0 to {NUMBER_MAX - 1}, so that an id is left"
+        )
+    highest = max(floor, state.highest_id)
+    # Releases before 0.10 read only the first record.
+    written = [
+        records.of_document(HIGHEST_ID, {"id": highest}),
+        records.of_document(ID_FLOOR, (state.document(ID_FLOOR) or {}) | {"id": highest}),
+    ]
+    return Change(written, highest)
 
 
 def set_config(state: State, subject: str | None, fields: Document) -> Change[None]:

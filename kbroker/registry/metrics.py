@@ -16,6 +16,14 @@ def metrics_text(store: Store, statuses: Mapping[int, int]) -> str:
     families: list[tuple[str, str, Mapping[str, int]]] = [
         ("subjects", "Subjects, with the soft-deleted ones.", {"": subjects}),
         ("schemas", "Ids that resolve.", {"": ids}),
+        ("ambiguous_ids", "Ids that name several schemas.", {"": len(store.state.ambiguous_ids())}),
+        (
+            "id_floor_needed",
+            "1 if no new id is given out until the operator names a floor.",
+            {"": int(store.state.needs_floor)},
+        ),
+        ("topic_faults", "Settings of the topic that may lose schemas.", {"": store.topic.fault_count}),
+        ("topic_losses_total", "Times that the topic lost records.", {"": store.losses}),
         (
             "brokers_failing",
             "1 if the last request to the brokers failed.",

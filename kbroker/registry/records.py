@@ -34,6 +34,9 @@ class Key(NamedTuple):
 
 # The record that keeps the highest id when its schema is deleted for good. A NOOP has no effect on other registries.
 HIGHEST_ID = Key(NOOP, "kbroker.highest.id")
+# The record that covers a loss: no id above its `id` was given out before it. Without an `id` it says that nobody knows.
+# Retention and DeleteRecords remove the oldest records first, so it is true for as long as it is in the topic.
+ID_FLOOR = Key(NOOP, "kbroker.id.floor")
 
 
 class Record(NamedTuple):
@@ -118,6 +121,6 @@ def of_version(version: Version) -> Record:
 
 
 def of_document(key: Key, fields: Document) -> Record:
-    """Return the record of a config, a mode, a subject's deletion or the highest id."""
+    """Return the record of a config, a mode, a subject's deletion, the highest id or the floor."""
     subject = {} if key.subject is None else {"subject": key.subject}
     return Record(key.encode(), msgspec.json.encode(subject | fields))

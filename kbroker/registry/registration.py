@@ -27,6 +27,7 @@ from kbroker.schemas import Reference, SchemaError, resolve
 INCOMPATIBLE = (
     "Schema being registered is incompatible with an earlier schema"  # clients look for these words
 )
+FLOOR_COMMAND = "kbroker schema id-floor NUMBER_ABOVE_ALL_IDS_IN_USE"
 
 
 class Submission(NamedTuple):
@@ -150,12 +151,22 @@ def register(state: State, subject: str, submission: Submission, verdict: Verdic
     else:
         _check_new(state, subject, submission, verdict, following)
         known = [(found, form) for form in verdict.contents if (found := state.id_of(form)) is not None]
-        schema_id, content = known[0] if known else (state.highest_id + 1, content)
+        schema_id, content = known[0] if known else (_next_id(state), content)
     number = submission.number or following
     if max(schema_id, number) > NUMBER_MAX:
         raise Refusal(Code.NOT_PERMITTED, f"No id or version above {NUMBER_MAX} fits into a record")
     version = Version(subject, number, schema_id, content.guid(), content)
     return Change([records.of_version(version)], version)
+
+
+def _next_id(state: State) -> int:
+    if state.needs_floor:
+        raise Refusal(
+            Code.NOT_PERMITTED,
+            "The registry's topic has lost records, so a new id could be one that old records carry: the operator "
+            f"runs `{FLOOR_COMMAND}`",
+        )
+    return state.highest_id + 1
 
 
 def _check_new(state: State, subject: str, submission: Submission, verdict: Verdict, following: int) -> None:

@@ -53,6 +53,10 @@ class _Mode(msgspec.Struct):
     mode: str | None = None
 
 
+class _Floor(msgspec.Struct):
+    floor: int
+
+
 @dataclass(frozen=True, slots=True)
 class Request:
     """One request. Each method raises the Refusal that Confluent's clients expect for its value."""
@@ -161,6 +165,10 @@ class Request:
         if mode not in MODES:
             raise Refusal(Code.INVALID_MODE, f'Invalid mode: give "mode" as one of {", ".join(MODES)}')
         return mode
+
+    def floor(self) -> int:
+        """Return the floor of ids in the body."""
+        return self._decode(_Floor, Code.NOT_PERMITTED, "Invalid floor").floor
 
     def _decode(self, kind: type[T], code: Code, words: str) -> T:
         try:

@@ -314,6 +314,22 @@ async def delete_mode(call: Call) -> Document:
     return {"mode": await _write(call, lambda state: changes.delete_mode(state, subject))}
 
 
+# -- the floor of ids, which Confluent's API lacks
+
+
+async def get_id_floor(call: Call) -> Document:
+    """Return the highest id that is taken, and whether a loss has made it doubtful."""
+    state = await call.latest_state()
+    return {"floor": state.highest_id, "needed": state.needs_floor}
+
+
+async def set_id_floor(call: Call) -> Document:
+    """Have new ids begin above a number."""
+    await require(call.rights, Need.REGISTER, None)  # all subjects share the ids
+    floor = call.request.floor()
+    return {"floor": await _write(call, lambda state: changes.set_id_floor(state, floor)), "needed": False}
+
+
 async def _write(call: Call, decide: Callable[[State], changes.Change[T]]) -> T:
     await call.latest_state()
     return await call.registry.store.write(decide)
@@ -355,6 +371,7 @@ ROUTES: dict[str, dict[str, Handler]] = {
     "/config/{subject}": _CONFIG,
     "/mode": _MODE,
     "/mode/{subject}": _MODE,
+    "/id-floor": {"GET": get_id_floor, "PUT": set_id_floor},
     "/contexts": {"GET": _always(["."])},
     "/": {"GET": _always({})},
 }

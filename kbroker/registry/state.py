@@ -22,6 +22,7 @@ from kbroker.registry.records import (
     CONFIG,
     DELETE_SUBJECT,
     HIGHEST_ID,
+    ID_FLOOR,
     MODE,
     SCHEMA,
     Key,
@@ -52,11 +53,13 @@ class State:
         key = records.decode_key(record.key)
         if (key.subject or "").startswith(records.CONTEXT_PREFIX):
             raise Unreadable("it belongs to a context, and contexts are not supported")
-        if record.value is None:
+        if record.value is None and key != ID_FLOOR:
             self._remove(key)
+        elif record.value is None:  # the repair of a misplaced floor, which ends no doubt
+            return
         elif key.kind == SCHEMA:
             self._put(records.decode_version(key, record.value))
-        elif key.kind in (CONFIG, MODE, DELETE_SUBJECT, CLEAR_SUBJECT) or key == HIGHEST_ID:
+        elif key.kind in (CONFIG, MODE, DELETE_SUBJECT, CLEAR_SUBJECT) or key in (HIGHEST_ID, ID_FLOOR):
             self._apply_document(key, records.decode_document(record.value))
         else:
             return
@@ -66,11 +69,11 @@ class State:
             self._spellings.setdefault(key, set()).add(record.key)
 
     def _apply_document(self, key: Key, fields: Document) -> None:
-        number = fields.get("id" if key == HIGHEST_ID else "version", 0)
+        number = fields.get("id" if key in (HIGHEST_ID, ID_FLOOR) else "version", 0)
         if not isinstance(number, int):
             raise Unreadable(f"its value has {number!r} in place of a number")
         self._documents[key] = fields
-        if key == HIGHEST_ID:
+        if key in (HIGHEST_ID, ID_FLOOR):
             self.highest_id = max(self.highest_id, number)
         elif key.kind == DELETE_SUBJECT:
             for version in self.versions(key.subject or ""):
@@ -83,7 +86,10 @@ class State:
 
     def _put(self, version: Version) -> None:
         place = (version.subject, version.number)
-        self._remove(Key(SCHEMA, *place))
+        former = self.find(*place)
+        # A soft deletion keeps the version's rank among those of its id.
+        if former is not None and former._replace(is_deleted=version.is_deleted) != version:
+            self._remove(Key(SCHEMA, *place))
         self._subjects.setdefault(version.subject, {})[version.number] = version
         self._by_id.setdefault(version.id, {})[place] = version
         self._by_guid.setdefault(version.guid, {})[place] = version
@@ -153,12 +159,12 @@ class State:
         return versions[-1]
 
     def with_id(self, schema_id: int) -> list[Version]:
-        """Return the versions that have an id, the last written first."""
-        return list(reversed(self._by_id.get(schema_id, {}).values()))
+        """Return the versions that have an id, the first written first. That one says what the id means."""
+        return list(self._by_id.get(schema_id, {}).values())
 
     def with_guid(self, guid: str) -> list[Version]:
-        """Return the versions that have a GUID, the last written first."""
-        return list(reversed(self._by_guid.get(guid, {}).values()))
+        """Return the versions that have a GUID, the first written first."""
+        return list(self._by_guid.get(guid, {}).values())
 
     def id_of(self, content: Content) -> int | None:
         """Return the id that some subject has for this content."""
@@ -166,6 +172,19 @@ class State:
             if self.with_id(version.id)[0].content == content:
                 return version.id
         return None
+
+    def ambiguous_ids(self) -> list[int]:
+        """Return the ids that name several schemas, as two registries that write at once leave them."""
+        return [
+            schema_id
+            for schema_id, versions in self._by_id.items()
+            if len(versions) > 1 and len({version.content for version in versions.values()}) > 1
+        ]
+
+    @property
+    def needs_floor(self) -> bool:
+        """Whether lost records may have had ids above `highest_id`."""
+        return "id" not in self._documents.get(ID_FLOOR, {"id": 0})
 
     def referrers(self, places: set[Place], *, deleted: bool = False) -> list[Version]:
         """Return the live versions that refer to one of these; with `deleted`, the soft-deleted ones too."""

@@ -20,6 +20,7 @@ from kbroker.protocol.records import RecordBatch
 from kbroker.registry.changes import Change
 from kbroker.registry.errors import Code, Refusal
 from kbroker.registry.records import Record
+from kbroker.registry.registration import FLOOR_COMMAND
 from kbroker.registry.replay import Origin, Replay, origin_of
 from kbroker.registry.state import State
 from kbroker.registry.topic import SchemaTopic
@@ -34,6 +35,8 @@ FOLLOW_SECONDS = 1.0
 FRESH_SECONDS = 0.5
 # The longest pause of a writer that has lost twice, and the pause of a reader that got nothing.
 PAUSE_SECONDS = 0.02
+# Between two checks of the topic's configs.
+UPKEEP_SECONDS = 10.0
 FOREIGN_WARNING_SECONDS = 600.0
 
 logger = get_logger("registry")
@@ -46,20 +49,25 @@ class Store:
         self.topic = topic
         self.batches: Counter[Origin] = Counter()  # read since the first load
         self.appends_lost = 0
+        self.losses = 0  # of records that this instance had read
         self._replay = Replay(0)
         self._last_batch_bytes = 0
         self._must_load = True
         self._reading, self._writing = asyncio.Lock(), asyncio.Lock()
         self._reads_begun = self._reads_done = 0
-        self._read_at = self._warned_at = -inf
+        self._read_at = self._warned_at = self._kept_up_at = -inf
         self._awaited: dict[
             int, list[Record] | None
         ] = {}  # the offset of our append, and what was read there
 
     @property
     def state(self) -> State:
-        """The state as of the last read. It may change, or be replaced, at each `await`."""
-        return self._replay.state
+        """The state as of the last read. It may change, or be replaced, at each `await`.
+
+        After a loss it is the state from before, until the topic has that again.
+        """
+        replay = self._replay
+        return replay.write_backs[0].known if replay.write_backs else replay.state
 
     # -- reading
 
@@ -71,18 +79,23 @@ class Store:
         """Return the state with every change that any instance has acknowledged before this call."""
         async with self._for_a_request():
             await self._catch_up()
+        if self._replay.write_backs:
+            await self._repair()
         return self.state
 
     async def follow(self) -> None:
-        """Read the changes of other instances and repair misplaced batches, until cancelled."""
+        """Read the changes of other instances, repair the topic and check its configs, until cancelled."""
         was_failing = False
         while True:
+            if time.monotonic() > self._kept_up_at + UPKEEP_SECONDS and not was_failing:
+                self._kept_up_at = time.monotonic()
+                await self.topic.keep_up()
             await asyncio.sleep(FOLLOW_SECONDS)
             try:
-                if was_failing or self._must_load or await self.topic.offset(LATEST) != self._replay.offset:
+                if was_failing or self._must_load or await self._has_moved():
                     await self._catch_up()
-                if self._replay.repairs():
-                    await self.write(lambda _: Change([], None))
+                if self._replay.write_backs or self._replay.repairs():
+                    await self._repair()
             except (KafkaError, ClientError, Refusal) as error:
                 if not was_failing:
                     logger.warning("topic cannot be followed", topic=self.topic.name, reason=error)
@@ -91,6 +104,16 @@ class Store:
                 if was_failing:
                     logger.info("topic is followed again", topic=self.topic.name)
                 was_failing = False
+
+    def expect_deletion(self) -> None:
+        """Write no schema back when the topic is deleted next: a test resets its broker."""
+        self._replay.expect_deletion()
+
+    async def _has_moved(self) -> bool:
+        if time.monotonic() > self._read_at + UPKEEP_SECONDS:  # a replaced log may have the same bounds
+            return True
+        start, end = await self.topic.offset(EARLIEST), await self.topic.offset(LATEST)
+        return start > self._replay.start or end != self._replay.offset
 
     async def _catch_up(self) -> None:
         """Read to the end. Callers that arrive during a read share the next one."""
@@ -125,7 +148,7 @@ class Store:
                     self._note(self._take(replay, batch, fetched.aborted), batch)
                 self._log_skipped(replay)
                 if replay.offset >= end:
-                    return True
+                    return fetched.start <= replay.start
                 if not batches:  # a quota, or an open transaction of a tool that mirrors the topic
                     await asyncio.sleep(PAUSE_SECONDS)
         except KafkaError as error:
@@ -134,9 +157,12 @@ class Store:
             return False
 
     async def _load(self) -> None:
-        """Read the topic from its start. The former state serves known ids meanwhile, and its ids stay taken."""
+        """Read the topic from its start. The former state serves known ids meanwhile, and nothing of it is lost."""
         await self.topic.prepare()
-        replay = Replay(await self.topic.offset(EARLIEST))
+        former = self._replay if self._reads_done else None
+        if former is None:
+            await self.topic.require_compaction()
+        replay = Replay(await self.topic.offset(EARLIEST), former)
         end = await self.topic.offset(LATEST)
         while replay.offset < end:
             fetched = await self.topic.fetch(replay.offset)
@@ -145,12 +171,40 @@ class Store:
             if not fetched.batches:
                 await asyncio.sleep(PAUSE_SECONDS)
         self._log_skipped(replay)
-        if end < self._replay.offset:
-            logger.error("topic has lost records", topic=self.topic.name, end=end, was=self._replay.offset)
-        replay.keep_ids_taken(self.state.highest_id)
         self._replay = replay
-        subjects, ids = replay.state.counts()
-        logger.info("topic loaded", topic=self.topic.name, subjects=subjects, schemas=ids)
+        if former is not None and replay.succeed(former):
+            self.losses += 1
+            self._kept_up_at = -inf
+            logger.error(
+                "topic has lost records",
+                topic=self.topic.name,
+                offsets=f"{replay.start}..{replay.offset}",
+                was=f"{former.start}..{former.offset}",
+                action="this instance keeps its schemas and writes them back",
+            )
+        else:
+            self._log_state("topic loaded")
+
+    def _log_state(self, event: str) -> None:
+        state, topic = self.state, self.topic.name
+        subjects, ids = state.counts()
+        logger.info(event, topic=topic, subjects=subjects, schemas=ids)
+        if state.needs_floor:
+            logger.error(
+                "no new id is given out",
+                topic=topic,
+                reason="the topic has lost records with unknown ids",
+                highest_known=state.highest_id,
+                fix=FLOOR_COMMAND,
+            )
+        if ambiguous := state.ambiguous_ids():
+            logger.warning(
+                "ids name several schemas",
+                topic=topic,
+                count=len(ambiguous),
+                first=",".join(map(str, ambiguous[:10])),
+                effect="each resolves to its first schema, unless the request names a subject",
+            )
 
     def _take(self, replay: Replay, batch: RecordBatch, aborted: set[int]) -> Origin:
         origin = origin_of(batch, is_aborted=batch.base_offset in aborted)
@@ -193,7 +247,7 @@ class Store:
             while True:
                 if time.monotonic() > self._read_at + FRESH_SECONDS or self._must_load:
                     await self._catch_up()
-                if repairs := self._replay.repairs():
+                if repairs := self._repairs():
                     if await self._append(repairs):
                         continue
                 else:
@@ -205,6 +259,16 @@ class Store:
                 if losses > 1:  # writers in step would misplace each other's batches again and again
                     await asyncio.sleep(random.uniform(0, PAUSE_SECONDS))
                     await self._catch_up()
+
+    async def _repair(self) -> None:
+        await self.write(lambda _: Change([], None))
+
+    def _repairs(self) -> list[Record]:
+        was_writing_back = bool(self._replay.write_backs)
+        repairs = self._replay.repairs()
+        if was_writing_back and not self._replay.write_backs:
+            self._log_state("lost records written back")
+        return repairs
 
     async def _append(self, records: list[Record]) -> bool:
         """Append records at the offset up to which the state was read. Return whether they are there."""

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from math import inf
 from typing import NamedTuple, TypeVar
 
 from kbroker.client import admin
@@ -23,6 +24,7 @@ from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOff
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import Record as BatchRecord
 from kbroker.protocol.records import RecordBatch, split_batches
+from kbroker.registry import upkeep
 from kbroker.registry.records import Record
 
 T = TypeVar("T")
@@ -31,9 +33,8 @@ T = TypeVar("T")
 ATTEMPT_SECONDS = 5.0
 PRODUCE_TIMEOUT_MS = 4000
 FETCH_BYTES = 256 << 10  # a response is replayed in one step of the loop
-REPLICAS = 3
-# A misplaced batch must be repaired before compaction sees it. Any instance that runs within this time does that.
-COMPACTION_LAG_MS = 7 * 24 * 3600 * 1000
+# A config that the brokers did not let the registry set is tried again, and warned of, after this time.
+ALTER_AGAIN_SECONDS = 600.0
 # A larger batch is compressed, so that it stays below max.message.bytes where it can.
 PLAIN_BYTES_MAX = 500_000
 
@@ -51,10 +52,11 @@ logger = get_logger("registry")
 
 
 class Fetched(NamedTuple):
-    """The batches of one response, and the base offsets of the aborted ones."""
+    """The batches of one response, the base offsets of the aborted ones, and the log's start if it is told."""
 
     batches: list[RecordBatch]
     aborted: set[int]
+    start: int = -1
 
 
 class SchemaTopic:
@@ -64,9 +66,10 @@ class SchemaTopic:
         self.name = name
         self.trouble: Exception | None = None  # why the last attempt failed
         self._cluster = cluster
+        self._faults: dict[upkeep.Fault, float] = {}  # with the time of the next attempt to mend each
 
     async def prepare(self) -> None:
-        """Create the topic unless it exists. ClientError refuses a layout that would lose schemas."""
+        """Create the topic unless it exists. ClientError refuses one with several partitions."""
         try:
             await self._retry(lambda: self._cluster.topic(self.name))
         except KafkaError as error:
@@ -79,29 +82,65 @@ class SchemaTopic:
                 f"the topic {self.name} has {partitions} partitions, and a registry needs exactly one: delete it if "
                 "it is empty, or choose another with --topic"
             )
-        found = await self._retry(
-            lambda: admin.describe_configs(self._cluster, admin.TOPIC, self.name), _COMING
-        )
-        configs = {config.name: config.value for config in found}
-        if (policy := configs.get("cleanup.policy")) != "compact":
+
+    async def require_compaction(self) -> None:
+        """Refuse a topic that is not compacted. A start alters none: a mistyped --topic may name other records."""
+        if (policy := (await self._retry(self._configs, _COMING)).get(upkeep.POLICY)) != "compact":
             raise ClientError(
                 f"the topic {self.name} has cleanup.policy={policy}, which would delete schemas: run "
                 f"kbroker config set topic {self.name} cleanup.policy=compact"
             )
-        if configs.get("min.compaction.lag.ms") == "0":
-            logger.warning(
-                "compaction may come before a repair",
-                fix=f"kbroker config set topic {self.name} min.compaction.lag.ms={COMPACTION_LAG_MS}",
+
+    @property
+    def fault_count(self) -> int:
+        """The number of faults that the last `keep_up` has left."""
+        return len(self._faults)
+
+    async def keep_up(self) -> None:
+        """Set the configs that would lose schemas, or warn of them. A check that fails is left to the next call."""
+        with suppress(KafkaError, ClientError, TimeoutError):
+            async with asyncio.timeout(ATTEMPT_SECONDS):
+                for partition in (await self._cluster.topic(self.name)).partitions[:1]:
+                    faults = upkeep.faults_of(
+                        self.name,
+                        await self._configs(),
+                        brokers=len(self._cluster.brokers),
+                        replicas=len(partition.replica_nodes),
+                        in_sync=len(partition.isr_nodes),
+                    )
+                    self._faults = {fault: self._faults.get(fault, -inf) for fault in faults}
+                    for fault in faults:
+                        if time.monotonic() >= self._faults[fault]:
+                            await self._mend(fault)
+
+    async def _mend(self, fault: upkeep.Fault) -> None:
+        if fault.setting is None:
+            logger.warning(fault.risk, topic=self.name, fix=fault.fix)
+            self._faults[fault] = inf
+            return
+        name, value = fault.setting
+        try:
+            await admin.alter_configs(
+                self._cluster, admin.TOPIC, self.name, setting={name: value}, deleting=()
             )
+        except KafkaError as error:
+            if error.code.retriable:
+                raise
+            logger.warning(fault.risk, topic=self.name, fix=fault.fix, cannot_alter=error.code.name)
+            self._faults[fault] = time.monotonic() + ALTER_AGAIN_SECONDS
+        else:
+            logger.warning("topic config set", topic=self.name, config=name, value=value, reason=fault.risk)
+            del self._faults[fault]
+
+    async def _configs(self) -> dict[str, str | None]:
+        found = await admin.describe_configs(
+            self._cluster, admin.TOPIC, self.name, list(upkeep.configs_for(1))
+        )
+        return {config.name: config.value for config in found}
 
     async def _create(self) -> None:
-        replicas = max(min(REPLICAS, len(self._cluster.brokers)), await self._default_replicas())
-        configs = {
-            "cleanup.policy": "compact",
-            "min.compaction.lag.ms": str(COMPACTION_LAG_MS),
-            "min.insync.replicas": "2" if replicas >= REPLICAS else "1",
-            "unclean.leader.election.enable": "false",
-        }
+        replicas = max(min(upkeep.REPLICAS, len(self._cluster.brokers)), await self._default_replicas())
+        configs = upkeep.configs_for(replicas)
         try:
             await admin.create_topic(
                 self._cluster, self.name, partitions=1, replicas=replicas, configs=configs
@@ -159,7 +198,7 @@ class SchemaTopic:
                     batches = split_batches(memoryview(part.records or b""), cut_tail=True)
                 except ProtocolError as error:
                     raise ClientError(f"the topic {self.name} holds what cannot be read: {error}") from None
-                return Fetched(batches, aborted_batches(batches, aborted_in(part)))
+                return Fetched(batches, aborted_batches(batches, aborted_in(part)), part.log_start_offset)
             return Fetched([], set())  # above a quota (KIP-219)
 
         return await self._retry(ask)

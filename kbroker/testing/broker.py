@@ -261,6 +261,9 @@ class Broker(Contents):
 
     def reset(self) -> None:
         """Delete every topic, the internal ones too, and with them all groups and transactions."""
+        from kbroker.testing.registry import expect_reset
+
+        expect_reset(self.bootstrap_servers)
         self._serving().delete_topics(None)
 
     @overload

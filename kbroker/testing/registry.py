@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from kbroker.testing.registry_thread import RegistryThread
 
 _numbers = itertools.count(1)
+_running: dict[SchemaRegistry, str] = {}  # with the bootstrap servers of each
 
 
 class _Kafka(Protocol):
@@ -47,12 +48,14 @@ class SchemaRegistry:
         servers = self._kafka if isinstance(self._kafka, str) else self._kafka.bootstrap_servers
         self._port = self._ask("start", servers, self._port, self.topic)
         self._owner = posix.getpid()
+        _running[self] = servers
         return self
 
     def stop(self) -> None:
         """Stop the registry. Idempotent."""
         if self._owner == posix.getpid():
             self._owner = 0
+            del _running[self]
             with suppress(Gone):
                 self._ask("stop")
 
@@ -87,3 +90,12 @@ class SchemaRegistry:
 
     async def __aexit__(self, *_: object) -> None:
         self.stop()
+
+
+def expect_reset(bootstrap_servers: str) -> None:
+    """Tell the registries on a broker that its topics will be deleted on purpose. They would write theirs back."""
+    port = bootstrap_servers.rpartition(":")[2]
+    for registry, servers in list(_running.items()):
+        if servers.rpartition(":")[2] == port:
+            with suppress(Gone):
+                registry._ask("expect_deletion")

@@ -71,6 +71,16 @@ class RegistryThread:
         except Refusal as refusal:
             raise RuntimeError(refusal.message) from None
 
+    def expect_deletion(self) -> None:
+        """Have the registry drop its schemas with its topic, which is about to be deleted."""
+        assert self._running is not None
+        store = self._running.store
+
+        async def tell() -> None:
+            store.expect_deletion()
+
+        asyncio.run_coroutine_threadsafe(tell(), self._running.loop).result(CALL_SECONDS_MAX)
+
 
 async def _serve(settings: ClientSettings, port: int, topic: str, started: Future[_Running]) -> None:
     try:

@@ -298,3 +298,20 @@ def test_hex_behind_a_schema_id_names_the_option_of_the_registry_once(cli, broke
     broker.produce(topic, *[b"\0\0\0\0\7\x54"] * 2)
 
     assert 1 == cli("consume", topic, "-e", "--value-as", "auto").err.count("id 7, so give --schema-registry")
+
+
+def test_the_floor_of_ids_rises_and_never_falls(cli, topic, file):
+    floor = cli("schema", "id-floor", "-o", "json").json["floor"] + 1000
+
+    assert (
+        f"the next id is {floor + 1}\n"
+        == cli("schema", "id-floor", floor).out
+        == cli("schema", "id-floor", 0).out
+    )
+    assert (
+        floor + 1
+        == cli("schema", "register", topic, file('{"type":"fixed","name":"F","size":7}'), "-o", "json").json[
+            "id"
+        ]
+    )
+    assert "so that an id is left" in cli("schema", "id-floor", 2**31, code=1).err

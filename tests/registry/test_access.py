@@ -144,6 +144,7 @@ def test_only_health_and_metrics_are_served_without_a_right_password(as_user):
         ("PUT", "/config", {}, "operator"),
         ("PUT", "/config/:.:", {}, "operator"),
         ("PUT", "/mode", {}, "operator"),
+        ("PUT", "/id-floor", {}, "operator"),
         ("GET", "/schemas/ids/3/schema", None, ""),
         ("GET", "/subjects/:.:salaries-value/versions/1", None, ""),
         (

@@ -1,79 +1,19 @@
 """Several writers of one topic, each step by hand: races, lost responses, expired producer ids and compaction."""
 
 import asyncio
-from contextlib import AsyncExitStack
 
 import pytest
 
-from kbroker.client.cluster import Cluster
-from kbroker.client.connection import Address
 from kbroker.registry import changes, store
 from kbroker.registry.errors import Code, Refusal
 from kbroker.registry.model import Content
 from kbroker.registry.registration import Submission
 from kbroker.registry.replay import Origin
-from kbroker.registry.service import Registry
-from kbroker.registry.store import Store
-from kbroker.registry.topic import SchemaTopic
 from kbroker.schemas import Reference
 from kbroker.testing import FaultyBroker
+from tests.registry.instances import AT_ONCE, TOPIC, instances
 from tests.support.registry import optional, record
 from tests.support.waiting import eventually
-
-TOPIC = "_schemas"
-AT_ONCE = {
-    "cleanup.policy": "compact",
-    "segment.ms": 1,
-    "min.cleanable.dirty.ratio": 0,
-    "delete.retention.ms": 0,
-}
-
-
-class HeldTopic(SchemaTopic):
-    """A topic whose next append can be held back, as by a paused process or a slow network."""
-
-    def __init__(self, *arguments):
-        super().__init__(*arguments)
-        self.is_waiting, self.may_send = asyncio.Event(), asyncio.Event()
-        self.may_send.set()
-        self.dies = False
-
-    async def append(self, records, producer):
-        self.is_waiting.set()
-        await self.may_send.wait()
-        await super().append(records, producer)
-        if self.dies:
-            raise asyncio.CancelledError
-
-
-class Instance(Registry):
-    async def add(self, subject, schema):
-        version = await self.register(subject, Submission(Content("AVRO", schema)))
-        return version.number, version.id
-
-    async def hold(self, work):
-        """Begin a change, and return its task once it has decided and is about to send."""
-        self.store.topic.may_send.clear()
-        self.store.topic.is_waiting.clear()
-        task = asyncio.create_task(work)
-        await self.store.topic.is_waiting.wait()
-        return task
-
-    async def release(self, task, *, dies=False):
-        self.store.topic.dies = dies
-        self.store.topic.may_send.set()
-        await asyncio.wait([task])
-        return None if dies else task.result()
-
-    async def delete(self, subject, *, permanent=False):
-        await self.store.catch_up()
-        return await self.store.write(
-            lambda state: changes.delete_subject(state, subject, permanent=permanent)
-        )
-
-    async def live(self):
-        state = await self.store.catch_up()
-        return {(each.subject, each.number): each.id for each in state.all_versions() if not each.is_deleted}
 
 
 @pytest.fixture
@@ -84,16 +24,7 @@ def broker():
 
 @pytest.fixture
 async def start(broker):
-    async with AsyncExitStack() as stack:
-
-        async def start():
-            host, port = broker.bootstrap_servers.split(":")
-            cluster = await stack.enter_async_context(Cluster([Address(host, int(port))]))
-            instance = Instance(Store(HeldTopic(cluster, TOPIC)))
-            stack.callback(instance.close)
-            await instance.store.load()
-            return instance
-
+    async with instances(broker) as start:
         yield start
 
 

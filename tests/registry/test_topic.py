@@ -1,11 +1,10 @@
 """The topic `_schemas`: its layout, its records as Confluent and Karapace write them, and what outlives a restart."""
 
 import json
-from contextlib import suppress
 
 import pytest
 
-from kbroker.testing import KafkaError, SchemaRegistry, StartError
+from kbroker.testing import SchemaRegistry, StartError
 from tests.support.registry import Api, RegistryProcess, optional, record
 from tests.support.waiting import eventually
 
@@ -182,22 +181,14 @@ def test_a_topic_that_would_lose_schemas_or_their_order_is_refused(broker, parti
         SchemaRegistry(broker, topic=topic).start()
 
 
-def test_a_replaced_topic_is_read_anew_and_no_id_is_used_again(broker, topic):
-    with SchemaRegistry(broker, topic=topic) as registry:
-        api = Api(registry.url)
-        assert 1 == api.register("before", ORDER)
-        broker.delete_topic(topic)
-        assert ([], 2) == (api.get("/subjects"), api.register("after", ORDER_2))
+def test_an_id_with_two_schemas_keeps_its_first_meaning_and_is_warned_of(broker, topic):
+    write(broker, topic, schema(confluent, "first", 1, 1, ORDER), schema(confluent, "second", 1, 1, '"int"'))
 
-        broker.delete_topic(topic)
-        with suppress(KafkaError):  # the registry may be first
-            broker.create_topic(topic, config=COMPACTED)
-        write(
-            broker,
-            topic,
-            schema(confluent, "restored", 1, 1, ORDER),
-            schema(confluent, "restored", 2, 3, '"int"'),
-        )
+    with RegistryProcess(broker.bootstrap_servers, "--topic", topic) as registry:
+        api = registry.api
+        api.ok("DELETE", "/subjects/first/versions/1")
 
-        assert [1, 2] == api.get("/subjects/restored/versions")
-        assert ["restored"] == api.get("/subjects")
+        assert [ORDER, '"int"'] == [
+            api.get(f"/schemas/ids/1{query}")["schema"] for query in ("", "?subject=second")
+        ]
+        assert (1, True) == (api.metric("ambiguous_ids"), "ids name several schemas" in registry.log())

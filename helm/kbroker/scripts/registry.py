@@ -14,7 +14,7 @@ from commands import BROKER_WAIT_S, kbroker, wait_for_brokers, wanted
 from kube import Failure
 
 TOPIC = "_schemas"
-OPERATIONS = ("Create", "Read", "Write", "DescribeConfigs")
+OPERATIONS = ("Create", "Read", "Write", "DescribeConfigs", "AlterConfigs")
 
 
 def main() -> None:

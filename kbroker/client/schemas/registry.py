@@ -75,6 +75,13 @@ class NewSchema(NamedTuple):
     references: Sequence[Reference] = ()
 
 
+class IdFloor(msgspec.Struct, frozen=True):
+    """The highest id that kbroker's registry regards as taken, and whether it waits for the operator's word on that."""
+
+    floor: int
+    needed: bool
+
+
 class _Id(msgspec.Struct):
     id: int
 
@@ -183,10 +190,24 @@ class Registry:
         path = f"/compatibility/subjects/{_segment(subject)}/versions?verbose=true{'&normalize=true' * normalize}"
         return await self._call("POST", path, Verdict, schema, subject=subject)
 
+    async def id_floor(self, floor: int | None = None) -> IdFloor:
+        """Return the floor of ids, after raising it if one is given. Only kbroker's registry has one."""
+        if floor is None:
+            return await self._call("GET", "/id-floor", IdFloor)
+        return await self._call("PUT", "/id-floor", IdFloor, {"floor": floor})
+
     async def _call(
-        self, method: str, path: str, kind: type[T], schema: NewSchema | None = None, *, subject: str = ""
+        self,
+        method: str,
+        path: str,
+        kind: type[T],
+        sent: NewSchema | dict[str, Any] | None = None,
+        *,
+        subject: str = "",
     ) -> T:
-        body = b"" if schema is None else _body_of(schema)
+        body = (
+            b"" if sent is None else json.dumps(sent if isinstance(sent, dict) else _fields_of(sent)).encode()
+        )
         failures = []
         for address in list(self._addresses):
             try:
@@ -206,7 +227,7 @@ class Registry:
         raise failures[0]
 
     async def _ask(self, address: Http, method: str, path: str, body: bytes) -> Response:
-        endpoint, seconds = address.endpoint, WRITE_SECONDS if body else READ_SECONDS
+        endpoint, seconds = address.endpoint, READ_SECONDS if method == "GET" else WRITE_SECONDS
         where = f"the schema registry at {endpoint}"
         try:
             async with asyncio.timeout(seconds):
@@ -284,13 +305,12 @@ def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: s
     )
 
 
-def _body_of(schema: NewSchema) -> bytes:
-    fields = {
+def _fields_of(schema: NewSchema) -> dict[str, Any]:
+    return {
         "schema": schema.text,
         "schemaType": schema.schema_type,
         "references": msgspec.to_builtins(schema.references),
     }
-    return json.dumps(fields).encode()
 
 
 def _segment(subject: str) -> str:

@@ -1,0 +1,53 @@
+"""The configs of a registry's topic that keep its records, and the faults of a topic that has others. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+REPLICAS, IN_SYNC_MIN = 3, 2
+# A misplaced batch must be repaired before compaction sees it. Any instance that runs within this time does that.
+COMPACTION_LAG_MS = 7 * 24 * 3600 * 1000
+
+POLICY, LAG = "cleanup.policy", "min.compaction.lag.ms"
+IN_SYNC, UNCLEAN = "min.insync.replicas", "unclean.leader.election.enable"
+
+
+class Fault(NamedTuple):
+    """A risk for the topic's records. The registry tries `setting` itself; the others are the operator's choice."""
+
+    risk: str
+    fix: str
+    setting: tuple[str, str] | None = None
+
+
+def configs_for(replicas: int) -> dict[str, str]:
+    """Return the configs of a new topic."""
+    in_sync = IN_SYNC_MIN if replicas >= REPLICAS else 1
+    return {POLICY: "compact", LAG: str(COMPACTION_LAG_MS), IN_SYNC: str(in_sync), UNCLEAN: "false"}
+
+
+def faults_of(
+    topic: str, configs: Mapping[str, str | None], *, brokers: int, replicas: int, in_sync: int
+) -> list[Fault]:
+    """Return the faults of a topic with these configs and numbers of replicas."""
+    wanted = configs_for(replicas)
+
+    def fault(risk: str, name: str, *, is_ours: bool = False) -> Fault:
+        fix = f"kbroker config set topic {topic} {name}={wanted[name]}"
+        return Fault(risk, fix, (name, wanted[name]) if is_ours else None)
+
+    faults = []
+    if configs.get(POLICY) != "compact":
+        faults.append(fault("retention deletes schemas", POLICY, is_ours=True))
+    # An operator may lower it to get through an outage, so it rises only while enough replicas are in sync.
+    if configs.get(IN_SYNC) == "1" and in_sync >= REPLICAS:
+        faults.append(fault("a schema may be acknowledged by one replica", IN_SYNC, is_ours=True))
+    if configs.get(UNCLEAN) == "true":
+        faults.append(fault("an unclean election may lose schemas", UNCLEAN))
+    if configs.get(LAG) == "0":
+        faults.append(fault("compaction may come before a repair", LAG))
+    if replicas < REPLICAS <= brokers:
+        fix = f"kbroker topic alter {topic} --replication-factor {REPLICAS}"
+        faults.append(Fault("the schemas have fewer replicas than the cluster allows", fix))
+    return faults

@@ -1,0 +1,145 @@
+"""`WriteBack`: the records that give a topic back what it has lost. Knows no offsets, and does no I/O.
+
+Each record is decided on the state that it is appended to. So instances that write back at once, and that knew
+different things, end with the same result: a deletion that one of them knew holds.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+
+from kbroker.registry import changes, records
+from kbroker.registry.model import Version
+from kbroker.registry.records import CONFIG, DELETE_SUBJECT, ID_FLOOR, MODE, SCHEMA, Key, Record
+from kbroker.registry.state import State
+from kbroker.schemas import Reference
+
+# The keys that tombstones have removed, each with the ids that it had then.
+Removals = dict[Key, set[int]]
+NO_ID = -1  # of a config or a mode, and of a version whose record was gone before its tombstone
+
+
+class WriteBack:
+    """The state from before a loss, and the parts of it that the topic may still lack."""
+
+    def __init__(self, known: State, removals: Removals) -> None:
+        self.known = known
+        self._removals = removals
+        self._has_seen_all = True
+        versions = sorted(known.all_versions(), key=lambda version: version.id)  # references come first
+        settings = [key for key in known.document_keys() if key.kind in (CONFIG, MODE)]
+        self._steps: deque[Callable[[State, Removals], list[Record]]] = deque(
+            [
+                self._doubt,
+                *(partial(self._version, version) for version in versions),
+                *(partial(self._setting, key) for key in settings),
+                *(partial(self._removal, key) for key in removals),
+                self._floor,  # until here, an instance that starts gives out no id
+            ]
+        )
+        self._has_moved_a_version = False
+
+    def miss_records(self) -> None:
+        """Note that records were lost which this instance has never read, so that it cannot name the floor."""
+        self._has_seen_all = False
+
+    def next_batch(self, state: State, removals: Removals, size_bytes_max: int) -> list[Record]:
+        """Return the next records that a topic with this state and these removals lacks; none at the end."""
+        batch: list[Record] = []
+        open_steps = []
+        size = 0
+        self._has_moved_a_version = False
+        # The records after a moved version depend on its new number.
+        while self._steps and not self._has_moved_a_version:
+            lacking = self._steps[0](state, removals)
+            size += sum(len(key) + len(value or b"") for key, value in lacking)
+            if batch and size > size_bytes_max:
+                break
+            step = self._steps.popleft()
+            if lacking:
+                batch += lacking
+                open_steps.append(step)
+        self._steps.extendleft(reversed(open_steps))  # a step is done once the topic shows its records
+        return batch
+
+    def _doubt(self, state: State, _: Removals) -> list[Record]:
+        is_lacking = self.known.needs_floor and state.document(ID_FLOOR) is None
+        return [records.of_document(ID_FLOOR, {})] if is_lacking else []
+
+    def _version(self, version: Version, state: State, removals: Removals) -> list[Record]:
+        key = Key(SCHEMA, version.subject, version.number)
+        # A deletion that was known before the loss is older than this version.
+        new_removals = removals.get(key, set()) - self._removals.get(key, set())
+        if version.id in new_removals or self._is_removed_since(key, removals):
+            return []
+        present = state.find(version.subject, version.number)
+        if present is not None and _is_same(present, version):
+            is_undeleted = version.is_deleted and not present.is_deleted
+            return [records.of_version(present._replace(is_deleted=True))] if is_undeleted else []
+        if present is not None and present.id not in self._removals.get(key, ()):
+            return self._moved(version, state)
+        is_deleted = version.is_deleted or self._is_deleted_since(version, state)
+        return [self._record(version._replace(is_deleted=is_deleted), state)]
+
+    def _moved(self, version: Version, state: State) -> list[Record]:
+        """Keep the id of a version whose number another schema has taken since: as a deleted version at the end."""
+        if _holder(version, state) is not None:
+            return []
+        self._has_moved_a_version = True
+        versions = [
+            each for one in (state, self.known) for each in one.versions(version.subject, deleted=True)
+        ]
+        number = max(each.number for each in versions) + 1
+        return [self._record(version._replace(number=number, is_deleted=True), state)]
+
+    def _record(self, version: Version, state: State) -> Record:
+        references = tuple(self._followed(each, state) for each in version.content.references)
+        return records.of_version(version._replace(content=version.content._replace(references=references)))
+
+    def _followed(self, reference: Reference, state: State) -> Reference:
+        """Return the reference to the schema that it meant, which may have been moved."""
+        meant, present = (one.find(reference.subject, reference.version) for one in (self.known, state))
+        if meant is None or present is None or _is_same(meant, present):
+            return reference
+        holder = _holder(meant, state)
+        return reference if holder is None else Reference(reference.name, holder.subject, holder.number)
+
+    def _is_removed_since(self, key: Key, removals: Removals) -> bool:
+        return NO_ID in removals.get(key, ()) and key not in self._removals
+
+    def _is_deleted_since(self, version: Version, state: State) -> bool:
+        key = Key(DELETE_SUBJECT, version.subject)
+        before, now = ((one.document(key) or {}).get("version", 0) for one in (self.known, state))
+        return bool(before < version.number <= now)
+
+    def _setting(self, key: Key, state: State, removals: Removals) -> list[Record]:
+        if state.document(key) is not None or self._is_removed_since(key, removals):
+            return []
+        return [records.of_document(key, self.known.document(key) or {})]
+
+    def _removal(self, key: Key, state: State, removals: Removals) -> list[Record]:
+        """Repeat a tombstone, so that no instance that has missed it brings the key back."""
+        known, present = (
+            one.find(key.subject or "", key.version) if key.kind == SCHEMA else None
+            for one in (self.known, state)
+        )
+        if known is not None or self.known.document(key) is not None:
+            return []
+        if present is not None:
+            return state.tombstones(key) if present.id in self._removals[key] else []
+        return [] if key in removals or state.document(key) is not None else state.tombstones(key)
+
+    def _floor(self, state: State, _: Removals) -> list[Record]:
+        if self.known.needs_floor or not self._has_seen_all or not state.needs_floor:
+            return []
+        return changes.set_id_floor(state, 0).records
+
+
+def _is_same(one: Version, other: Version) -> bool:
+    return (one.id, one.content.text) == (other.id, other.content.text)
+
+
+def _holder(version: Version, state: State) -> Version | None:
+    return next((each for each in state.with_id(version.id) if _is_same(each, version)), None)
