@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
 import re
 from typing import Any, NamedTuple
 
 import msgspec
 
+from kbroker.registry.guids import guid_of
 from kbroker.schemas import AVRO, PROTOBUF, Reference
 
 # An id takes four bytes in a record, and Java reads them with a sign. Versions have the same type.
@@ -51,15 +51,9 @@ class Content(NamedTuple):
         return self.schema_type == PROTOBUF and _BASE64.fullmatch(self.text) is not None
 
     def guid(self) -> str:
-        """Return the MD5 of the text, the references, the metadata and the rules, written as a UUID."""
-        digest = hashlib.md5(self.text.encode(), usedforsecurity=False)
-        for each in self.references:
-            digest.update(
-                f"{each.name}{each.subject}".encode() + each.version.to_bytes(4, "big", signed=True)
-            )
-        digest.update(self.metadata + self.rule_set)
-        digits = digest.hexdigest()
-        return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+        """Return the GUID that a new version with this content gets."""
+        metadata, rule_set = (document_of(each) if each else None for each in (self.metadata, self.rule_set))
+        return guid_of(self.text, self.references, metadata, rule_set)
 
     def document(self) -> Document:
         """Return the fields that a response and a record have. Confluent leaves out the type of Avro."""
@@ -85,6 +79,7 @@ class Version(NamedTuple):
     guid: str
     content: Content
     is_deleted: bool = False  # softly: its id still resolves
+    other_guids: tuple[str, ...] = ()  # that Confluent or an earlier release may have given out for it
 
     def document(self) -> Document:
         """Return the fields that a response and a record have."""

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from kbroker.registry.guids import guid_in, guid_of, guid_with
 from kbroker.registry.model import NUMBER_MAX, Content, Document, Version, canonical
 from kbroker.schemas import AVRO, Reference
 
@@ -60,6 +61,7 @@ class _Version(msgspec.Struct, rename="camel"):
     id: int
     schema: str
     guid: str | None = None
+    md5: str | None = None
     schema_type: str | None = None
     references: tuple[Reference, ...] | None = None
     metadata: Document | None = None
@@ -97,12 +99,27 @@ def decode_version(key: Key, data: bytes) -> Version:
             canonical(value.metadata),
             canonical(value.rule_set),
         )
-        guid = content.guid()
+        guid, *others = _guids_of(value, content)
     except _FAULTS as error:
         raise Unreadable(f"its value is no schema: {error}") from None
     if not 0 <= value.id <= NUMBER_MAX:
         raise Unreadable(f"its id {value.id} does not fit into a record")
-    return Version(key.subject or "", key.version, value.id, value.guid or guid, content, bool(value.deleted))
+    return Version(
+        key.subject or "", key.version, value.id, guid, content, bool(value.deleted), tuple(others)
+    )
+
+
+def _guids_of(value: _Version, content: Content) -> list[str]:
+    """Return the GUID to serve, and the others that must resolve."""
+    guids = [value.guid, value.md5 and guid_in(value.md5)]
+    guids.append(guid_of(content.text, content.references, value.metadata, value.rule_set))
+    if value.metadata is not None or value.rule_set is not None:
+        # Releases before 0.10 hashed the JSON of metadata and rules.
+        guids += [
+            content.guid(),
+            guid_with(content.text, content.references, content.metadata + content.rule_set),
+        ]
+    return [each for each in dict.fromkeys(guids) if each]
 
 
 def decode_document(data: bytes) -> Document:

@@ -155,7 +155,8 @@ def register(state: State, subject: str, submission: Submission, verdict: Verdic
     number = submission.number or following
     if max(schema_id, number) > NUMBER_MAX:
         raise Refusal(Code.NOT_PERMITTED, f"No id or version above {NUMBER_MAX} fits into a record")
-    version = Version(subject, number, schema_id, content.guid(), content)
+    guids = (each.guid for each in state.with_id(schema_id) if each.content == content)  # an id has one GUID
+    version = Version(subject, number, schema_id, next(guids, None) or content.guid(), content)
     return Change([records.of_version(version)], version)
 
 

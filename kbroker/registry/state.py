@@ -92,7 +92,8 @@ class State:
             self._remove(Key(SCHEMA, *place))
         self._subjects.setdefault(version.subject, {})[version.number] = version
         self._by_id.setdefault(version.id, {})[place] = version
-        self._by_guid.setdefault(version.guid, {})[place] = version
+        for guid in (version.guid, *version.other_guids):
+            self._by_guid.setdefault(guid, {})[place] = version
         self.highest_id = max(self.highest_id, version.id)
 
     def _remove(self, key: Key) -> None:
@@ -101,7 +102,8 @@ class State:
         elif version := self.find(key.subject or "", key.version):
             _discard(self._subjects, version.subject, version.number)
             _discard(self._by_id, version.id, (version.subject, version.number))
-            _discard(self._by_guid, version.guid, (version.subject, version.number))
+            for guid in (version.guid, *version.other_guids):
+                _discard(self._by_guid, guid, (version.subject, version.number))
 
     def tombstones(self, key: Key) -> list[Record]:
         """Return the records that remove a key, in each spelling that the topic has of it."""

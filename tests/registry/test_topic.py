@@ -109,6 +109,51 @@ def test_another_registrys_topic_opens_with_its_ids_levels_and_deletions(broker,
         assert [1, 3] == api.get("/subjects/orders/versions")
 
 
+RULE = {"name": "r", "type": "CEL", "tags": ["b", "a"], "params": {"y": "1", "x": "2"}, "expr": "true"}
+
+
+# The GUIDs are those of Confluent's Java client 8.3.1.
+@pytest.mark.parametrize(
+    ("fields", "guid"),
+    [
+        ({"metadata": {"properties": {"owner": "shop"}}}, "60825139-86f7-29dd-4b6d-a9fe8f410b58"),
+        ({"metadata": {}}, "cecc02e2-232b-87f1-1b0c-aa0e70dbb74d"),
+        (
+            {"metadata": {"tags": {"\uff5a": ["b", "a"], "😀": ["c"]}, "sensitive": ["z", "y"]}},
+            "4f97e478-67be-5660-4036-815121d77303",
+        ),
+        (
+            {"ruleSet": {"domainRules": [RULE, RULE | {"name": "a", "mode": "READ", "disabled": True}]}},
+            "59c54935-1d54-4bc7-6e93-4f3cc04de991",
+        ),
+        ({"md5": "AAECAwQFBgcICQoLDA0ODw=="}, "00010203-0405-0607-0809-0a0b0c0d0e0f"),
+    ],
+)
+def test_a_schema_keeps_the_guid_that_confluent_gave_it(broker, topic, fields, guid):
+    write(broker, topic, schema(confluent, "m", 1, 22, '"string"', **fields))
+
+    with SchemaRegistry(broker, topic=topic) as registry:
+        api = Api(registry.url)
+        api.ok("DELETE", "/subjects/m/versions/1")
+
+        assert (22, guid) == (api.get(f"/schemas/guids/{guid}")["id"], api.get("/schemas/ids/22")["guid"])
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_a_guid_that_an_earlier_release_gave_out_still_resolves(broker, topic, is_stored):
+    metadata, earlier = {"properties": {"owner": "shop"}}, "c63e8e15-1c79-359f-71d4-2bd6f029a5f9"
+    fields = {"metadata": metadata} | ({"guid": earlier} if is_stored else {})
+    write(broker, topic, schema(confluent, "m", 1, 22, '"string"', **fields))
+
+    with SchemaRegistry(broker, topic=topic) as registry:
+        api = Api(registry.url)
+        again = api.ok("POST", "/subjects/other/versions", {"schema": '"string"', "metadata": metadata})
+
+        assert (22, is_stored) == (again["id"], again["guid"] == earlier)
+        for guid in (earlier, "60825139-86f7-29dd-4b6d-a9fe8f410b58"):
+            assert 22 == api.get(f"/schemas/guids/{guid}")["id"]
+
+
 def test_a_permanent_deletion_leaves_no_spelling_of_a_key_for_compaction_to_keep(broker, topic):
     write(
         broker,
