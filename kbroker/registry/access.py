@@ -1,7 +1,8 @@
 """The rights of a request: HTTP Basic is checked by a login at the brokers, and their ACLs decide the rest.
 
 Rights on the subjects `T-key` and `T-value` are those on the topic T. Every user may read the other subjects. Changing
-them, the global config or the global mode needs rights on the cluster.
+them, the global config or the global mode needs rights on the cluster; only the first version of a Protobuf import is
+open to every producer, since serializers register imports by themselves.
 """
 
 from __future__ import annotations
@@ -21,9 +22,10 @@ from kbroker.client.cluster import TOPIC_IDS_FROM, Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import Cause, ClientError, LoginRefused, raise_error
 from kbroker.client.sasl import DEFAULT_MECHANISM, Credentials
-from kbroker.errors import KafkaError
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.cluster import DescribeClusterRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.registry.errors import Code, Refusal
 from kbroker.security.acls import Operation
 from kbroker.web.attempts import ATTEMPT_SECONDS, Attempts
@@ -58,6 +60,9 @@ class Rights(Protocol):
     async def allowed(self, need: Need, subjects: Iterable[str | None]) -> set[str | None]:
         """Return those of the subjects that the user has this right on."""
 
+    async def is_producer(self) -> bool:
+        """Tell whether the user may write to some topic."""
+
 
 class AllRights:
     """The rights of everybody where the registry asks for no login."""
@@ -66,20 +71,27 @@ class AllRights:
         """Return all subjects."""
         return set(subjects)
 
+    async def is_producer(self) -> bool:
+        """Return True."""
+        return True
+
 
 async def require(rights: Rights, need: Need, subject: str | None) -> None:
-    """Refuse a request that lacks a right, and name the ACL that grants it."""
+    """Refuse a request that lacks a right."""
     if not await rights.allowed(need, [subject]):
-        topic, (on_topic, on_cluster) = topic_of(subject), need.value
-        operation = (on_topic if topic else on_cluster or on_topic).name.title().replace("_", "")
-        place = f"the topic {topic}" if topic else "the cluster"
-        if (
-            need is Need.CONFIGURE
-        ):  # brokers tell a user's operations only with Describe, which the others imply
-            place += ", and Describe"
-        raise Refusal(
-            Code.NOT_AUTHORIZED, f"User is denied this operation: it needs the right {operation} on {place}"
-        )
+        raise denial(need, subject)
+
+
+def denial(need: Need, subject: str | None) -> Refusal:
+    """Return the refusal that names the ACL which grants a right."""
+    topic, (on_topic, on_cluster) = topic_of(subject), need.value
+    operation = (on_topic if topic else on_cluster or on_topic).name.title().replace("_", "")
+    place = f"the topic {topic}" if topic else "the cluster"
+    if need is Need.CONFIGURE:  # brokers tell a user's operations only with Describe, which the others imply
+        place += ", and Describe"
+    return Refusal(
+        Code.NOT_AUTHORIZED, f"User is denied this operation: it needs the right {operation} on {place}"
+    )
 
 
 def topic_of(subject: str | None) -> str | None:
@@ -205,6 +217,7 @@ class _Session:
     def __init__(self, logins: Logins, credentials: Credentials, on_cluster: int) -> None:
         self._logins, self._credentials, self._on_cluster = logins, credentials, on_cluster
         self._on_topics: dict[str, int] = {}
+        self._is_producer: bool | None = None
 
     async def allowed(self, need: Need, subjects: Iterable[str | None]) -> set[str | None]:
         """Return those of the subjects that the user has this right on."""
@@ -221,6 +234,19 @@ class _Session:
             for subject, topic in topics.items()
             if (known.get(topic, 0) >> on_topic & 1 if topic else has_others)
         }
+
+    async def is_producer(self) -> bool:
+        """Tell whether the user may write to some topic, which need not exist. Only such a one gets a producer id."""
+        if self._is_producer is None:
+            request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)
+            async with self._logins.connection(self._credentials, is_proven=True) as connection:
+                answer = await connection.ask(request, newest=4)
+                is_denied = answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+                # A broker that still waits for its block of ids has checked the right before.
+                if not is_denied and answer.error_code != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+                    raise_error(answer)
+            self._is_producer = not is_denied
+        return self._is_producer
 
     async def _ask(self, topics: set[str]) -> dict[str, int]:
         """Ask for the operations on topics. Brokers tell them for a topic that does not exist yet, too."""

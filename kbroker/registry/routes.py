@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from kbroker.registry import changes
-from kbroker.registry.access import Need, Rights, require
+from kbroker.registry.access import Need, Rights, denial, require, topic_of
 from kbroker.registry.errors import Code, Refusal, no_subject
 from kbroker.registry.model import Content, Document, Version
 from kbroker.registry.records import CONFIG, MODE, Key
@@ -18,7 +18,7 @@ from kbroker.registry.registration import Submission, properties_of
 from kbroker.registry.requests import Request
 from kbroker.registry.service import Registry
 from kbroker.registry.state import State
-from kbroker.schemas import SCHEMA_TYPES
+from kbroker.schemas import PROTOBUF, SCHEMA_TYPES
 
 T = TypeVar("T")
 
@@ -217,11 +217,40 @@ async def get_version_with_metadata(call: Call) -> Document:
 
 
 async def register(call: Call) -> Document:
-    """Register a schema under a subject."""
-    subject, submission = await call.subject(Need.REGISTER), await call.submission()
+    """Register a schema under a subject.
+
+    Serializers register a file's imports before each first record, under subjects that belong to no topic.
+    """
+    is_shared = topic_of(call.registry.store.state.target_of(call.request.subject())) is None
+    subject, submission = (
+        await call.subject(Need.READ if is_shared else Need.REGISTER),
+        await call.submission(),
+    )
     if submission.id:  # all subjects share the ids
         await require(call.rights, Need.REGISTER, None)
-    return await call.document(await call.registry.register(subject, submission), submission)
+    if await call.rights.allowed(Need.REGISTER, [subject]):
+        return await call.document(await call.registry.register(subject, submission), submission)
+    try:
+        version = await call.registry.look_up(subject, submission, deleted=False)
+    except Refusal as refusal:
+        if refusal.code not in (Code.NO_SUBJECT, Code.NO_SCHEMA):
+            raise
+        if not (refusal.code is Code.NO_SUBJECT and await _may_begin_import(call, subject, submission)):
+            raise denial(Need.REGISTER, subject) from None
+        # As version 1 it changes nothing that another user has registered, also in a race.
+        version = await call.registry.register(subject, submission._replace(number=1))
+    return await call.document(version, submission)
+
+
+async def _may_begin_import(call: Call, subject: str, submission: Submission) -> bool:
+    content = submission.content
+    return (
+        content.schema_type == PROTOBUF
+        and subject.endswith(".proto")
+        and not (content.metadata or content.rule_set)  # later versions would inherit them
+        and not call.registry.store.state.versions(subject, deleted=True)
+        and await call.rights.is_producer()
+    )
 
 
 async def look_up(call: Call) -> Document:

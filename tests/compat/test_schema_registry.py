@@ -119,5 +119,7 @@ def test_rights_on_subjects_follow_the_brokers_acls(acl_peer):
         assert 40101 == Api(registry.url, login="anne:wrong").code("GET", "/subjects")
         assert (1, 1) == (anne.register("orders-value", '"int"'), bob.register("shared", '"int"'))
         assert 40301 == anne.code("POST", "/subjects/payments-value/versions", body)
-        assert 40301 == anne.code("POST", "/subjects/shared/versions", body)
+        assert 40301 == anne.code("POST", "/subjects/shared/versions", {"schema": '"long"'})
+        assert 1 == anne.register("shared", '"int"')
         assert (["orders-value", "shared"], ["shared"]) == (anne.get("/subjects"), bob.get("/subjects"))
+        assert 2 == anne.register("money.proto", 'syntax = "proto3"; message Money {}', schemaType="PROTOBUF")

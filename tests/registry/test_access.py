@@ -139,7 +139,8 @@ def test_only_health_and_metrics_are_served_without_a_right_password(as_user):
         ("DELETE", "/mode/orders-value", None, "owner"),
         ("GET", "/schemas/ids/2", None, "writer reader owner operator stranger"),
         ("GET", "/config", None, "writer reader owner operator stranger"),
-        ("POST", "/subjects/shared/versions", {"schema": '"long"'}, "operator"),
+        ("POST", "/subjects/shared/versions", {"schema": '"long"'}, "writer reader owner operator stranger"),
+        ("POST", "/subjects/shared/versions", SCHEMA, "operator"),
         ("DELETE", "/subjects/shared/versions/9", None, "operator"),
         ("PUT", "/config", {}, "operator"),
         ("PUT", "/config/:.:", {}, "operator"),
@@ -175,6 +176,28 @@ def test_lists_leave_out_what_a_user_may_not_read_and_a_refusal_names_the_right(
         in reader.refusal("POST", "/subjects/orders-key/versions", SCHEMA)[1]
     )
     assert "the right AlterConfigs on the cluster, and Describe" in reader.refusal("PUT", "/mode", {})[1]
+
+
+def test_a_producer_adds_the_first_version_of_an_import_and_nothing_else_that_is_shared(as_user):
+    def status(user, subject, fields="", **more):
+        body = {
+            "schemaType": "PROTOBUF",
+            "schema": f'syntax = "proto3"; message Money {{ {fields} }}',
+            **more,
+        }
+        return as_user(user).send("POST", f"/subjects/{subject}/versions", body).status
+
+    name = "bank%2Fmoney.proto"
+    assert [403, 403] == [status("reader", name), status("writer", "money")]
+    assert 403 == status("writer", name, metadata={"properties": {"owner": "me"}})
+    try:
+        assert [200, 200, 403] == [
+            status("writer", name),
+            status("reader", name),
+            status("writer", name, "int32 a = 1;"),
+        ]
+    finally:
+        as_user("admin").purge(name)
 
 
 def test_an_alias_needs_the_right_on_its_target_and_gives_none(as_user):
