@@ -99,10 +99,12 @@ def set_id_floor(state: State, floor: int) -> Change[int]:
 
 
 def set_config(state: State, subject: str | None, fields: Document) -> Change[None]:
-    """Set some fields of a subject's config, or of the global one."""
+    """Set some fields of a subject's config, or of the global one. None removes a field."""
     check_writable(state, subject)
     key = Key(CONFIG, subject)
-    return Change([records.of_document(key, (state.document(key) or {}) | fields)], None)
+    merged = (state.document(key) or {}) | fields
+    kept = {name: value for name, value in merged.items() if value is not None}
+    return Change([records.of_document(key, kept)] if kept else state.tombstones(key), None)
 
 
 def delete_config(state: State, subject: str | None) -> Change[Document]:

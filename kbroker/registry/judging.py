@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from kbroker.registry.model import IMPORT, Version
-from kbroker.registry.registration import Case, Source, Submission, Verdict, candidates
+from kbroker.registry.model import IMPORT, LENIENT, Content, Document, Version
+from kbroker.registry.registration import Case, Source, Submission, Verdict, candidates, properties_of
 from kbroker.schemas import InvalidSchema, Schema, SchemaTooLarge, incompatibilities, parse
 
 # Stored schemas whose digest is remembered, at about 300 bytes each. Another one is parsed again.
@@ -13,10 +13,32 @@ IDENTITIES_KEPT_MAX = 20_000
 # Stored Protobuf schemas whose descriptor is remembered.
 FORMS_KEPT_MAX = 1000
 
+_RESERVED = "confluent:reserved"
 
-def parse_new(source: Source) -> Schema:
-    """Parse a submitted schema with all checks. Raises SchemaError."""
-    return parse(source.content.schema_type, source.content.text, dict(source.references))
+
+def parse_new(case: Case) -> Schema:
+    """Parse a submitted schema with the checks that its config asks for. Raises SchemaError."""
+    content, is_new = case.source.content, case.config.get("validateNewSchemas") is not False
+    return parse(content.schema_type, content.text, dict(case.source.references), is_new=is_new)
+
+
+def misused_reserved_fields(new: Schema, case: Case) -> list[str]:
+    """Return why `validateFields` refuses a schema: it has a reserved field, or frees one that was reserved."""
+    if not case.config.get("validateFields"):
+        return []
+    reserved = _reserved(case.source.content)
+    freed = _reserved(case.versions[0][0].content) - reserved if case.versions else set()
+    return [
+        *(f"the field {name!r} was reserved: keep it in the property {_RESERVED}" for name in sorted(freed)),
+        *(
+            f"the field {name!r} is reserved by the property {_RESERVED}"
+            for name in sorted(reserved & new.field_names())
+        ),
+    ]
+
+
+def _reserved(content: Content) -> set[str]:
+    return {name.strip() for name in str(properties_of(content).get(_RESERVED, "")).split(",")} - {""}
 
 
 def recognize(case: Case, submission: Submission) -> Verdict:
@@ -44,8 +66,9 @@ def recognize(case: Case, submission: Submission) -> Verdict:
     return Verdict(tuple(given._replace(text=text) for text in texts), equal, equals_holder)
 
 
-def compare(new: Schema, version: Version, source: Source, level: str) -> list[str]:
-    """Return why a level refuses a new schema after a version. Raises SchemaError."""
+def compare(new: Schema, version: Version, source: Source, config: Document) -> list[str]:
+    """Return why a config's level and policy refuse a new schema after a version. Raises SchemaError."""
+    level, is_lenient = str(config["compatibilityLevel"]), config.get("compatibilityPolicy") == LENIENT
     try:
         old = _parse_stored(source)
     except InvalidSchema as error:
@@ -53,10 +76,14 @@ def compare(new: Schema, version: Version, source: Source, level: str) -> list[s
     reasons = []
     if not level.startswith("FORWARD"):
         start = f"the new schema cannot read the data of version {version.number} ({level})"
-        reasons += [f"{start}: {each}" for each in incompatibilities(reader=new, writer=old)]
+        reasons += [
+            f"{start}: {each}" for each in incompatibilities(reader=new, writer=old, is_lenient=is_lenient)
+        ]
     if not level.startswith("BACKWARD"):
         start = f"version {version.number} cannot read the data of the new schema ({level})"
-        reasons += [f"{start}: {each}" for each in incompatibilities(reader=old, writer=new)]
+        reasons += [
+            f"{start}: {each}" for each in incompatibilities(reader=old, writer=new, is_lenient=is_lenient)
+        ]
     return reasons
 
 

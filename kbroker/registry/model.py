@@ -24,6 +24,12 @@ LEVELS = (
     "FULL_TRANSITIVE",
 )
 DEFAULT_LEVEL = "BACKWARD"
+STRICT, LENIENT = POLICIES = ("STRICT", "LENIENT")
+# Confluent's fields of a config that have no effect here unless they are off, each with what happens instead.
+WITHOUT_EFFECT = {
+    "validateRules": "rules are stored unchecked",
+    "aliasForDeks": "there is no registry of keys",
+}
 READWRITE, READONLY, IMPORT = "READWRITE", "READONLY", "IMPORT"
 READONLY_OVERRIDE = (
     "READONLY_OVERRIDE"  # as the global mode, it also holds for subjects with a mode of their own

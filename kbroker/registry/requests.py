@@ -1,4 +1,7 @@
-"""`Request`: the path, query and body of an HTTP request as checked values. Unknown fields and parameters are ignored."""
+"""`Request`: the path, query and body of an HTTP request as checked values.
+
+Unknown fields and parameters are ignored, except in a config: its sender would rely on an effect that it does not have.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +11,20 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from kbroker.registry.errors import Code, Refusal, invalid_schema
-from kbroker.registry.model import LATEST, LEVELS, MODES, NUMBER_MAX, Content, Document, canonical
+from kbroker.registry.model import (
+    LATEST,
+    LEVELS,
+    MODES,
+    NUMBER_MAX,
+    POLICIES,
+    WITHOUT_EFFECT,
+    Content,
+    Document,
+    canonical,
+)
 from kbroker.registry.records import CONTEXT_PREFIX
 from kbroker.registry.registration import Submission
 from kbroker.schemas import AVRO, SCHEMA_TYPES, Reference
@@ -38,15 +52,23 @@ class _Schema(msgspec.Struct, rename="camel"):
     version: int | None = None
 
 
-class _Config(msgspec.Struct, rename="camel", omit_defaults=True):
-    compatibility: str | None = None
-    normalize: bool | None = None
-    alias: str | None = None
-    compatibility_group: str | None = None
-    default_metadata: Document | None = None
-    override_metadata: Document | None = None
-    default_rule_set: Document | None = None
-    override_rule_set: Document | None = None
+class _Config(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
+    """The fields of a PUT. A null removes its field."""
+
+    compatibility: str | UnsetType | None = UNSET
+    compatibility_policy: str | UnsetType | None = UNSET
+    compatibility_group: str | UnsetType | None = UNSET
+    normalize: bool | UnsetType | None = UNSET
+    validate_fields: bool | UnsetType | None = UNSET
+    validate_new_schemas: bool | UnsetType | None = UNSET
+    validate_rules: bool | UnsetType | None = UNSET
+    alias: str | UnsetType | None = UNSET
+    alias_for_deks: str | UnsetType | None = UNSET
+    default_metadata: Document | UnsetType | None = UNSET
+    override_metadata: Document | UnsetType | None = UNSET
+    default_rule_set: Document | UnsetType | None = UNSET
+    override_rule_set: Document | UnsetType | None = UNSET
+    compatibility_level: str | UnsetType | None = UNSET  # some clients send the level under both names
 
 
 class _Mode(msgspec.Struct):
@@ -146,17 +168,36 @@ class Request:
     def config(self) -> Document:
         """Return the fields of a config in the body, by the names that a PUT has for them."""
         given = self._decode(_Config, Code.INVALID_LEVEL, "Invalid config")
-        if given.compatibility is not None:
-            given.compatibility = given.compatibility.upper()
         if given.alias:
             given.alias = _subject(given.alias)
-        _within_limits(dict(enumerate(msgspec.structs.astuple(given))))
-        fields: Document = msgspec.to_builtins(given)
-        if not fields or given.compatibility not in (None, *LEVELS):
+        fields = {
+            name: value
+            for name, value in zip(
+                given.__struct_encode_fields__, msgspec.structs.astuple(given), strict=True
+            )
+            if value is not UNSET
+        }
+        _within_limits(fields)
+        for name in ("compatibility", "compatibilityLevel", "compatibilityPolicy"):
+            if fields.get(name):
+                fields[name] = fields[name].upper()
+        level = fields.get("compatibility")
+        if (
+            fields.pop("compatibilityLevel", None) not in (None, level)
+            or not fields
+            or level not in (None, *LEVELS)
+        ):
             raise Refusal(
                 Code.INVALID_LEVEL,
                 f'Invalid compatibility level: give "compatibility" as one of {", ".join(LEVELS)}',
             )
+        if fields.get("compatibilityPolicy") not in (None, *POLICIES):
+            raise Refusal(
+                Code.INVALID_LEVEL, f'Invalid config: give "compatibilityPolicy" as {" or ".join(POLICIES)}'
+            )
+        for name, instead in WITHOUT_EFFECT.items():
+            if fields.get(name):
+                raise Refusal(Code.INVALID_LEVEL, f'Invalid config: leave out "{name}", since {instead}')
         return fields
 
     def mode(self) -> str:

@@ -315,7 +315,7 @@ async def set_config(call: Call) -> Document:
         "compatibilityLevel" if name == "compatibility" else name: value for name, value in given.items()
     }
     await _write(call, lambda state: changes.set_config(state, subject, fields))
-    return given
+    return {name: value for name, value in given.items() if value is not None}
 
 
 async def delete_config(call: Call) -> Document:

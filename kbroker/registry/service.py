@@ -114,11 +114,11 @@ class Registry:
 
         def compare_all() -> list[str]:
             check_time()
-            schema = judging.parse_new(case.source)
-            reasons: list[str] = []
+            schema = judging.parse_new(case)
+            reasons = judging.misused_reserved_fields(schema, case)
             for version, source in versions if level != "NONE" else ():
                 check_time()
-                reasons += judging.compare(schema, version, source, level)
+                reasons += judging.compare(schema, version, source, case.config)
                 if len(reasons) >= REASONS_MAX:
                     break
             return reasons[:REASONS_MAX]

@@ -19,6 +19,7 @@ from kbroker.observe.logs import get_logger
 from kbroker.protocol.records import RecordBatch
 from kbroker.registry.changes import Change
 from kbroker.registry.errors import Code, Refusal
+from kbroker.registry.model import WITHOUT_EFFECT
 from kbroker.registry.records import Record
 from kbroker.registry.registration import FLOOR_COMMAND
 from kbroker.registry.replay import Origin, Replay, origin_of
@@ -197,6 +198,10 @@ class Store:
                 highest_known=state.highest_id,
                 fix=FLOOR_COMMAND,
             )
+        documents = [state.document(key) or {} for key in state.document_keys()]
+        for name, instead in WITHOUT_EFFECT.items():
+            if any(each.get(name) for each in documents):
+                logger.warning("a stored config has no effect", topic=topic, config=name, reason=instead)
         if ambiguous := state.ambiguous_ids():
             logger.warning(
                 "ids name several schemas",

@@ -49,10 +49,10 @@ def parse(
     raise InvalidSchema(f"the schema type {schema_type!r} is unknown: use one of {', '.join(SCHEMA_TYPES)}")
 
 
-def incompatibilities(*, reader: Schema, writer: Schema) -> list[Incompatibility]:
+def incompatibilities(*, reader: Schema, writer: Schema, is_lenient: bool = False) -> list[Incompatibility]:
     """Return the reasons why the reader cannot read the writer's data. Raises SchemaTooLarge.
 
-    BACKWARD takes the new schema as the reader, FORWARD as the writer.
+    BACKWARD takes the new schema as the reader, FORWARD as the writer. `is_lenient` is the policy LENIENT.
     """
     if reader.schema_type != writer.schema_type:
         reason = (
@@ -60,7 +60,8 @@ def incompatibilities(*, reader: Schema, writer: Schema) -> list[Incompatibility
         )
         return [Incompatibility("SCHEMA_TYPE_CHANGED", "schemaType", reason)]
     try:
-        return list(dict.fromkeys(reader.compare(writer)))[:REASONS_MAX]
+        reasons = reader.compare_leniently(writer) if is_lenient else reader.compare(writer)
+        return list(dict.fromkeys(reasons))[:REASONS_MAX]
     except RecursionError:  # the caller's own stack is deep
         raise SchemaTooLarge("the schemas' types contain each other too many levels deep") from None
 

@@ -69,3 +69,11 @@ class Schema(ABC):
     @abstractmethod
     def compare(self, writer: Self) -> list[Incompatibility]:
         """Return why this schema cannot read the data of a writer of its type. Callers use `incompatibilities`."""
+
+    def compare_leniently(self, writer: Self) -> list[Incompatibility]:
+        """Compare by the policy LENIENT, which differs only for JSON Schema."""
+        return self.compare(writer)
+
+    @abstractmethod
+    def field_names(self) -> set[str]:
+        """Return the names of the outermost fields."""

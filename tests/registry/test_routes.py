@@ -132,6 +132,10 @@ def test_a_subject_may_have_any_printable_character(api, subject):
         (42202, "GET", "/subjects/a/versions/" + "9" * 5000, None),
         (42203, "PUT", "/config", {"compatibility": "SIDEWAYS"}),
         (42203, "PUT", "/config", {"compatibilityLevel": "NONE"}),
+        (42203, "PUT", "/config", {"compatibilityLevel": "NONE", "normalize": True}),
+        (42203, "PUT", "/config", {"compatibilityPolicy": "EASY"}),
+        (42203, "PUT", "/config", {"compatibility": "NONE", "normalise": True}),
+        (42203, "PUT", "/config", {"validateRules": True}),
         (42204, "PUT", "/mode", {"mode": "WRITEONLY"}),
         (42205, "POST", "/subjects/a/versions", {"schema": ORDER_2, "id": 2_000_000}),
         (42205, "PUT", "/mode", {"mode": "IMPORT"}),
@@ -272,6 +276,43 @@ def test_a_subjects_level_overrides_the_global_one_until_it_is_deleted(api):
         == api.ok("DELETE", "/config")
     )
     assert {"compatibilityLevel": "BACKWARD"} == api.get("/config")
+
+
+def test_the_lenient_policy_lets_an_open_object_gain_a_property_until_it_is_removed(api):
+    def body(*names):
+        properties = {name: {"type": "string"} for name in names}
+        return {"schemaType": "JSON", "schema": json.dumps({"type": "object", "properties": properties})}
+
+    api.register("a", **body("id"))
+    assert "LENIENT" in api.refusal("POST", "/subjects/a/versions", body("id", "note"))[1]
+
+    assert {"compatibilityPolicy": "LENIENT"} == api.ok("PUT", "/config", {"compatibilityPolicy": "lenient"})
+    assert 2 == api.ok("POST", "/subjects/a/versions", body("id", "note"))["version"]
+
+    api.ok("PUT", "/config", {"compatibilityPolicy": None})
+    assert 409 == api.code("POST", "/subjects/a/versions", body("id", "note", "more"))
+
+
+def test_validate_fields_keeps_a_reserved_name_out_and_reserved(api):
+    def refusal(schema, reserved):
+        body = {"schema": schema, "metadata": {"properties": {"confluent:reserved": reserved}}}
+        return api.refusal("POST", "/subjects/a/versions", body)[1]
+
+    api.ok("PUT", "/config/a", {"validateFields": True})
+    api.register("a", ORDER, metadata={"properties": {"confluent:reserved": "x, y"}})
+
+    assert "'x' is reserved" in refusal(record("a", optional("x")), "x, y")
+    assert "'y' was reserved" in refusal(ORDER_2, "x")
+    api.register("a", ORDER_2)
+
+
+def test_without_validate_new_schemas_a_wrong_default_is_accepted(api):
+    body = {"schema": record(optional("x") | {"default": None})}
+    assert 42201 == api.code("POST", "/subjects/a/versions", body)
+
+    api.ok("PUT", "/config/a", {"validateNewSchemas": False})
+
+    assert 1 == api.ok("POST", "/subjects/a/versions", body)["version"]
 
 
 def test_an_alias_stands_for_its_subject(api):

@@ -43,6 +43,9 @@ class AvroSchema(Schema):
     def compare(self, writer: Self) -> list[Incompatibility]:
         return resolution.compare(self._root, writer._root)
 
+    def field_names(self) -> set[str]:
+        return set(self._root.fields)
+
     def _printed(self, *, normalize: bool) -> str:
         try:
             value = Printer(self._referenced, normalize=normalize).value(self._root)

@@ -1,4 +1,7 @@
-"""Decide whether a reader accepts every value of a writer. Where that cannot be shown, the answer is no."""
+"""Decide whether a reader accepts every value of a writer. Where that cannot be shown, the answer is no.
+
+A lenient comparison takes an object to have only the properties that both schemas list.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,13 @@ from kbroker.schemas.model import Incompatibility
 Found = Iterator[Incompatibility]
 
 
-def compare(reader: Node, writer: Node) -> Reasons:
-    return _Inclusion().between(reader, writer, "#")
+def compare(reader: Node, writer: Node, *, is_lenient: bool = False) -> Reasons:
+    return _Inclusion(is_lenient).between(reader, writer, "#")
 
 
 class _Inclusion:
-    def __init__(self) -> None:
+    def __init__(self, is_lenient: bool) -> None:
+        self._is_lenient = is_lenient
         self._comparison = Comparison()
         self._steps = self._comparison.steps
         self._last_branch: dict[Node, int] = {}
@@ -39,7 +43,9 @@ class _Inclusion:
         return reasons
 
     def _judge(self, reader: Node, writer: Writer, path: str) -> Reasons:
-        return self._comparison.judge((reader, writer.nodes), lambda: self._by_cases(reader, writer, path))
+        return self._comparison.judge(
+            (reader, writer.nodes, self._is_lenient), lambda: self._by_cases(reader, writer, path)
+        )
 
     def _by_cases(self, reader: Node, writer: Writer, path: str) -> Reasons:
         """Judge a node's own constraints: for the writer as a whole, and else for each case that the writer has."""
@@ -177,8 +183,11 @@ class _Inclusion:
             yield from self._property(reader, writer, name, below(path, f"/properties/{name}"))
         for pattern, node in reader.patterns.items():
             for written in writer.unlisted(pattern):
-                yield from self._reasons(node, written, below(path, f"/patternProperties/{pattern}"))
+                if written.nodes or not self._is_lenient:
+                    yield from self._reasons(node, written, below(path, f"/patternProperties/{pattern}"))
         for written in writer.unlisted(None, reader.patterns) if reader.additional else ():
+            if self._is_lenient and reader.additional and not (written.nodes and reader.additional.kinds):
+                continue  # the reader closes the object, or gives a type to what had none
             place = below(path, "/additionalProperties")
             reasons = self._reasons(reader.additional, written, place)
             if reasons and reader.additional and not reader.additional.kinds:
@@ -187,6 +196,9 @@ class _Inclusion:
             yield from reasons
 
     def _property(self, reader: Node, writer: Writer, name: str, path: str) -> Found:
+        is_listed = any(name in each.properties for each in writer.plain)
+        if self._is_lenient and not (is_listed and name in reader.properties):
+            return
         answers = {pattern: patterns.matches(pattern, name, self._steps) for pattern in reader.patterns}
         for pattern, answer in answers.items():
             if answer is not False:
@@ -196,10 +208,11 @@ class _Inclusion:
         if name in reader.properties:
             written = writer.property(name)
             reasons = self._reasons(reader.properties[name], written, path)
-            if reasons and not written.nodes and not any(name in each.properties for each in writer.plain):
+            if reasons and not written.nodes and not is_listed:
                 reason = (
                     "only the reader lists this property, and the writer allows any value for it: "
-                    'an object can gain properties only if it has had "additionalProperties": false'
+                    'an object can gain properties only if it has had "additionalProperties": false, '
+                    "or with the compatibilityPolicy LENIENT"
                 )
                 reasons = [Incompatibility("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path, reason)]
             yield from reasons
@@ -266,7 +279,11 @@ class _Inclusion:
         return self._includes(one, other) and self._includes(other, one)
 
     def _includes(self, wider: Node, narrower: Node) -> bool:
-        return not self.between(wider, narrower, "")
+        """Compare strictly: under `not` and `if`, the properties that a node lists decide which values it means."""
+        was_lenient, self._is_lenient = self._is_lenient, False
+        reasons = self.between(wider, narrower, "")
+        self._is_lenient = was_lenient
+        return not reasons
 
 
 def _cases(reader: Node, writer: Writer) -> Iterable[Node]:

@@ -45,3 +45,9 @@ class JsonSchema(Schema):
 
     def compare(self, writer: Self) -> list[Incompatibility]:
         return inclusion.compare(self._root, writer._root)
+
+    def compare_leniently(self, writer: Self) -> list[Incompatibility]:
+        return inclusion.compare(self._root, writer._root, is_lenient=True)
+
+    def field_names(self) -> set[str]:
+        return set(self._root.properties)

@@ -50,6 +50,9 @@ class ProtobufSchema(Schema):
     def compare(self, writer: Self) -> list[Incompatibility]:
         return evolution.compare(self._outline, writer._outline)
 
+    def field_names(self) -> set[str]:
+        return {field.name for message in self._files[-1].message_type for field in message.field}
+
     @cached_property
     def _outline(self) -> evolution.Outline:
         return evolution.Outline(self._files)
