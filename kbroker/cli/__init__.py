@@ -41,7 +41,9 @@ VERBS = {
         "transaction",
         "List, describe and abort transactions, and find those that hang.",
     ),
-    "schema": Verb("kbroker.cli.schema", "schema", "List, show, compare, register and check schemas."),
+    "schema": Verb(
+        "kbroker.cli.schema", "schema", "List, show, compare, register, check and delete schemas."
+    ),
     "console": Verb(
         "kbroker.cli.console", "console", "Serve web pages of a cluster's topics, records and groups."
     ),

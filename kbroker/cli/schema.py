@@ -1,8 +1,9 @@
-"""`kbroker schema ...`: list, show, compare, register and check the schemas of any Confluent-compatible registry."""
+"""`kbroker schema ...`: show, compare, register and delete the schemas of any Confluent-compatible registry."""
 
 from __future__ import annotations
 
 import functools
+import re
 import sys
 from collections.abc import Callable, Coroutine
 from contextlib import closing
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kbroker.cli.arguments import complete_subjects
-from kbroker.cli.common import Failure, Session, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, asks_first, refuse_dashes, remote
 from kbroker.cli.output import did_you_mean, heading, on_terminal, printable, styled, table
 from kbroker.cli.registry_option import registry_option, required_registry
 from kbroker.client.errors import RegistryRefusal
@@ -21,11 +22,12 @@ if TYPE_CHECKING:
     from kbroker.client.schemas.registry import NewSchema, Registry, Stored
     from kbroker.schemas.model import Reference
 
+_LEVELS = ("none", *(each + how for each in ("backward", "forward", "full") for how in ("", "_transitive")))
 _COLOURS = {"-": "red", "+": "green", "@": "cyan"}
 
 
-def _subject(ctx: click.Context, param: click.Parameter, value: str) -> Any:
-    if not (ctx.resilient_parsing or value.strip()):
+def _subject(ctx: click.Context, param: click.Parameter, value: str | None) -> Any:
+    if not (ctx.resilient_parsing or value is None or value.strip()):
         raise click.UsageError("the subject is empty: give its name (is a shell's variable not set?)", ctx)
     return refuse_dashes(ctx, param, value)
 
@@ -78,7 +80,7 @@ def with_file(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.group()
 def schema() -> None:
-    """List, show, compare, register and check schemas."""
+    """List, show, compare, register, check and delete schemas."""
 
 
 @schema.command("list")
@@ -207,6 +209,80 @@ async def check(
     if not verdict.is_compatible:
         sys.stdout.flush()
         raise Failure(printable(f"the schema is not compatible with {subject}"))
+
+
+@schema.command()
+@click.argument("name", metavar="SUBJECT[@VERSION]", shell_complete=complete_subjects, callback=_subject)
+@click.option(
+    "--permanent", is_flag=True, help="Delete for good: records with these schemas become unreadable."
+)
+@asks_first("Delete {}?", "name")
+@with_registry
+async def delete(session: Session, registry: Registry, name: str, permanent: bool) -> None:
+    """Delete all versions of a subject, or one. Their ids still resolve, unless --permanent is given."""
+    from kbroker.client.schemas.names import schema_name
+    from kbroker.client.schemas.registry import SOFT_DELETED
+
+    subject, version = name, None
+    if re.search(r".@([0-9]+|latest)$", name):
+        named = schema_name(name)
+        subject, version = named.subject, named.version or (await registry.version(named.subject)).version
+    try:
+        deleted = await registry.delete(subject, version, permanent=permanent)
+    except RegistryRefusal as error:
+        if error.code not in SOFT_DELETED:
+            raise
+        raise Failure(printable(f"{name} is deleted already: --permanent also removes its ids")) from None
+    which = f"version{'s' * (len(deleted) != 1)} {', '.join(map(str, deleted))} of {subject}"
+    session.done(
+        printable(f"deleted {which}{' for good' if permanent else '; old records stay readable'}"),
+        {"subject": subject, "versions": deleted, "permanent": permanent},
+    )
+
+
+@schema.command()
+@click.argument("subject", required=False, shell_complete=complete_subjects, callback=_subject)
+@click.option(
+    "--level", type=click.Choice(_LEVELS, case_sensitive=False), help="Set the compatibility level."
+)
+@click.option(
+    "--policy",
+    type=click.Choice(["strict", "lenient"], case_sensitive=False),
+    help="Set the policy for JSON Schema: lenient lets open objects gain properties.",
+)
+@click.option(
+    "--reset",
+    is_flag=True,
+    help="Remove the whole config first, so that the global or the default one holds.",
+)
+@with_registry
+async def compatibility(
+    session: Session,
+    registry: Registry,
+    subject: str | None,
+    level: str | None,
+    policy: str | None,
+    reset: bool,
+) -> None:
+    """Print or set the compatibility level of a subject, or the global one."""
+    from kbroker.client.schemas.registry import Compatibility
+
+    if reset:
+        await registry.delete_config(subject)
+    if level or policy:
+        await registry.set_compatibility(
+            subject, Compatibility(level and level.upper(), policy and policy.upper())
+        )
+    found = await registry.compatibility(subject)
+    in_force = found.policy or "STRICT"
+    if policy and in_force != policy.upper():
+        raise Failure(
+            f"{registry.settings} has ignored the policy: it needs kbroker 0.10, or a newer registry"
+        )
+    session.done(
+        printable(f"{subject or 'the registry'} has the level {found.level} and the policy {in_force}"),
+        {"subject": subject, "level": found.level, "policy": in_force},
+    )
 
 
 @schema.command("id-floor")

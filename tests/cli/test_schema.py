@@ -315,3 +315,38 @@ def test_the_floor_of_ids_rises_and_never_falls(cli, topic, file):
         ]
     )
     assert "so that an id is left" in cli("schema", "id-floor", 2**31, code=1).err
+
+
+def test_a_version_and_a_subject_are_deleted_softly_and_then_for_good(cli, topic, file):
+    first = cli("schema", "register", topic, file(order_schema({**NOTE, "doc": topic})), "-o", "json").json[
+        "id"
+    ]
+    cli("schema", "register", topic, file(order_schema()))
+
+    assert (
+        f"deleted version 2 of {topic}; old records stay readable\n"
+        == cli("schema", "delete", f"{topic}@latest").out
+    )
+    assert "--permanent also removes" in cli("schema", "delete", f"{topic}@2", code=1).err
+    assert [1] == cli("schema", "delete", topic, "-o", "json").json["versions"]
+    assert topic in cli("schema", "show", first).out
+    assert f"deleted versions 1, 2 of {topic} for good\n" == cli("schema", "delete", topic, "--permanent").out
+    assert "has no schema" in cli("schema", "show", first, code=1).err
+    assert "there is no subject" in cli("schema", "delete", topic, code=1).err
+
+
+def test_permanent_deletes_a_live_version_in_one_step(cli, topic, file):
+    cli("schema", "register", topic, file(order_schema()))
+
+    assert [1] == cli("schema", "delete", f"{topic}@1", "--permanent", "-o", "json").json["versions"]
+
+
+def test_the_level_and_the_policy_of_a_subject_are_set_and_reset(cli, topic):
+    def said(*options):
+        return cli("schema", "compatibility", topic, *options).out.removeprefix(f"{topic} has the level ")
+
+    assert "FULL_TRANSITIVE and the policy STRICT\n" == said("--level", "FULL_transitive") == said()
+    assert "FULL_TRANSITIVE and the policy LENIENT\n" == said("--policy", "lenient")
+    assert "the registry has the level BACKWARD and the policy STRICT\n" == cli("schema", "compatibility").out
+    assert "BACKWARD and the policy STRICT\n" == said("--reset") == said("--reset")
+    assert "the subject is empty" in cli("schema", "compatibility", "", "--level", "none", code=2).err

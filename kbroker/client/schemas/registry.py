@@ -30,7 +30,8 @@ T = TypeVar("T")
 READ_SECONDS, WRITE_SECONDS = 5.0, 30.0
 REQUESTS_MAX = 8  # at the same time, for a list
 MESSAGE_CHARACTERS_MAX = 2000
-NO_ROUTE, NO_SUBJECT, NO_VERSION = 404, 40401, 40402
+NO_ROUTE, NO_SUBJECT, NO_VERSION, NO_CONFIG = 404, 40401, 40402, 40408
+SOFT_DELETED = (40404, 40406)  # a subject, a version
 
 _MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 
@@ -86,8 +87,13 @@ class _Id(msgspec.Struct):
     id: int
 
 
-class _Level(msgspec.Struct):
-    compatibilityLevel: str | None = None
+class Compatibility(
+    msgspec.Struct, frozen=True, rename={"level": "compatibilityLevel", "policy": "compatibilityPolicy"}
+):
+    """The rules by which a registry compares a new version."""
+
+    level: str | None = None
+    policy: str | None = None
 
 
 class _Error(msgspec.Struct):
@@ -168,13 +174,51 @@ class Registry:
 
     async def level(self, subject: str) -> str | None:
         """Return the compatibility level that holds for a subject; None if the registry does not tell."""
-        for path in (f"/config/{_segment(subject)}?defaultToGlobal=true", "/config"):
+        try:
+            return (await self.compatibility(subject)).level
+        except RegistryRefusal:
+            return None
+
+    async def compatibility(self, subject: str | None) -> Compatibility:
+        """Return the rules that hold for a subject, or for all without their own."""
+        if subject is not None:
             try:
-                return (await self._call("GET", path, _Level)).compatibilityLevel
+                return await self._call("GET", f"{_config_path(subject)}?defaultToGlobal=true", Compatibility)
             except RegistryRefusal as error:
                 if error.status != 404:
-                    break
-        return None
+                    raise
+        return await self._call("GET", "/config", Compatibility)
+
+    async def set_compatibility(self, subject: str | None, wanted: Compatibility) -> None:
+        """Set the level or the policy of a subject, or the global ones."""
+        fields = {"compatibility": wanted.level, "compatibilityPolicy": wanted.policy}
+        await self._call(
+            "PUT", _config_path(subject), object, {name: each for name, each in fields.items() if each}
+        )
+
+    async def delete_config(self, subject: str | None) -> None:
+        """Remove a subject's config, or the global one, if there is one."""
+        try:
+            await self._call("DELETE", _config_path(subject), object)
+        except RegistryRefusal as error:
+            if error.code not in (NO_SUBJECT, NO_CONFIG):
+                raise
+
+    async def delete(self, subject: str, version: int | None, *, permanent: bool) -> list[int]:
+        """Delete a version or a whole subject, and return the versions. `permanent` also takes one that is live."""
+        path = f"/subjects/{_segment(subject)}" + ("" if version is None else f"/versions/{version}")
+
+        async def call(query: str) -> list[int]:
+            if version is None:
+                return await self._call("DELETE", path + query, list[int], subject=subject)
+            return [await self._call("DELETE", path + query, int, subject=subject)]
+
+        try:
+            deleted = await call("")
+        except RegistryRefusal as error:
+            if not (permanent and error.code in SOFT_DELETED):
+                raise
+        return await call("?permanent=true") if permanent else deleted
 
     async def register(self, subject: str, schema: NewSchema, *, normalize: bool) -> tuple[int, int | None]:
         """Add a version, unless the subject has this schema. Return its id and its version."""
@@ -311,6 +355,10 @@ def _fields_of(schema: NewSchema) -> dict[str, Any]:
         "schemaType": schema.schema_type,
         "references": msgspec.to_builtins(schema.references),
     }
+
+
+def _config_path(subject: str | None) -> str:
+    return "/config" if subject is None else f"/config/{_segment(subject)}"
 
 
 def _segment(subject: str) -> str:
