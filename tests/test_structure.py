@@ -29,6 +29,7 @@ MAY_OPEN = {
     "kbroker/storage/files/page_cache.py": "the system's count of unsynced bytes",
     "kbroker/testing/host.py": "/dev/null",
     "kbroker/cli": "what the user names, read only",
+    "kbroker/client/sasl.py": "the file of a password",
     "kbroker/client/tokens.py": "the file of a token",
     "kbroker/schemas/protobuf": "protoc's temporary folder, and the built-in imports",
     "kbroker/security": "certificates and keys",

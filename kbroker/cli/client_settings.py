@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 DEFAULT_SERVERS = "localhost"
 BOOTSTRAP = "bootstrap.servers"
 VARIABLE = "KBROKER_BOOTSTRAP"
-PASSWORD_VARIABLE = "KBROKER_PASSWORD"
+PASSWORD_VARIABLE, PASSWORD_FILE_VARIABLE = "KBROKER_PASSWORD", "KBROKER_PASSWORD_FILE"
 PEM = "PEM"
 # A file that is larger is another one by mistake: all authorities of a system are 250 KB.
 FILE_BYTES_MAX = 4 << 20
@@ -138,10 +138,13 @@ def _credentials(
 
     if user == "":  # what a shell makes of "$UNSET": it must not mean the file's user
         raise ClientError("--sasl-user is empty: give a name, or leave it out")
+    file = None
     if user or not properties.keys() & {"sasl.password", "sasl.jaas.config"}:
         password = password or os.environ.get(PASSWORD_VARIABLE)
+        if not password and (name := os.environ.get(PASSWORD_FILE_VARIABLE)):
+            file = Path(name)
     flags = {"sasl.username": user, "sasl.mechanism": mechanism, "sasl.password": password}
-    return credentials_of({**properties, **{name: value for name, value in flags.items() if value}})
+    return credentials_of({**properties, **{name: value for name, value in flags.items() if value}}, file)
 
 
 def _check_names(properties: Mapping[str, str], file: Path, *, addressed: bool) -> None:

@@ -105,7 +105,8 @@ _CONNECTION = (
         "--sasl-user",
         metavar="NAME",
         is_eager=True,
-        help="Log in as this user. The password is $KBROKER_PASSWORD, or is asked for on a terminal.",
+        help="Log in as this user. The password is $KBROKER_PASSWORD, is in $KBROKER_PASSWORD_FILE, "
+        "or is asked for on a terminal.",
     ),
     click.option(
         "--sasl-mechanism",
@@ -262,8 +263,9 @@ def _run(
 
 
 def _ask_password(user: str | None) -> str | None:
-    """Ask on a terminal for the password of --sasl-user, unless the variable has it."""
-    if not user or os.environ.get("KBROKER_PASSWORD") or not sys.stderr.isatty():
+    """Ask on a terminal for the password of --sasl-user, unless a variable has it."""
+    is_given = os.environ.get("KBROKER_PASSWORD") or os.environ.get("KBROKER_PASSWORD_FILE")
+    if not user or is_given or not sys.stderr.isatty():
         return None
     return str(click.prompt(f"Password of {printable(user)}", hide_input=True, err=True))
 

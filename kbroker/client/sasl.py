@@ -7,21 +7,28 @@ import secrets
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import Protocol
 
-from kbroker.client.errors import Cause, ClientError
+from kbroker.client.errors import Cause, ClientError, LoginRefused
 from kbroker.config.jaas import parse_line
 from kbroker.config.login_modules import LOGIN_MODULES, OAUTHBEARER, PLAIN
 from kbroker.config.sasl import MECHANISMS
+from kbroker.config.text import decode_text
 from kbroker.security.sasl import scram
 
-if TYPE_CHECKING:
-    from kbroker.client.tokens import TokenSource
-
 DEFAULT_MECHANISM = scram.SHA_512.name
+PASSWORD_BYTES_MAX = 4096
 
 # Sends one SASL message, and returns the broker's.
 Send = Callable[[bytes], Awaitable[bytes]]
+
+
+class Tokens(Protocol):
+    """The place from which each login takes its token."""
+
+    def get(self) -> str:
+        """Return a token. May block. ClientError says why there is none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,28 +38,53 @@ class Credentials:
     mechanism: str
     user: str = ""
     password: str = field(default="", repr=False)
-    tokens: TokenSource | None = None
+    tokens: Tokens | None = None
+    password_file: Path | None = None  # has the password that counts: a server outlives a change of it
+
+    def current_password(self) -> str:
+        """Return the password for a login now."""
+        return self.password if self.password_file is None else password_in(self.password_file)
 
     async def exchange(self, send: Send) -> None:
         """Send the messages of one login. ValueError says what is wrong with the broker's."""
         if self.tokens is not None:
-            token = await asyncio.to_thread(self.tokens.get)
+            try:
+                token = await asyncio.to_thread(self.tokens.get)
+            except ClientError as error:
+                raise LoginRefused(str(error)) from None
             if await send(f"n,,\x01auth=Bearer {token}\x01\x01".encode()):
                 # acknowledges the error, which the broker then sends again (RFC 7628 3.2.3)
                 await send(b"\x01")
                 raise ValueError("it has refused the token")
         elif self.mechanism == PLAIN:
-            await send(f"\0{self.user}\0{self.password}".encode())
+            await send(f"\0{self.user}\0{self.current_password()}".encode())
         else:
             mechanism = scram.BY_NAME[self.mechanism]
             client = scram.ScramClient(mechanism, self.user, secrets.token_hex(16))
             challenge = await send(client.first())
             client.verify(
-                await send(client.final(challenge, partial(mechanism.salted_password, self.password)))
+                await send(
+                    client.final(challenge, partial(mechanism.salted_password, self.current_password()))
+                )
             )
 
 
-def credentials_of(properties: Mapping[str, str]) -> Credentials:
+def password_in(file: Path) -> str:
+    """Return the password in a file, without its line end. LoginRefused says why there is none."""
+    try:
+        with file.open("rb") as opened:
+            data = opened.read(PASSWORD_BYTES_MAX + 1)
+        password = "" if len(data) > PASSWORD_BYTES_MAX else decode_text(data).rstrip("\r\n")
+    except OSError as error:
+        raise LoginRefused(f"the password file {file} cannot be read: {error.strerror}") from None
+    except ValueError as error:
+        raise LoginRefused(f"the password file {file} is {error}") from None
+    if not password or "\n" in password:
+        raise LoginRefused(f"the password file {file} must have one line, with the password alone")
+    return password
+
+
+def credentials_of(properties: Mapping[str, str], password_file: Path | None = None) -> Credentials:
     """Return the credentials in a client's options. ClientError names what is missing."""
     module, jaas = "", {}
     if line := properties.get("sasl.jaas.config"):
@@ -77,6 +109,8 @@ def credentials_of(properties: Mapping[str, str]) -> Credentials:
         return Credentials(mechanism, tokens=source_of(properties, jaas))
     user = properties.get("sasl.username", "").strip() or jaas.get("username")
     password = properties.get("sasl.password") or jaas.get("password")
+    if password_file is not None:
+        password = password_in(password_file)
     if not (user and password):
         raise ClientError(f"{mechanism} needs a {'password' if user else 'user'}", Cause.CREDENTIALS_MISSING)
     try:
@@ -85,4 +119,4 @@ def credentials_of(properties: Mapping[str, str]) -> Credentials:
         raise ClientError(
             "the user or the password is not in UTF-8: is the terminal set to another encoding?"
         ) from None
-    return Credentials(mechanism, user, password)
+    return Credentials(mechanism, user, password, password_file=password_file)

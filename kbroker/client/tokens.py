@@ -23,7 +23,7 @@ URL = "sasl.oauthbearer.token.endpoint.url"
 HTTP_SECONDS_MAX = 10.0
 ANSWER_BYTES_MAX = 1 << 20
 
-_TOKEN = re.compile(r"[\w.~+/-]+=*", re.ASCII)  # RFC 6750 2.1
+TOKEN = re.compile(r"[\w.~+/-]+=*", re.ASCII)  # RFC 6750 2.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class TokenSource:
         except (OSError, HTTPException, ValueError, StartError) as error:
             why = getattr(error, "strerror", None) or error
             raise ClientError(f"{where} gives no token: {why}") from None
-        if not (isinstance(token, str) and _TOKEN.fullmatch(token)):
+        if not (isinstance(token, str) and TOKEN.fullmatch(token)):
             raise ClientError(
                 f"{where} gives no token: name a token endpoint, or a file with the token alone"
             )

@@ -10,7 +10,7 @@ from pathlib import Path
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect, Request
-from starlette.responses import Response
+from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
@@ -100,8 +100,18 @@ def build_app(console: Console) -> ASGIApp:
 
         return Route(path, endpoint, methods=["GET"] if use is Use.READ else ["GET", "POST"])
 
+    async def health(_: Request) -> Response:
+        if await console.clusters.is_own_login_refused():
+            return JSONResponse({"status": "failing", "brokers": "login refused"}, 503)
+        return JSONResponse({"status": "ok"})
+
     static = static_routes(HERE / "static")
-    routes = [*static, *(route(*row) for row in PAGES), route("/{rest:path}", _unknown, Use.READ)]
+    routes = [
+        *static,
+        Route("/health", health),
+        *(route(*row) for row in PAGES),
+        route("/{rest:path}", _unknown, Use.READ),
+    ]
     site = console.site
     return Guard(Starlette(routes=routes), answers_to=site.answers_to, refusal=_refusal, origin=site.origin)
 

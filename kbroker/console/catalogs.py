@@ -28,7 +28,7 @@ class Catalogs:
         from kbroker.client.schemas.catalog import Catalog
         from kbroker.client.schemas.registry import Registry
 
-        if not (self.settings.inherits_login and login and login.password):
+        if not (self.settings.inherits_login and login and (login.password or login.tokens)):
             login = None
         catalog = self._catalogs.pop(login, None) or Catalog(Registry(self.settings, login))
         self._catalogs[login] = catalog

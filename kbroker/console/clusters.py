@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from kbroker.client.cluster import NEXT_ADDRESS_SECONDS, Cluster
 from kbroker.client.connection import Address
-from kbroker.client.errors import Unreachable
+from kbroker.client.errors import ClientError, LoginRefused, Unreachable
 from kbroker.client.sasl import DEFAULT_MECHANISM, Credentials
 from kbroker.client.settings import ClientSettings
 from kbroker.console.visitors import Visitor
@@ -22,6 +22,8 @@ FURTHER_ADDRESSES_MAX = 2
 RETRY_SECONDS, SHORT_WAIT_SECONDS = 2.0, 1.5
 # Connections serve their visitor's next requests for so long. A deleted user is out after this time.
 REUSE_SECONDS = 30.0
+# Between two logins for /health.
+OWN_LOGIN_SECONDS = 1.0
 
 
 class _Opened(NamedTuple):
@@ -38,6 +40,7 @@ class Clusters:
         self._seen: list[Address] = []  # from Metadata: pages go on when the bootstrap server is down
         self._idle: dict[Visitor, _Opened] = {}
         self._mechanisms: tuple[list[str], float] = ([], 0.0)  # with the time until which they count
+        self._is_own_login_refused, self._own_login_checked_until = False, 0.0
 
     @asynccontextmanager
     async def of(self, visitor: Visitor) -> AsyncIterator[Cluster]:
@@ -69,6 +72,18 @@ class Clusters:
         """Log in once. LoginRefused says why that failed."""
         async with aclosing(self._new(login)) as cluster, self._connecting(cluster):
             await cluster.any()
+
+    async def is_own_login_refused(self) -> bool:
+        """Tell whether the console has an account whose login fails. Anybody may ask, so an answer is kept a while."""
+        if self.settings.sasl is not None and time.monotonic() > self._own_login_checked_until:
+            self._own_login_checked_until = time.monotonic() + OWN_LOGIN_SECONDS
+            try:
+                await self.check(self.settings.sasl)
+            except ClientError as error:
+                self._is_own_login_refused |= isinstance(error, LoginRefused)
+            else:
+                self._is_own_login_refused = False
+        return self._is_own_login_refused
 
     async def close_idle(self, *, everything: bool = False) -> None:
         """Close the idle connections whose time is over."""

@@ -1,4 +1,4 @@
-"""The rights of a request: HTTP Basic is checked by a login at the brokers, and their ACLs decide the rest.
+"""The rights of a request: a login at the brokers checks its password or token, and their ACLs decide the rest.
 
 Rights on the subjects `T-key` and `T-value` are those on the topic T. Every user may read the other subjects. Changing
 them, the global config or the global mode needs rights on the cluster; only the first version of a Protobuf import is
@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import hmac
+import json
 import re
 import secrets
 import time
-from base64 import b64decode
+from base64 import b64decode, urlsafe_b64decode
 from collections.abc import AsyncIterator, Iterable
 from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Protocol, TypeVar
 
@@ -22,6 +24,7 @@ from kbroker.client.cluster import TOPIC_IDS_FROM, Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import Cause, ClientError, LoginRefused, raise_error
 from kbroker.client.sasl import DEFAULT_MECHANISM, Credentials
+from kbroker.config.login_modules import OAUTHBEARER
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.cluster import DescribeClusterRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -39,7 +42,8 @@ SESSION_SECONDS = 60.0
 REFUSAL_SECONDS = 2.0
 # Accepted passwords that are remembered, as many others, and topics for each. Beyond it the brokers are asked again.
 SESSIONS_MAX, TOPICS_MAX = 2000, 20_000
-# Logins at the brokers at one time, of accepted passwords and of others each, and the time for one with its wait.
+# Logins at the brokers at one time, of accepted passwords, other passwords and tokens each,
+# and the time for one with its wait.
 LOGINS_MAX, LOGIN_SECONDS_MAX = 8, 10.0
 
 _OF_A_TOPIC = re.compile(r"([a-zA-Z0-9._-]{1,249})-(?:key|value)")
@@ -101,7 +105,7 @@ def topic_of(subject: str | None) -> str | None:
 
 
 class Logins:
-    """Checks passwords at the brokers, and remembers the answers for a while.
+    """Checks passwords and tokens at the brokers, and remembers the answers for a while.
 
     Passwords that the brokers have accepted share no limit, memory or queue with the others, which anybody can send.
     """
@@ -109,7 +113,8 @@ class Logins:
     def __init__(self, cluster: Cluster) -> None:
         """`cluster` is the registry's own: a login takes its addresses and its TLS settings."""
         self._own = cluster
-        self._mechanisms: list[str] = []
+        self._mechanisms: list[str] = []  # with a password
+        self._takes_tokens = False
         # All by the digest of an Authorization header. A float is the time until which its entry counts.
         self._sessions: dict[bytes, tuple[_Session, float]] = {}
         self._proven: dict[bytes, None] = {}  # outlives a session, and has no password
@@ -119,46 +124,74 @@ class Logins:
         self._attempts = Attempts()
         self._room_of_proven = asyncio.Semaphore(LOGINS_MAX)
         self._room_of_others = asyncio.Semaphore(LOGINS_MAX)
+        self._room_of_tokens = asyncio.Semaphore(LOGINS_MAX)
 
     async def prepare(self) -> None:
-        """Ask the brokers for their mechanisms. ClientError if none of them takes a password."""
+        """Ask the brokers for their mechanisms. ClientError if none of them takes a password or a token."""
         async with aclosing(self._cluster(None)) as cluster:
             offered = await (await cluster.any()).sasl_handshake(DEFAULT_MECHANISM)
         self._mechanisms = [mechanism for mechanism in MECHANISMS if mechanism in offered]
-        if not self._mechanisms:
+        self._takes_tokens = OAUTHBEARER in offered
+        if not (self._mechanisms or self._takes_tokens):
             raise ClientError(
-                "beyond loopback, users log in with their passwords of the brokers: give -b a listener with SCRAM or "
-                "PLAIN, or serve everybody with --insecure"
+                "beyond loopback, users log in as they do at the brokers: give -b a listener with SCRAM or PLAIN, or "
+                "with OAUTHBEARER, or serve everybody with --insecure"
             )
+
+    @property
+    def schemes(self) -> list[str]:
+        """The schemes of an Authorization header that the brokers can check."""
+        return ["Basic"] * bool(self._mechanisms) + ["Bearer"] * self._takes_tokens
 
     async def rights_of(self, authorization: str, source: str) -> Rights:
         """Return the rights that an Authorization header proves. `source` is the client's address."""
         digest, now = hmac.digest(self._salt, authorization.encode(), "sha256"), time.monotonic()
         while self._sessions and self._sessions[oldest := next(iter(self._sessions))][1] < now:
             del self._sessions[oldest]
-        if digest in self._sessions:
-            return self._sessions[digest][0]
+        if (known := self._sessions.get(digest)) and now <= known[1]:
+            return known[0]
         if (refused := self._refusals.get(digest)) and now <= refused[1]:
             raise Refusal(*refused[0])
         if digest not in self._checking:
-            user, password = _user_and_password(authorization)
-            if digest not in self._proven and not self._attempts.admit(
-                user, now, source=source, digest=digest
-            ):
+            logins = self._logins_in(authorization)
+            # Nobody guesses a signed token, and each client's next one is unknown: a limit would only lock users out.
+            is_counted = digest not in self._proven and logins[0].tokens is None
+            if is_counted and not self._attempts.admit(logins[0].user, now, source=source, digest=digest):
                 raise Refusal(
                     Code.TOO_MANY_LOGINS, f"Too many logins have failed: try again in {ATTEMPT_SECONDS} s"
                 )
-            check = self._check(digest, user, password, source)
-            self._checking[digest] = asyncio.create_task(check, name="login")
+            self._checking[digest] = asyncio.create_task(self._check(digest, logins, source), name="login")
         result = await asyncio.shield(self._checking[digest])
         if isinstance(result, Refusal):
             raise Refusal(result.code, result.message)
         return result
 
-    async def _check(self, digest: bytes, user: str, password: str, source: str) -> _Session | Refusal:
+    def _logins_in(self, authorization: str) -> list[Credentials]:
+        """Return the logins to try for a header, at least one."""
+        scheme, _, value = authorization.partition(" ")
+        logins = []
+        if scheme.lower() == "bearer" and self._takes_tokens:
+            from kbroker.client.tokens import TOKEN
+
+            if TOKEN.fullmatch(value.strip()):
+                logins = [Credentials(OAUTHBEARER, tokens=_SentToken(value.strip()))]
+        elif scheme.lower() == "basic" and (found := _user_and_password(value)):
+            logins = [Credentials(mechanism, *found) for mechanism in self._mechanisms]
+        if not logins:
+            ways = {
+                "Basic": "a user of the brokers by HTTP Basic",
+                "Bearer": "a bearer token that the brokers accept",
+            }
+            raise Refusal(
+                Code.NOT_AUTHENTICATED,
+                f"Unauthorized: send {', or '.join(map(ways.__getitem__, self.schemes))}",
+            )
+        return logins
+
+    async def _check(self, digest: bytes, logins: list[Credentials], source: str) -> _Session | Refusal:
         is_proven = digest in self._proven
         try:
-            session = await self._log_in(user, password, is_proven=is_proven)
+            session = await self._log_in(logins, is_proven=is_proven)
         except Refusal as refusal:
             _keep(
                 self._refusals, digest, ((refusal.code, refusal.message), time.monotonic() + REFUSAL_SECONDS)
@@ -168,15 +201,20 @@ class Logins:
             return refusal
         finally:
             del self._checking[digest]
-        if not is_proven:  # a running client's renewal gives a guesser behind the same proxy no new attempts
-            self._attempts.forgive(user, source=source)
-        _keep(self._proven, digest, None)
-        _keep(self._sessions, digest, (session, time.monotonic() + SESSION_SECONDS))
+        seconds = SESSION_SECONDS
+        if isinstance(token := logins[0].tokens, _SentToken):
+            seconds = min(seconds, token.seconds_left())
+        elif (
+            not is_proven
+        ):  # a running client's renewal gives a guesser behind the same proxy no new attempts
+            self._attempts.forgive(logins[0].user, source=source)
+        if token is None:  # tokens change all the time, and would push the passwords out
+            _keep(self._proven, digest, None)
+        _keep(self._sessions, digest, (session, time.monotonic() + seconds))
         return session
 
-    async def _log_in(self, user: str, password: str, *, is_proven: bool) -> _Session:
-        for mechanism in self._mechanisms:
-            credentials = Credentials(mechanism, user, password)
+    async def _log_in(self, logins: list[Credentials], *, is_proven: bool) -> _Session:
+        for credentials in logins:
             try:
                 async with self.connection(credentials, is_proven=is_proven) as connection:
                     answer = await connection.ask(
@@ -187,28 +225,50 @@ class Logins:
             except Refusal as refusal:
                 if refusal.code is not Code.NOT_AUTHENTICATED:
                     raise
-        raise _wrong_password()
+        raise _refused(logins[0])
 
     @asynccontextmanager
     async def connection(self, credentials: Credentials, *, is_proven: bool) -> AsyncIterator[Connection]:
         """Lend a connection of a user. Errors become a Refusal."""
+        room = self._room_of_others if credentials.tokens is None else self._room_of_tokens
         try:
             async with (
                 asyncio.timeout(LOGIN_SECONDS_MAX),
-                self._room_of_proven if is_proven else self._room_of_others,
+                self._room_of_proven if is_proven else room,
                 aclosing(self._cluster(credentials)) as cluster,
             ):
                 yield await cluster.any()
         except TimeoutError:
-            raise Refusal(Code.TIMED_OUT, "No broker checked the password in time: try again") from None
+            raise Refusal(Code.TIMED_OUT, "No broker checked the login in time: try again") from None
         except (KafkaError, ClientError) as error:
-            if isinstance(error, LoginRefused) and error.cause is Cause.PASSWORD_REFUSED:
-                raise _wrong_password() from None
-            raise Refusal(Code.STORE_FAILED, "No broker can check the password now: try again") from None
+            if isinstance(error, LoginRefused) and error.cause in (
+                Cause.PASSWORD_REFUSED,
+                Cause.TOKEN_REFUSED,
+            ):
+                raise _refused(credentials) from None
+            raise Refusal(Code.STORE_FAILED, "No broker can check the login now: try again") from None
 
     def _cluster(self, credentials: Credentials | None) -> Cluster:
         addresses = list(dict.fromkeys([*self._own.bootstrap, *self._own.brokers.values()]))
         return Cluster(addresses, self._own.tls, sasl=credentials, client_id="kbroker-registry")
+
+
+@dataclass(frozen=True, slots=True)
+class _SentToken:
+    """The token in a request."""
+
+    text: str = field(repr=False)
+
+    def get(self) -> str:
+        """Return the token."""
+        return self.text
+
+    def seconds_left(self) -> float:
+        """Return the time until a JWT expires. The brokers have checked its signature."""
+        try:
+            return float(json.loads(urlsafe_b64decode(self.text.split(".")[1] + "=="))["exp"]) - time.time()
+        except (ValueError, LookupError, TypeError):
+            return SESSION_SECONDS
 
 
 class _Session:
@@ -267,16 +327,14 @@ def _keep(recent: dict[bytes, T], digest: bytes, value: T) -> None:
         del recent[next(iter(recent))]
 
 
-def _user_and_password(authorization: str) -> tuple[str, str]:
-    scheme, _, encoded = authorization.partition(" ")
+def _user_and_password(encoded: str) -> tuple[str, str] | None:
     try:
         user, _, password = b64decode(encoded.strip(), validate=True).decode().partition(":")
     except ValueError:
-        user = password = ""
-    if scheme.lower() != "basic" or not user or not password or "\0" in user + password:
-        raise Refusal(Code.NOT_AUTHENTICATED, "Unauthorized: send a user of the brokers by HTTP Basic")
-    return user, password
+        return None
+    return (user, password) if user and password and "\0" not in user + password else None
 
 
-def _wrong_password() -> Refusal:
-    return Refusal(Code.NOT_AUTHENTICATED, "Unauthorized: the brokers refuse this user and password")
+def _refused(credentials: Credentials) -> Refusal:
+    what = "user and password" if credentials.tokens is None else "token"
+    return Refusal(Code.NOT_AUTHENTICATED, f"Unauthorized: the brokers refuse this {what}")

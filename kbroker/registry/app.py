@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs, unquote
 
@@ -70,7 +71,7 @@ class App:
         try:
             response = await self._answer(scope, receive)
         except Refusal as refusal:
-            response = _response_of(refusal)
+            response = _response_of(refusal, self._logins.schemes if self._logins else ())
         except SchemaError as error:
             response = _response_of(_refusal_of(error))
         except Exception:  # a door: clients expect an error object in every answer
@@ -84,6 +85,8 @@ class App:
     async def _answer(self, scope: Scope, receive: Receive) -> Response:
         path = "/" + scope["path"].strip("/")  # a client's base URL may end with a slash
         store = self._registry.store
+        if path == "/health" and store.topic.is_login_refused:  # no wait mends that, and others may serve
+            return _json({"status": "failing", "brokers": "login refused"}, 503)
         if path == "/health":  # known ids are served without brokers, so a probe must not fail with them
             return _json({"status": "ok", "brokers": "failing" if store.topic.trouble else "ok"})
         if path == "/metrics":
@@ -151,14 +154,16 @@ def _refusal_of(error: SchemaError) -> Refusal:
     return Refusal(Code.INTERNAL, f"The schema cannot be parsed here: {error}")
 
 
-def _response_of(refusal: Refusal) -> Response:
+def _response_of(refusal: Refusal, schemes: Sequence[str] = ()) -> Response:
     message = refusal.message.encode(errors="replace").decode()  # a parser may quote half of a surrogate pair
     body = msgspec.json.encode({"error_code": refusal.code.value, "message": message})
-    challenge = (
-        [(b"www-authenticate", b'Basic realm="kbroker"')] if refusal.code is Code.NOT_AUTHENTICATED else []
-    )
+    challenge = [
+        (b"www-authenticate", f'{scheme} realm="kbroker"'.encode())
+        for scheme in schemes
+        if refusal.code is Code.NOT_AUTHENTICATED
+    ]
     return Response(refusal.code.status, MEDIA_TYPE, body, challenge)
 
 
-def _json(value: Any) -> Response:
-    return Response(200, MEDIA_TYPE, msgspec.json.encode(value))
+def _json(value: Any, status: int = 200) -> Response:
+    return Response(status, MEDIA_TYPE, msgspec.json.encode(value))

@@ -17,11 +17,10 @@ from kbroker.registry.app import build_app
 from kbroker.registry.service import Registry
 from kbroker.registry.site import DEFAULT_TOPIC, Site
 from kbroker.registry.store import Store
-from kbroker.registry.topic import SchemaTopic
+from kbroker.registry.topic import CLIENT_ID, SchemaTopic
 from kbroker.schemas import MissingLibrary, require_libraries
 from kbroker.web.server import WebServer, until_signal
 
-CLIENT_ID = "kbroker-registry"
 # Further connections get the status 503. Each serializer keeps one for a few seconds.
 CONNECTIONS_MAX = 2000
 # A request's line and headers.

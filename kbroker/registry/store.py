@@ -93,6 +93,8 @@ class Store:
                 await self.topic.keep_up()
             await asyncio.sleep(FOLLOW_SECONDS)
             try:
+                if self.topic.is_login_refused:
+                    await self.topic.log_in_again()
                 if was_failing or self._must_load or await self._has_moved():
                     await self._catch_up()
                 if self._replay.write_backs or self._replay.repairs():

@@ -12,8 +12,9 @@ from typing import NamedTuple, TypeVar
 from kbroker.client import admin
 from kbroker.client.batches import encode_records, wrap
 from kbroker.client.cluster import Cluster
+from kbroker.client.connection import connect
 from kbroker.client.consumer import TOPIC_NAMES
-from kbroker.client.errors import ClientError, Silent, code_of, error_about, raise_error
+from kbroker.client.errors import ClientError, LoginRefused, Silent, code_of, error_about, raise_error
 from kbroker.client.isolation import READ_COMMITTED, aborted_batches, aborted_in
 from kbroker.client.producer import ACKS_ALL
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
@@ -29,6 +30,7 @@ from kbroker.registry.records import Record
 
 T = TypeVar("T")
 
+CLIENT_ID = "kbroker-registry"
 # A broker that has not answered after this time loses its connection, and the leader is looked up again.
 ATTEMPT_SECONDS = 5.0
 PRODUCE_TIMEOUT_MS = 4000
@@ -65,6 +67,7 @@ class SchemaTopic:
     def __init__(self, cluster: Cluster, name: str) -> None:
         self.name = name
         self.trouble: Exception | None = None  # why the last attempt failed
+        self.is_login_refused = False  # until a login succeeds: older connections may go on working
         self._cluster = cluster
         self._faults: dict[upkeep.Fault, float] = {}  # with the time of the next attempt to mend each
 
@@ -160,6 +163,12 @@ class SchemaTopic:
                     return int(config.value or 1)
         return 1
 
+    async def log_in_again(self) -> None:
+        """Try a login after a refused one. Raises ClientError."""
+        cluster = self._cluster
+        await (await connect((await cluster.any()).address, cluster.tls, CLIENT_ID, cluster.sasl)).close()
+        self.is_login_refused = False
+
     async def offset(self, which: int) -> int:
         """Return the EARLIEST or the LATEST offset. A new leader tells none before it knows what is committed (KIP-207)."""
         wanted = ListOffsetsPartition(partition_index=0, timestamp=which)
@@ -232,6 +241,7 @@ class SchemaTopic:
                     raise Silent(f"no broker answered within {ATTEMPT_SECONDS:g} s") from None
             except (KafkaError, ClientError) as error:
                 self.trouble = error
+                self.is_login_refused |= isinstance(error, LoginRefused)
                 raise
             self.trouble = None
             return result

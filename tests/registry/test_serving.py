@@ -174,9 +174,9 @@ async def test_wrong_passwords_are_limited_and_hinder_no_password_that_was_accep
     }
     logins, log_in = [], access.Logins._log_in
 
-    async def counted(self, user, password, *, is_proven):
-        logins.append((password, is_proven))
-        return await log_in(self, user, password, is_proven=is_proven)
+    async def counted(self, credentials, *, is_proven):
+        logins.append((credentials[0].password, is_proven))
+        return await log_in(self, credentials, is_proven=is_proven)
 
     def test(api):
         def status(login):

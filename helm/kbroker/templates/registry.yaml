@@ -60,13 +60,11 @@ spec:
       containers:
         - name: registry
           {{- include "kbroker.fullContainer" . | nindent 10 }}
+          {{- if $registry.logins }}
+          env:
+            - {name: KBROKER_PASSWORD_FILE, value: /mnt/login/password}
+          {{- end }}
           command:
-            {{- if $registry.logins }}
-            {{- /* A password that an editor saved ends with a line break, which the brokers leave out too. */}}
-            - bash
-            - -c
-            - KBROKER_PASSWORD=$(tr -d '\r' </mnt/login/password) exec "$0" "$@"
-            {{- end }}
             - kbroker
             - registry
             - --bootstrap-server={{ $wanted.bootstrap }}

@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import ssl
+import time
 from base64 import b64encode
 from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeVar
@@ -28,6 +29,7 @@ T = TypeVar("T")
 
 # One address gets this time for a request. A registration may wait for a comparison and for a leader.
 READ_SECONDS, WRITE_SECONDS = 5.0, 30.0
+TOKEN_SECONDS = 10.0  # for so long a token of the SASL login is sent again
 REQUESTS_MAX = 8  # at the same time, for a list
 MESSAGE_CHARACTERS_MAX = 2000
 NO_ROUTE, NO_SUBJECT, NO_VERSION, NO_CONFIG = 404, 40401, 40402, 40408
@@ -107,9 +109,8 @@ class Registry:
     def __init__(self, settings: RegistrySettings, sasl: Credentials | None = None) -> None:
         self.settings = settings
         self._addresses = [Http(endpoint, settings.tls) for endpoint in settings.endpoints]
-        self._login = settings.login
-        if settings.inherits_login and sasl and sasl.password:
-            self._login = (sasl.user, sasl.password)
+        self._sasl = sasl if settings.inherits_login else None
+        self._token, self._token_until = "", 0.0
 
     def close(self) -> None:
         """Close the idle connections. A later request opens new ones."""
@@ -252,17 +253,11 @@ class Registry:
         body = (
             b"" if sent is None else json.dumps(sent if isinstance(sent, dict) else _fields_of(sent)).encode()
         )
-        failures = []
+        failures, authorization = [], await self._authorization()
         for address in list(self._addresses):
             try:
-                response = await self._ask(address, method, path, body)
-                result = _result_of(
-                    response,
-                    kind,
-                    address.endpoint,
-                    subject,
-                    has_login=bool(self._login or self.settings.token),
-                )
+                response = await self._ask(address, method, path, body, authorization)
+                result = _result_of(response, kind, address.endpoint, subject, has_login=bool(authorization))
             except RegistryDown as error:
                 failures.append(error)
                 continue
@@ -270,12 +265,12 @@ class Registry:
             return result
         raise failures[0]
 
-    async def _ask(self, address: Http, method: str, path: str, body: bytes) -> Response:
+    async def _ask(self, address: Http, method: str, path: str, body: bytes, authorization: str) -> Response:
         endpoint, seconds = address.endpoint, READ_SECONDS if method == "GET" else WRITE_SECONDS
         where = f"the schema registry at {endpoint}"
         try:
             async with asyncio.timeout(seconds):
-                return await address.send(method, path, self._headers(has_body=bool(body)), body)
+                return await address.send(method, path, _headers(authorization, has_body=bool(body)), body)
         except TimeoutError:
             raise RegistryDown(
                 f"{where} did not answer within {seconds:g} s; is it hung, or behind a firewall?"
@@ -303,16 +298,28 @@ class Registry:
             )
             raise RegistryDown(f"{where} cannot be reached ({why})", Cause.REGISTRY_UNREACHABLE) from None
 
-    def _headers(self, *, has_body: bool) -> dict[str, str]:
-        headers = {"Accept": f"{_MEDIA_TYPE}, application/json", "User-Agent": f"kbroker/{__version__}"}
-        if has_body:
-            headers["Content-Type"] = _MEDIA_TYPE
-        if self._login is not None:
-            secret = ":".join(self._login).encode(errors="surrogateescape")
-            headers["Authorization"] = f"Basic {b64encode(secret).decode()}"
-        elif self.settings.token:
-            headers["Authorization"] = f"Bearer {self.settings.token}"
-        return headers
+    async def _authorization(self) -> str:
+        """Return the header's value; an empty one without a login."""
+        login, token, sasl = self.settings.login, self.settings.token, self._sasl
+        if sasl is not None and sasl.password:
+            login = (sasl.user, sasl.current_password())
+        elif sasl is not None and sasl.tokens is not None and not token:
+            if time.monotonic() > self._token_until:
+                self._token = await asyncio.to_thread(sasl.tokens.get)
+                self._token_until = time.monotonic() + TOKEN_SECONDS
+            token = self._token
+        if login is not None:
+            return f"Basic {b64encode(':'.join(login).encode(errors='surrogateescape')).decode()}"
+        return token and f"Bearer {token}"
+
+
+def _headers(authorization: str, *, has_body: bool) -> dict[str, str]:
+    headers = {"Accept": f"{_MEDIA_TYPE}, application/json", "User-Agent": f"kbroker/{__version__}"}
+    if has_body:
+        headers["Content-Type"] = _MEDIA_TYPE
+    if authorization:
+        headers["Authorization"] = authorization
+    return headers
 
 
 def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: str, *, has_login: bool) -> T:

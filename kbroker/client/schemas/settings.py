@@ -16,6 +16,7 @@ DEFAULT_PORT = 8081
 URL, PREFIX = "schema.registry.url", "schema.registry."
 USER_INFO, SOURCE, TOKEN = "basic.auth.user.info", "basic.auth.credentials.source", "bearer.auth.token"
 INHERIT = "SASL_INHERIT"  # as the source, or in place of a login
+TOKEN_SOURCE, INHERIT_TOKEN = "bearer.auth.credentials.source", "SASL_OAUTHBEARER_INHERIT"
 
 Login = tuple[str, str]  # a user and a password
 
@@ -71,6 +72,8 @@ def registry_settings(
         return options.get(PREFIX + name, options.get(name, "")).strip()
 
     inherits = (user_info.strip() or option(SOURCE)).upper() == INHERIT
+    if not user_info and option(TOKEN_SOURCE).upper() == INHERIT_TOKEN:
+        inherits = settings.sasl is not None and settings.sasl.tokens is not None
     if not re.fullmatch(r"[!-~]*", option(TOKEN)):
         raise ClientError(f"{TOKEN} has a space or a character beyond ASCII: give the token alone")
     login = next((login for _, login in parsed if login), None)
