@@ -9,7 +9,7 @@ from typing import Any
 
 from kbroker.client.errors import ClientError
 from kbroker.config.text import decode_text
-from kbroker.schemas.json_advice import advice
+from kbroker.schemas.json_advice import advice, without_comments
 from kbroker.schemas.model import AVRO, JSON, PROTOBUF
 
 _BY_SUFFIX = {".avsc": AVRO, ".proto": PROTOBUF}
@@ -32,7 +32,9 @@ def schema_in(data: bytes, name: str, given_type: str | None) -> tuple[str, str 
         return text, PROTOBUF
     if Path(name).suffix.lower() == ".avdl":
         raise ClientError(f"{name} is Avro IDL: `avro-tools idl2schemata` makes an .avsc file of it")
-    value = _json_in(text, name)
+    value = _json_in(without_comments(text), name)
+    if (found or _type_of(value)) == JSON:
+        _json_in(text, name)  # only Avro may have comments
     if isinstance(value, dict) and isinstance(value.get("schema"), str) and "type" not in value:
         raise ClientError(
             f"{name} is a registry's request or answer: `jq -r .schema` prints the schema in it"

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import lru_cache
 
 from kbroker.registry.model import IMPORT, LENIENT, Content, Document, Version
 from kbroker.registry.registration import Case, Source, Submission, Verdict, candidates, properties_of
-from kbroker.schemas import InvalidSchema, Schema, SchemaTooLarge, incompatibilities, parse
+from kbroker.schemas import AVRO, PROTOBUF, InvalidSchema, Schema, SchemaTooLarge, incompatibilities, parse
 
 # Stored schemas whose digest is remembered, at about 300 bytes each. Another one is parsed again.
 IDENTITIES_KEPT_MAX = 20_000
@@ -41,29 +42,43 @@ def _reserved(content: Content) -> set[str]:
     return {name.strip() for name in str(properties_of(content).get(_RESERVED, "")).split(",")} - {""}
 
 
-def recognize(case: Case, submission: Submission) -> Verdict:
+def recognize(case: Case, submission: Submission, *, is_look_up: bool = False) -> Verdict:
     """Find a submitted schema among those that are stored, and choose the form to store. Raises SchemaError."""
     given = case.source.content
-    schema = _parse_stored(case.source)  # another registry may have stored what `parse_new` refuses
-    texts = [schema.text, schema.normalized_text]
+    # Another registry may have stored Avro that `parse_new` refuses. An import is a stored text.
+    is_new = given.schema_type == PROTOBUF and case.mode != IMPORT
+    schema = parse(given.schema_type, given.text, dict(case.source.references), is_new=is_new)
+    normalize = submission.normalize or bool(case.config.get("normalize"))
+    texts = schema.forms(normalize=normalize)
     try:
         schema.text.encode()
     except UnicodeEncodeError:
         raise InvalidSchema("it has half of a surrogate pair, which is no character") from None
     if case.mode == IMPORT and not given.is_descriptor:
         texts = [given.text]  # the GUID depends on the text; only a descriptor is printed
-    elif submission.normalize or case.config.get("normalize"):
-        texts.reverse()
-    equal = next(
-        (version for version, source in candidates(case, submission) if _identity(source) == schema.identity),
-        None,
-    )
+    equal = next(_equal_versions(case, submission, schema, normalize=normalize, is_look_up=is_look_up), None)
     equals_holder = (
         case.holder is not None
         and case.holder.content._replace(text=given.text) == given
         and _identity(case.holder) == schema.identity
     )
     return Verdict(tuple(given._replace(text=text) for text in texts), equal, equals_holder)
+
+
+def _equal_versions(
+    case: Case, submission: Submission, schema: Schema, *, normalize: bool, is_look_up: bool
+) -> Iterator[Version]:
+    """Yield the versions that serve the sender of a schema, the best first. An import adds all that differs."""
+    found = candidates(case, submission)
+    is_import = case.mode == IMPORT and not is_look_up
+    for identity in (
+        [schema.identity] if is_import else schema.identities(normalize=normalize, is_look_up=is_look_up)
+    ):
+        yield from (version for version, source in found if _identity(source) == identity)
+    if not (is_import or case.source.content.references):
+        # Java's generated classes carry the types that their schema refers to.
+        inlined = candidates(case, submission, with_other_references=True)
+        yield from (version for version, source in inlined if _inlined_identity(source) == schema.identity)
 
 
 def compare(new: Schema, version: Version, source: Source, config: Document) -> list[str]:
@@ -97,6 +112,14 @@ def serialized(source: Source) -> str:
 def _identity(source: Source) -> bytes | None:
     try:
         return _parse_stored(source).identity
+    except (InvalidSchema, SchemaTooLarge):
+        return None
+
+
+@lru_cache(IDENTITIES_KEPT_MAX)
+def _inlined_identity(source: Source) -> bytes | None:
+    try:
+        return _parse_stored(source).inlined_identity if source.content.schema_type == AVRO else None
     except (InvalidSchema, SchemaTooLarge):
         return None
 

@@ -105,7 +105,9 @@ def case_of_look_up(state: State, subject: str, submission: Submission, *, delet
     return Case(source, _with_sources(state, versions), state.config(subject), state.mode(subject), None)
 
 
-def candidates(case: Case, submission: Submission) -> list[tuple[Version, Source]]:
+def candidates(
+    case: Case, submission: Submission, *, with_other_references: bool = False
+) -> list[tuple[Version, Source]]:
     """Return the versions that are the submitted schema if their text means the same.
 
     A serializer sends no metadata and no rules, and must find the version that has them.
@@ -115,7 +117,7 @@ def candidates(case: Case, submission: Submission) -> list[tuple[Version, Source
         (version, source)
         for version, source in case.versions
         if version.content.schema_type == wanted.schema_type
-        and set(version.content.references) == set(wanted.references)
+        and (set(version.content.references) != set(wanted.references)) == with_other_references
         and (not given.metadata or version.content.metadata in (given.metadata, wanted.metadata))
         and (not given.rule_set or version.content.rule_set in (given.rule_set, wanted.rule_set))
         and submission.number in (0, version.number)

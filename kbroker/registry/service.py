@@ -75,7 +75,9 @@ class Registry:
         case = registration.case_of_look_up(await self.store.catch_up(), subject, submission, deleted=deleted)
         found = _with_same_text(case, submission)
         if found is None or found.is_deleted:
-            found = (await _on(self._parsing, judging.recognize, case, submission)).equal or found
+            found = (
+                await _on(self._parsing, partial(judging.recognize, case, submission, is_look_up=True))
+            ).equal or found
         if found is None:
             raise Refusal(Code.NO_SCHEMA, "Schema not found")
         return found

@@ -28,7 +28,7 @@ def parse(
 
     `references` holds the texts of all direct and indirect references by name, in any order: see `resolve`.
     Pass `is_new=False` for a schema that a registry has stored. That skips checks which other registries do not make,
-    such as those of Avro's defaults. Raises a SchemaError.
+    such as those of Avro's defaults, and numbers Protobuf's messages as they do. Raises a SchemaError.
     """
     references = references or {}
     _check_sizes(text, references)
@@ -45,7 +45,7 @@ def parse(
         require_libraries(PROTOBUF)
         from kbroker.schemas.protobuf.schema import ProtobufSchema
 
-        return ProtobufSchema(text, references)
+        return ProtobufSchema(text, references, is_new=is_new)
     raise InvalidSchema(f"the schema type {schema_type!r} is unknown: use one of {', '.join(SCHEMA_TYPES)}")
 
 

@@ -1,10 +1,19 @@
-"""The fix for JSON that a person wrote and that does not parse."""
+"""JSON as people write it: its comments, and the fix for a text that does not parse."""
 
 from __future__ import annotations
 
+import re
 from json import JSONDecodeError
 
 _QUOTES = "'\u2018\u2019\u201c\u201d\u201e"
+_STRING_OR_COMMENT = re.compile(r'"(?:[^"\\]++|\\.)*+"?|(//[^\r\n]*+|/\*.*?\*/)|/\*.*', re.DOTALL)
+
+
+def without_comments(text: str) -> str:
+    """Return a text with spaces in place of the comments that Avro's Java library allows."""
+    if "//" not in text and "/*" not in text:
+        return text
+    return _STRING_OR_COMMENT.sub(lambda found: re.sub(".", " ", found[1]) if found[1] else found[0], text)
 
 
 def advice(error: JSONDecodeError) -> str:

@@ -40,7 +40,7 @@ class Schema(ABC):
 
     schema_type: str
     # The text to store and to serve. It is printed anew, so white space never matters, and it parses to itself.
-    # For Protobuf it is .proto text, and equal for a file and for that file's descriptor.
+    # For Protobuf it is .proto text, and equal for a file and for its descriptor. Some texts of Java's stay.
     text: str
 
     @property
@@ -51,7 +51,24 @@ class Schema(ABC):
     @property
     def identity(self) -> bytes:
         """A digest that is equal for schemas that mean the same. It does not cover the references."""
-        return hashlib.sha256(f"{self.schema_type} {self.normalized_text}".encode()).digest()
+        return self.digest(self.normalized_text)
+
+    @property
+    def inlined_identity(self) -> bytes | None:
+        """The identity of this schema with the types of its references inside it, if the format has such a form."""
+        return None
+
+    def identities(self, *, normalize: bool, is_look_up: bool) -> list[bytes]:
+        """Return the identities of the stored schemas that serve a client who sends this one, the best first."""
+        return [self.identity]
+
+    def forms(self, *, normalize: bool) -> list[str]:
+        """Return the text to store, and then the others that may stand for it."""
+        return [self.normalized_text, self.text] if normalize else [self.text, self.normalized_text]
+
+    def digest(self, text: str) -> bytes:
+        """Return the digest of a text of this format."""
+        return hashlib.sha256(f"{self.schema_type} {text}".encode()).digest()
 
     @property
     def serialized(self) -> str:

@@ -96,9 +96,9 @@ def test_a_reference_is_pinned_to_its_latest_version_and_encodes_with_the_schema
     ("text", "code", "words"),
     [
         ('{"type": "string"}', 2, "could be Avro or JSON Schema: give --type"),
-        ('{"type": "int"\n// why\n}', 1, "is not JSON at line 2, column 1: JSON has no comments"),
+        ('{"type": "object"\n// why\n}', 1, "is not JSON at line 2, column 1: JSON has no comments"),
         ('{"type": "int",\n}', 1, ": leave out the comma"),  # its place depends on Python's version
-        ('// mine\n{"type": "int"}', 1, "JSON has no comments"),
+        ('// mine\n{"type": "object"}', 1, "JSON has no comments"),
         ("{“type”: “int”}", 1, "straight double quotes"),
         ('{"schema": "\\"int\\""}', 1, "`jq -r .schema` prints the schema in it"),
         ('{"type": "record"}', 1, "Invalid schema"),

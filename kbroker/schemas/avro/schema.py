@@ -12,6 +12,7 @@ from kbroker.schemas.avro.defaults import check_defaults
 from kbroker.schemas.avro.printing import Printer
 from kbroker.schemas.avro.reading import Reader
 from kbroker.schemas.errors import InvalidSchema
+from kbroker.schemas.json_advice import without_comments
 from kbroker.schemas.model import AVRO, Incompatibility, Schema
 
 
@@ -22,13 +23,13 @@ class AvroSchema(Schema):
         reader = Reader()
         for name, referenced in references.items():
             try:
-                reader.read(json_text.read(referenced), checks_names=False)
+                reader.read(json_text.read(without_comments(referenced)), checks_names=False)
             except InvalidSchema as error:
                 raise InvalidSchema(
                     f"the reference {json_text.shown(name)} is no Avro schema: {error}"
                 ) from None
         self._referenced = frozenset(reader.named)
-        self._root = reader.link(reader.read(json_text.read(text), checks_names=is_new))
+        self._root = reader.link(reader.read(json_text.read(without_comments(text)), checks_names=is_new))
         if is_new:
             check_defaults(named for label, named in reader.named.items() if label not in self._referenced)
         self.text = self._printed(normalize=False)
@@ -36,6 +37,10 @@ class AvroSchema(Schema):
     @cached_property
     def normalized_text(self) -> str:
         return self._printed(normalize=True)
+
+    @property
+    def inlined_identity(self) -> bytes:
+        return self.digest(self._printed(normalize=True, is_inlined=True))
 
     def native(self) -> Any:
         return self._root
@@ -46,9 +51,9 @@ class AvroSchema(Schema):
     def field_names(self) -> set[str]:
         return set(self._root.fields)
 
-    def _printed(self, *, normalize: bool) -> str:
+    def _printed(self, *, normalize: bool, is_inlined: bool = False) -> str:
         try:
-            value = Printer(self._referenced, normalize=normalize).value(self._root)
+            value = Printer(() if is_inlined else self._referenced, normalize=normalize).value(self._root)
         except RecursionError:  # each type is used before its definition, and moves into the one before it
             raise json_text.too_deep() from None
         json_text.check_nesting(value)

@@ -8,25 +8,24 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
-from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto, FileDescriptorSet
 from google.protobuf.message import DecodeError
 
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
 from kbroker.schemas.json_text import shown
 from kbroker.schemas.protobuf import built_in
-from kbroker.schemas.protobuf.literals import unquoted
+from kbroker.schemas.protobuf.evolution import descriptors
+from kbroker.schemas.protobuf.java_text import Translation, translate
+from kbroker.schemas.protobuf.literals import COMMENT, STRING, unquoted
 from kbroker.schemas.protobuf.protoc import PROTOC
 
 _MAIN = "schema.proto"
 _ROOT = "root.proto"  # imports the main file, which may be no text
 _BASE64 = re.compile(r"[A-Za-z0-9+/\r\n]++={0,2}")
-_COMMENT = r"//[^\n]*+|/\*(?s:.*?)(?:\*/|\Z)"
-_STRING = r""""(?:[^"\\\n]|\\.)*+"?|'(?:[^'\\\n]|\\.)*+'?"""
-_GAP = rf"(?:\s|{_COMMENT})*+"
-_IMPORT = re.compile(
-    rf"{_COMMENT}|{_STRING}|(?<!\w)(import{_GAP}(?:(?:public|weak|option){_GAP})?)({_STRING})"
-)
+_GAP = rf"(?:\s|{COMMENT})*+"
+_IMPORT = re.compile(rf"{COMMENT}|{STRING}|(?<!\w)(import{_GAP}(?:(?:public|weak|option){_GAP})?)({STRING})")
 _META_OPTION = re.compile(r"\(\.?confluent\.\w+_meta\)")
 _NUMBERED = re.compile(r"\b(?:texts/)?(reference-\d+|schema)\.proto(?::(\d+):\d+)?")
 
@@ -35,8 +34,15 @@ def is_descriptor(text: str) -> bool:
     return _BASE64.fullmatch(text.strip()) is not None
 
 
-def compile_files(text: str, references: Mapping[str, str]) -> list[FileDescriptorProto]:
-    """Return the files that a schema imports, each behind its own imports, and the schema's file as the last one."""
+class Compiled(NamedTuple):
+    """The files that a schema imports, each behind its own imports, and the schema's file as the last one."""
+
+    files: list[FileDescriptorProto]
+    translation: Translation  # of the schema's own text
+
+
+def compile_files(text: str, references: Mapping[str, str]) -> Compiled:
+    """Compile a schema with its references."""
     return _Compilation(references).run(text)
 
 
@@ -47,8 +53,9 @@ class _Compilation:
         self._waiting: list[tuple[str, str]] = []
         self._texts = {_ROOT: f'syntax = "proto3"; import public "{_MAIN}";'.encode()}
         self._descriptors = FileDescriptorSet()
+        self._translation = Translation("", {})
 
-    def run(self, text: str) -> list[FileDescriptorProto]:
+    def run(self, text: str) -> Compiled:
         if not text.strip():
             raise InvalidSchema("the text is empty")
         self._waiting.append((_MAIN, text))
@@ -68,7 +75,8 @@ class _Compilation:
         for file in files:
             file.name = names[file.name]
             _rename_imports(file, names.__getitem__)
-        return files
+        _order_messages(files[-1], self._translation.orders)
+        return Compiled(files, self._translation)
 
     def _add(self, path: str, text: str) -> None:
         if is_descriptor(text):
@@ -77,6 +85,9 @@ class _Compilation:
             _rename_imports(file, self._path_of)
             self._descriptors.file.append(file)
             return
+        translation = translate(text)
+        if path == _MAIN:
+            self._translation = translation
         imported = set()
 
         def rewritten(found: re.Match[str]) -> str:
@@ -85,7 +96,7 @@ class _Compilation:
             imported.add(name := unquoted(found[2]))
             return f'{found[1]}"{self._path_of(name)}"'
 
-        text = _IMPORT.sub(rewritten, text)
+        text = _IMPORT.sub(rewritten, translation.text)
         # Confluent's converters write these options without their import.
         if built_in.CONFLUENT_META not in imported and _META_OPTION.search(_IMPORT.sub("", text)):
             text += f'\nimport "{self._path_of(built_in.CONFLUENT_META)}";'
@@ -117,6 +128,18 @@ def _decoded(text: str) -> FileDescriptorProto:
     if not any(field.name != "name" for field, _ in file.ListFields()):
         raise InvalidSchema("the text is neither a .proto file nor a FileDescriptorProto in base64")
     return file
+
+
+def _order_messages(file: FileDescriptorProto, orders: Mapping[str, list[str]]) -> None:
+    """Give nested messages the indexes that they have in Java's text. protoc puts an entry where its field is."""
+    for name, message in descriptors(file) if orders else ():
+        if name in orders:
+            _sort_nested(message, orders[name])
+
+
+def _sort_nested(message: DescriptorProto, order: list[str]) -> None:
+    indexes = {name: index for index, name in enumerate(order)}
+    message.nested_type.sort(key=lambda each: indexes.get(each.name, len(indexes)))
 
 
 def _rename_imports(file: FileDescriptorProto, rename: Callable[[str], str]) -> None:

@@ -1,9 +1,14 @@
-"""String literals of the Protobuf language."""
+"""Comments and string literals of the Protobuf language."""
 
 from __future__ import annotations
 
 import re
 
+# Patterns, which also take one that does not end.
+COMMENT = r"//[^\n]*+|/\*(?s:.*?)(?:\*/|\Z)"
+STRING = r""""(?:[^"\\\n]|\\.)*+"?|'(?:[^'\\\n]|\\.)*+'?"""
+
+_PLUS = re.compile(rf"({STRING})|e\+")
 _SPECIAL = re.compile(r'["\\\x00-\x1f\x7f]')
 _ESCAPE = re.compile(r"\\(?:([0-7]{1,3})|(.))")
 
@@ -25,3 +30,8 @@ def quoted(value: str | bytes) -> str:
 def unquoted(literal: str) -> str:
     """Return the string of a literal that has no other escapes than `quoted` writes."""
     return _ESCAPE.sub(lambda found: chr(int(found[1], 8)) if found[1] else found[2], literal[1:-1])
+
+
+def without_plus(text: str) -> str:
+    """Return a value whose exponents have no plus sign, which the parser of Java's client refuses."""
+    return _PLUS.sub(lambda found: found[1] or "e", text) if "e+" in text else text

@@ -10,7 +10,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, Message
 
 from kbroker.schemas.errors import InvalidSchema
-from kbroker.schemas.protobuf.literals import quoted
+from kbroker.schemas.protobuf.literals import quoted, without_plus
 
 _FIRST_CUSTOM_NUMBER = 1000
 
@@ -33,7 +33,7 @@ def assignments(options: Message, pool: DescriptorPool) -> list[str]:
     for field, value in sorted(options.ListFields(), key=lambda each: each[0].number):
         name = f"({field.full_name})" if field.is_extension else field.name
         values = [value] if isinstance(value, str | bytes | int | float | Message) else value
-        printed += [f"{name} = {_literal(each, field)}" for each in values]
+        printed += [f"{name} = {without_plus(_literal(each, field))}" for each in values]
     return printed
 
 

@@ -16,7 +16,7 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto,
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 from google.protobuf.descriptor_pool import DescriptorPool
 
-from kbroker.schemas.protobuf.literals import quoted
+from kbroker.schemas.protobuf.literals import quoted, without_plus
 from kbroker.schemas.protobuf.options import assignments
 
 _FIELD_NUMBER_MAX = 2**29 - 1
@@ -221,7 +221,7 @@ def _pseudo_options(field: Field) -> Iterator[str]:
             value = quoted(value)
         elif field.type == Field.TYPE_BYTES:  # the descriptor has it with its escapes
             value = f'"{value}"'
-        yield f"default = {value}"
+        yield f"default = {without_plus(value)}"
     if field.HasField("json_name") and field.json_name != default_json_name(field.name):
         yield f"json_name = {quoted(field.json_name)}"
 

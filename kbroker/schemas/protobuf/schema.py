@@ -1,13 +1,19 @@
-"""A Protobuf schema with its imports."""
+"""A Protobuf schema with its imports.
+
+A record names its message by indexes. Java's deserializer counts the messages in the stored text, with the entries of
+maps if the text has them, and it cannot parse an edition. So a text of Java's is stored as it came where `map<,>`
+would change an index, or where it is of an edition; and then it is another schema than its .proto file.
+"""
 
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping
+import re
+from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import Any, Self
 
-from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pb2 import Edition, FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
@@ -17,24 +23,68 @@ from kbroker.schemas.protobuf import evolution
 from kbroker.schemas.protobuf.compiling import compile_files, is_descriptor
 from kbroker.schemas.protobuf.printing import default_json_name, printed
 
+_EDITIONS = [number for name, number in Edition.items() if name.startswith("EDITION_20")]
+# An empty line inside a message, which kbroker never prints.
+_OF_ANOTHER_REGISTRY = re.compile(r"\n *+\n ")
+_SYNTAX = re.compile(r"\b(?:syntax|edition)\s*+=")
+
 
 class ProtobufSchema(Schema):
     schema_type = PROTOBUF
 
-    def __init__(self, text: str, references: Mapping[str, str]) -> None:
+    def __init__(self, text: str, references: Mapping[str, str], *, is_new: bool) -> None:
+        self._is_descriptor = is_descriptor(text)
         self._load(text, references)
-        if is_descriptor(text):
+        if self._is_descriptor:
             # A descriptor can hold what no text can say. The text is what gets stored, so it must compile.
             self._load(self.text, references)
+        elif self._counts_entries or self._is_javas_edition:
+            self.text = text
+        elif not is_new and "map<" in self.text and _OF_ANOTHER_REGISTRY.search(text):
+            # Confluent prints all fields before the nested messages, and gives the entries the last indexes.
+            reordered = self._with_entries_last(normalize=False)
+            if reordered != self.text:
+                self._load(reordered, references)
 
     @cached_property
     def normalized_text(self) -> str:
-        return printed(self._files[-1], self._pool, normalize=True)
+        if self._counts_entries:  # a serializer that normalizes does not count them, and descriptors do
+            return self._with_entries_last(normalize=True)
+        return self.text if self._is_javas_edition else self._sorted_text
+
+    @property
+    def identity(self) -> bytes:
+        return self._digest(self._sorted_text, self._counts_entries, self._is_javas_edition)
+
+    def forms(self, *, normalize: bool) -> list[str]:
+        return super().forms(normalize=normalize)[: 1 if self._counts_entries else None]
+
+    def identities(self, *, normalize: bool, is_look_up: bool) -> list[bytes]:
+        return list(dict.fromkeys(self._identities(normalize=normalize, is_look_up=is_look_up)))
+
+    def _identities(self, *, normalize: bool, is_look_up: bool) -> Iterator[bytes]:
+        own = self._sorted_text
+        if self._counts_entries and normalize:
+            yield from map(self._digest, (self.normalized_text, own))
+        else:
+            yield self.identity
+            yield self._digest(own, self._counts_entries, is_javas_edition=True)  # every client can parse it
+        if self._is_descriptor:  # it counts the entries
+            yield from (self._digest(own, True, each) for each in (False, True))
+            return
+        if self._counts_entries and not normalize:
+            return
+        if "map<" in own and not self._is_javas_edition:  # the sender of this text counts no entries
+            yield self._digest(self._with_entries_last(normalize=True))
+        if normalize:
+            yield self._digest(self._as_confluent_normalizes(), False, self._is_javas_edition)
+        if is_look_up and (self._is_javas_edition or not self._has_syntax):
+            # A registration adds the version that Java can read. A look-up takes the .proto file, of any edition.
+            yield from (self._digest(self._text_in(edition)) for edition in _EDITIONS)
 
     @cached_property
     def serialized(self) -> str:
-        file = FileDescriptorProto()
-        file.CopyFrom(self._files[-1])
+        file = self._copy()
         # protoc adds each JSON name here, but not to the descriptors in generated code.
         for _, message in evolution.descriptors(file):
             for field in (*message.field, *message.extension):
@@ -57,8 +107,39 @@ class ProtobufSchema(Schema):
     def _outline(self) -> evolution.Outline:
         return evolution.Outline(self._files)
 
+    @cached_property
+    def _sorted_text(self) -> str:
+        return printed(self._files[-1], self._pool, normalize=True)
+
+    def _with_entries_last(self, *, normalize: bool) -> str:
+        return printed(_entries_last(self._copy()), self._pool, normalize=normalize)
+
+    def _as_confluent_normalizes(self) -> str:
+        """Return the sorted text with the values of enums sorted too, but for the zero that proto3 has first."""
+        file = _entries_last(self._copy())
+        is_proto3 = file.syntax == "proto3"
+        nested = [enum for _, message in evolution.descriptors(file) for enum in message.enum_type]
+        for enum in (*file.enum_type, *nested):
+            enum.value.sort(key=lambda each: (is_proto3 and each.number != 0, each.number, each.name))
+        return printed(file, self._pool, normalize=True)
+
+    def _text_in(self, edition: Any) -> str:
+        file = self._copy()
+        file.syntax, file.edition = "editions", edition
+        return printed(file, self._pool, normalize=True)
+
+    def _digest(self, text: str, counts_entries: bool = False, is_javas_edition: bool = False) -> bytes:
+        return self.digest(f"{counts_entries} {is_javas_edition} {text}")
+
+    def _copy(self) -> FileDescriptorProto:
+        file = FileDescriptorProto()
+        file.CopyFrom(self._files[-1])
+        return file
+
     def _load(self, text: str, references: Mapping[str, str]) -> None:
-        self._files = compile_files(text, references)
+        self._files, translation = compile_files(text, references)
+        self._counts_entries, self._is_javas_edition = translation.counts_entries, translation.is_edition
+        self._has_syntax = _SYNTAX.search(text) is not None
         for file in self._files:
             if any(
                 len(file.package) + len(name) > NAME_CHARACTERS_MAX for name, _ in evolution.descriptors(file)
@@ -75,3 +156,9 @@ class ProtobufSchema(Schema):
             raise SchemaTooLarge(
                 f"with full type names the schema has more than {TEXT_CHARACTERS_MAX:,} characters"
             )
+
+
+def _entries_last(file: FileDescriptorProto) -> FileDescriptorProto:
+    for _, message in evolution.descriptors(file):
+        message.nested_type.sort(key=lambda each: each.options.map_entry)
+    return file
