@@ -9,14 +9,19 @@ from typing import Any
 
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
 from kbroker.schemas.limits import NESTING_MAX, TEXT_CHARACTERS_MAX
+from kbroker.schemas.numbers import ExactFloat
 
 SHOWN_CHARACTERS_MAX = 80
 
 
-def read(text: str) -> Any:
-    """Return the value of a text. A byte order mark, which editors on Windows write, is skipped."""
+def read(text: str, *, is_exact: bool = False) -> Any:
+    """Return the value of a text. A byte order mark, which editors on Windows write, is skipped.
+
+    With `is_exact`, a number that no float has keeps its digits.
+    """
+    number = _exact_number if is_exact else _number
     try:
-        value = json.loads(text.removeprefix("\ufeff"), parse_constant=_number, parse_float=_number)
+        value = json.loads(text.removeprefix("\ufeff"), parse_constant=_number, parse_float=number)
     except RecursionError:
         raise too_deep() from None
     except ValueError as error:
@@ -25,8 +30,12 @@ def read(text: str) -> Any:
     return value
 
 
-def write(value: Any, *, sort_keys: bool = False) -> str:
-    text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), sort_keys=sort_keys)
+def write(value: Any, *, sort_keys: bool = False, is_exact: bool = False) -> str:
+    """Return compact JSON. Without `is_exact`, each number with a fraction is the nearest float."""
+    if is_exact and any(isinstance(each, ExactFloat) for level in _levels(value) for each in level):
+        text = _exactly_written(value, sort_keys)
+    else:
+        text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), sort_keys=sort_keys)
     if len(text) > TEXT_CHARACTERS_MAX:  # it could be stored, but never parsed again
         raise SchemaTooLarge(f"printed anew, the schema has more than {TEXT_CHARACTERS_MAX:,} characters")
     try:
@@ -36,16 +45,37 @@ def write(value: Any, *, sort_keys: bool = False) -> str:
     return text
 
 
+def _exactly_written(value: Any, sort_keys: bool) -> str:
+    if isinstance(value, dict):
+        names = sorted(value) if sort_keys else value
+        pairs = [
+            f"{json.dumps(name, ensure_ascii=False)}:{_exactly_written(value[name], sort_keys)}"
+            for name in names
+        ]
+        return "{" + ",".join(pairs) + "}"
+    if isinstance(value, list):
+        return "[" + ",".join([_exactly_written(each, sort_keys) for each in value]) + "]"
+    return _scalar(value)
+
+
+def _scalar(value: Any) -> str:
+    return repr(value) if isinstance(value, ExactFloat) else json.dumps(value, ensure_ascii=False)
+
+
 def check_nesting(value: Any) -> None:
+    for depth, level in enumerate(_levels(value)):
+        if depth == NESTING_MAX and any(isinstance(each, dict | list) for each in level):
+            raise too_deep()
+
+
+def _levels(value: Any) -> Iterator[list[Any]]:
     level = [value]
-    for _ in range(NESTING_MAX + 1):
+    while level:
+        yield level
         containers = [each for each in level if isinstance(each, dict | list)]
-        if not containers:
-            return
         level = [
             inner for each in containers for inner in (each.values() if isinstance(each, dict) else each)
         ]
-    raise too_deep()
 
 
 def too_deep() -> SchemaTooLarge:
@@ -65,9 +95,7 @@ def shown(value: Any) -> str:
 def _pieces(value: Any) -> Iterator[str]:
     """Yield the JSON of a value bit by bit, so that a message about a large value costs no more than one about a small."""
     if not isinstance(value, dict | list):
-        yield json.dumps(
-            value[:SHOWN_CHARACTERS_MAX] if isinstance(value, str) else value, ensure_ascii=False
-        )
+        yield _scalar(value[:SHOWN_CHARACTERS_MAX] if isinstance(value, str) else value)
         return
     yield "{" if isinstance(value, dict) else "["
     for index, each in enumerate(value):
@@ -84,3 +112,16 @@ def _number(text: str) -> float:
     if not math.isfinite(number):
         raise ValueError(f"{text[:SHOWN_CHARACTERS_MAX]} is no finite number")
     return number
+
+
+def _exact_number(text: str) -> float:
+    number = _number(text)
+    if repr(number) == text:
+        return number
+    try:
+        exact = ExactFloat(text)
+    except (ValueError, ArithmeticError):
+        raise ValueError(f"{text[:SHOWN_CHARACTERS_MAX]} has too many digits") from None
+    if not number and exact != 0:  # its fraction would take kilobytes
+        raise ValueError(f"{text[:SHOWN_CHARACTERS_MAX]} has too many digits")
+    return number if exact == number else exact

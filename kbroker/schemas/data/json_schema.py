@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Any
 
 from kbroker.schemas.data.codec import TOO_DEEP, BadData, Encoded, Readable, parsed, short
-from kbroker.schemas.data.numbers import ExactFloat, ExactInt
+from kbroker.schemas.numbers import ExactFloat, ExactInt
 
 ERRORS_MAX = 20  # among which the most telling one is chosen
 MESSAGE_CHARACTERS_MAX = 300

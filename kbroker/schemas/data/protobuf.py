@@ -19,8 +19,8 @@ from kbroker.schemas.data.codec import (
     values_allowed,
     zigzag,
 )
-from kbroker.schemas.data.numbers import ExactFloat
 from kbroker.schemas.data.protobuf_json import json_of
+from kbroker.schemas.numbers import ExactFloat
 
 # The parser takes room for all fields of each message, and an empty message has two bytes. Bytes that could ask for
 # more fields than this are not parsed.

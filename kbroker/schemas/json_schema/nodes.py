@@ -21,6 +21,12 @@ class Bound:
     value: int | float
     is_exclusive: bool = False
 
+    def tightness(self, sign: int) -> tuple[int | Fraction, bool]:
+        """Return a key that grows as the bound excludes more. `sign` is 1 for a lower bound, and -1 for an upper one."""
+        return sign * (
+            self.value if isinstance(self.value, int) else Fraction(str(self.value))
+        ), self.is_exclusive
+
 
 @dataclass(slots=True, eq=False, repr=False)
 class Node:

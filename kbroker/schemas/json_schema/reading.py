@@ -188,7 +188,7 @@ class _Keywords:
                 if (count := self._count(word + noun)) is not None:
                     bounds[kind] = Bound(word + noun, count)
             if found := list(self._number_bounds(f"{word}imum")):
-                bounds["number"] = max(found, key=lambda each: (tighter * each.value, each.is_exclusive))
+                bounds["number"] = max(found, key=lambda each: each.tightness(tighter))
         step = self._checked("multipleOf", lambda each: _is_number(each) and each > 0, "a number above 0")
         node.multiple_of = None if step is None else Fraction(str(step))
 
@@ -281,7 +281,7 @@ class _Keywords:
 
 
 def _is_number(value: Any) -> bool:
-    return type(value) in (int, float)
+    return isinstance(value, int | float) and not isinstance(value, bool)
 
 
 def _are_names(value: Any) -> bool:

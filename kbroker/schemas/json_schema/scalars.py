@@ -57,17 +57,14 @@ def described(writer: Writer) -> str:
 
 
 def _bound(read: Bound, written: list[Bound], sign: int, *, is_count: bool) -> Found:
-    def tightness(bound: Bound) -> tuple[float, bool]:
-        return sign * bound.value, bound.is_exclusive
-
     if is_count and sign > 0 and read.value == 0:
         return
-    tightest = max(written, key=tightness, default=None)
+    tightest = max(written, key=lambda each: each.tightness(sign), default=None)
     kind = re.sub("(?=[A-Z])", "_", read.keyword).upper()
     has = f"the reader has {read.keyword} {shown(read.value)}"
     if tightest is None:
         yield f"{kind}_ADDED", f"{has}, and the writer no such limit"
-    elif tightness(tightest) < tightness(read):
+    elif tightest.tightness(sign) < read.tightness(sign):
         yield (
             f"{kind}_{'INCREASED' if sign > 0 else 'DECREASED'}",
             f"{has}, and the writer {tightest.keyword} {shown(tightest.value)}",

@@ -16,7 +16,7 @@ class JsonSchema(Schema):
     schema_type = JSON
 
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
-        self._value = json_text.read(text)
+        self._value = json_text.read(text, is_exact=True)
         if not isinstance(self._value, dict | bool):
             raise InvalidSchema(
                 f"the text is {json_text.shown(self._value)}, but a schema is an object, true or false"
@@ -24,18 +24,22 @@ class JsonSchema(Schema):
         referenced = {}
         for name, each in references.items():
             try:
-                referenced[name] = json_text.read(each)
+                referenced[name] = json_text.read(each, is_exact=True)
             except InvalidSchema as error:
                 raise InvalidSchema(
                     f"the reference {json_text.shown(name)} is no JSON Schema: {error}"
                 ) from None
-        self.text = json_text.write(self._value)
+        self.text = json_text.write(self._value, is_exact=True)
         self._registry, address = documents.registry_of(self._value, referenced)
         self._root = reading.read(self._value, self._registry.resolver(address))
 
     @cached_property
     def normalized_text(self) -> str:
-        return json_text.write(self._value, sort_keys=True)
+        return json_text.write(self._value, sort_keys=True, is_exact=True)
+
+    def identities(self, *, normalize: bool, is_look_up: bool) -> list[bytes]:
+        # Releases before 0.10 stored the nearest floats. Their senders keep the id that they have.
+        return list(dict.fromkeys([self.identity, self.digest(json_text.write(self._value, sort_keys=True))]))
 
     def native(self) -> Any:
         import jsonschema  # a sixth of a second, which a registry need not pay
