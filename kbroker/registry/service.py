@@ -26,6 +26,9 @@ T = TypeVar("T")
 COMPARING_THREADS, PARSING_THREADS = 2, 2
 # Descriptors of stored schemas have theirs too: a consumer's look-up does not wait for the parsing of submitted ones.
 SERIALIZING_THREADS = 2
+# Characters of a schema with its references, above which it is parsed and compared on one further thread each. The
+# largest schemas take 200 MB, so several at once would end a small container.
+LARGE_CHARACTERS = 100_000
 # The comparisons of one request, with their wait for a thread. After this time no further one begins.
 COMPARING_SECONDS_MAX = 20.0
 # The wait for a thread with its work, and the wait for earlier registrations of a subject. Later the request fails.
@@ -34,19 +37,32 @@ WAIT_SECONDS_MAX = 30.0
 REASONS_MAX = 50
 
 
+class _Threads:
+    """The threads for one kind of work."""
+
+    def __init__(self, count: int, name: str) -> None:
+        self.pools = ThreadPoolExecutor(count, name), ThreadPoolExecutor(1, f"{name}-large")
+
+    def of(self, case: Case) -> ThreadPoolExecutor:
+        """Return the threads for a case, by its largest schema."""
+        sources = (case.source, *(source for _, source in case.versions))
+        size = max(len(each.content.text) + sum(len(text) for _, text in each.references) for each in sources)
+        return self.pools[size > LARGE_CHARACTERS]
+
+
 class Registry:
     """Registers, finds and checks schemas. Its methods raise Refusal and SchemaError."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self._parsing = ThreadPoolExecutor(PARSING_THREADS, "parsing")
-        self._comparing = ThreadPoolExecutor(COMPARING_THREADS, "comparing")
+        self._parsing = _Threads(PARSING_THREADS, "parsing")
+        self._comparing = _Threads(COMPARING_THREADS, "comparing")
         self._serializing = ThreadPoolExecutor(SERIALIZING_THREADS, "serializing")
         self._registering: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def close(self) -> None:
         """Drop the work that waits for a thread."""
-        for threads in (self._parsing, self._comparing, self._serializing):
+        for threads in (*self._parsing.pools, *self._comparing.pools, self._serializing):
             threads.shutdown(wait=False, cancel_futures=True)
 
     async def register(self, subject: str, submission: Submission) -> Version:
@@ -55,7 +71,7 @@ class Registry:
         found = _with_same_text(case, submission)
         if found is not None and submission.id in (0, found.id):
             return found
-        verdict = await _on(self._parsing, judging.recognize, case, submission)
+        verdict = await _on(self._parsing.of(case), judging.recognize, case, submission)
         if verdict.equal is not None and submission.id in (0, verdict.equal.id):
             return verdict.equal
         # Each new version changes the case of the others that wait, so they take turns.
@@ -63,7 +79,10 @@ class Registry:
             deadline = time.monotonic() + COMPARING_SECONDS_MAX
             while True:
                 if (current := registration.case_of(self.store.state, subject, submission)) != case:
-                    case, verdict = current, await _on(self._parsing, judging.recognize, current, submission)
+                    case, verdict = (
+                        current,
+                        await _on(self._parsing.of(current), judging.recognize, current, submission),
+                    )
                 if verdict.equal is None and case.mode != IMPORT:
                     reasons = await self._compare(case, registration.predecessors(case), deadline)
                     verdict = verdict._replace(reasons=tuple(reasons))
@@ -76,7 +95,9 @@ class Registry:
         found = _with_same_text(case, submission)
         if found is None or found.is_deleted:
             found = (
-                await _on(self._parsing, partial(judging.recognize, case, submission, is_look_up=True))
+                await _on(
+                    self._parsing.of(case), partial(judging.recognize, case, submission, is_look_up=True)
+                )
             ).equal or found
         if found is None:
             raise Refusal(Code.NO_SCHEMA, "Schema not found")
@@ -125,7 +146,7 @@ class Registry:
                     break
             return reasons[:REASONS_MAX]
 
-        return await _on(self._comparing, compare_all)
+        return await _on(self._comparing.of(case), compare_all)
 
 
 def _decide(

@@ -11,6 +11,8 @@ REFERENCED_CHARACTERS_MAX = 4_000_000
 NESTING_MAX = 100
 # Characters of a type's full name in Avro and Protobuf. Each type repeats its namespace or package.
 NAME_CHARACTERS_MAX = 1000
+# Characters of all full names that an Avro schema and its references define or use. A short name gets a long namespace.
+NAMES_CHARACTERS_MAX = 20_000_000
 # Steps of one comparison. A step compares two types, or looks at one field, branch or symbol.
 COMPARISON_STEPS_MAX = 500_000
 # Steps for the branches of JSON Schema that were tried in vain, after the likeliest one. Their number can be quadratic.

@@ -10,7 +10,7 @@ from typing import Any
 from kbroker.schemas.avro.types import NAMED, NO_DEFAULT, PRIMITIVES, Field, Type, full_name
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
 from kbroker.schemas.json_text import shown
-from kbroker.schemas.limits import NAME_CHARACTERS_MAX
+from kbroker.schemas.limits import NAME_CHARACTERS_MAX, NAMES_CHARACTERS_MAX
 
 _TYPE_KEYS = frozenset(
     {"type", "name", "namespace", "doc", "fields", "items", "values", "size", "symbols", "aliases"}
@@ -28,6 +28,7 @@ class Reader:
         self.named: dict[str, Type] = {}
         self._repeated: list[Type] = []  # further definitions of a name
         self._containers: list[Type] = []
+        self._name_characters = 0
 
     def read(self, value: Any, *, checks_names: bool) -> Type:
         """Read one schema. Its type is usable once `link` has returned it."""
@@ -72,7 +73,7 @@ class Reader:
         if isinstance(value, str):
             if value in PRIMITIVES:
                 return Type(value)
-            return Type(_UNRESOLVED, name=value, label=full_name(value, namespace))
+            return Type(_UNRESOLVED, name=value, label=self._full_name(value, namespace))
         if isinstance(value, list):
             return self._container(Type("union", inner=[self._type(each, namespace) for each in value]))
         if not isinstance(value, dict):
@@ -87,13 +88,22 @@ class Reader:
             return self._named(value, kind, namespace)
         return self._type(kind, namespace)
 
+    def _full_name(self, name: str, namespace: str) -> str:
+        label = full_name(name, namespace)
+        self._name_characters += len(label)
+        if self._name_characters > NAMES_CHARACTERS_MAX:
+            raise SchemaTooLarge(
+                f"with their namespaces, the schema's names have more than {NAMES_CHARACTERS_MAX:,} characters"
+            )
+        return label
+
     def _container(self, container: Type) -> Type:
         self._containers.append(container)
         return container
 
     def _named(self, value: dict[str, Any], kind: str, enclosing: str) -> Type:
         own = _optional_text(value, "namespace")
-        label = full_name(_text(value, "name"), enclosing if own is None else own)
+        label = self._full_name(_text(value, "name"), enclosing if own is None else own)
         if len(label) > NAME_CHARACTERS_MAX:
             raise SchemaTooLarge(f"the name {shown(label)} has more than {NAME_CHARACTERS_MAX} characters")
         namespace, _, name = label.rpartition(".")
@@ -106,7 +116,7 @@ class Reader:
             name=name,
             namespace=namespace,
             label=label,
-            aliases=tuple(dict.fromkeys(full_name(each, namespace) for each in _aliases(value))),
+            aliases=tuple(dict.fromkeys(self._full_name(each, namespace) for each in _aliases(value))),
             doc=_optional_text(value, "doc"),
             is_error=kind == "error",
         )

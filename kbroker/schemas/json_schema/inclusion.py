@@ -43,6 +43,7 @@ class _Inclusion:
         return reasons
 
     def _judge(self, reader: Node, writer: Writer, path: str) -> Reasons:
+        self._steps.take(len(writer.nodes) // 8)  # each verdict looks at all of them
         return self._comparison.judge(
             (reader, writer.nodes, self._is_lenient), lambda: self._by_cases(reader, writer, path)
         )
@@ -178,7 +179,7 @@ class _Inclusion:
         if reader.patterns or reader.additional:
             for each in writer.plain:
                 self._steps.take(len(each.properties))
-                names |= each.properties
+                names.update(each.properties)
         for name in names:
             yield from self._property(reader, writer, name, below(path, f"/properties/{name}"))
         for pattern, node in reader.patterns.items():

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
+from types import MappingProxyType
 from typing import Any
 
 # The kinds of values. The type "number" is the kinds integer and fraction.
 KINDS = frozenset({"null", "boolean", "integer", "fraction", "string", "array", "object"})
 NUMBERS = frozenset({"integer", "fraction"})
+# A schema may have 100,000 nodes, and most of their tables are empty. They share this one.
+EMPTY: Mapping[Any, Any] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,25 +44,27 @@ class Node:
     has_default: bool = False
     is_only_ref: bool = False
     is_one_value: bool = False  # made by `node_of`
-    lower: dict[str, Bound] = field(default_factory=dict)  # by "number", "string", "array" or "object"
-    upper: dict[str, Bound] = field(default_factory=dict)
+    lower: Mapping[str, Bound] = field(
+        default_factory=lambda: EMPTY
+    )  # by "number", "string", "array" or "object"
+    upper: Mapping[str, Bound] = field(default_factory=lambda: EMPTY)
     multiple_of: Fraction | None = None
     pattern: str | None = None
 
-    prefix: list[Node] = field(default_factory=list)
+    prefix: Sequence[Node] = ()
     items: Node | None = None  # those behind the prefix
     is_unique: bool = False
     contains: Node | None = None
     contains_min: int = 1
     contains_max: int | None = None
 
-    properties: dict[str, Node] = field(default_factory=dict)
-    patterns: dict[str, Node] = field(default_factory=dict)
+    properties: Mapping[str, Node] = field(default_factory=lambda: EMPTY)
+    patterns: Mapping[str, Node] = field(default_factory=lambda: EMPTY)
     additional: Node | None = None
     names: Node | None = None
-    required: dict[str, None] = field(default_factory=dict)
-    dependent_names: dict[str, list[str]] = field(default_factory=dict)
-    dependent_nodes: dict[str, Node] = field(default_factory=dict)
+    required: Mapping[str, None] = field(default_factory=lambda: EMPTY)
+    dependent_names: Mapping[str, list[str]] = field(default_factory=lambda: EMPTY)
+    dependent_nodes: Mapping[str, Node] = field(default_factory=lambda: EMPTY)
 
     evaluates_properties: bool = False  # it has unevaluatedProperties, which stands as a node among its parts
     evaluates_items: bool = False
@@ -113,10 +118,10 @@ def node_of(key: bytes, value: Any) -> Node:
     kind = kind_of(value)
     node = Node(kinds=frozenset({kind}), values={key: value}, is_one_value=True)
     if kind in NUMBERS:
-        node.lower["number"] = node.upper["number"] = Bound("const", value)
+        node.lower = node.upper = {"number": Bound("const", value)}
         node.multiple_of = Fraction(str(value))
     elif isinstance(value, str | list | dict):
-        node.lower[kind] = node.upper[kind] = Bound("const", len(value))
+        node.lower = node.upper = {kind: Bound("const", len(value))}
     return node
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import graphlib
 import time  # noqa: TID251 - CPU time limits a library; no broker runs this
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from fractions import Fraction
+from functools import cache
 from typing import Any
 
 from referencing.exceptions import Unresolvable
@@ -14,7 +15,17 @@ from referencing.exceptions import Unresolvable
 from kbroker.schemas.comparison import Steps, below
 from kbroker.schemas.errors import InvalidSchema, SchemaTooLarge
 from kbroker.schemas.json_schema.documents import MALFORMED, SPECIFICATIONS, draft_of
-from kbroker.schemas.json_schema.nodes import ANYTHING, KINDS, NOTHING, NUMBERS, Bound, Node, key_of, kind_of
+from kbroker.schemas.json_schema.nodes import (
+    ANYTHING,
+    EMPTY,
+    KINDS,
+    NOTHING,
+    NUMBERS,
+    Bound,
+    Node,
+    key_of,
+    kind_of,
+)
 from kbroker.schemas.json_text import shown
 from kbroker.schemas.limits import PARSER_SECONDS_MAX
 
@@ -104,7 +115,10 @@ class _Graph:
 
     def _closing(self, node: Node, properties: Node | None, items: Node | None) -> Node:
         """Return unevaluatedProperties and unevaluatedItems as a node that lets pass what any branch may evaluate."""
-        closing = Node(additional=properties, items=items)
+        names: dict[str, Node] = {}
+        patterns: dict[str, Node] = {}
+        prefix: list[Node] = []
+        closing = Node(additional=properties, items=items, properties=names, patterns=patterns, prefix=prefix)
         met, waiting = {node}, [node]
         while waiting:
             each = waiting.pop()
@@ -114,9 +128,9 @@ class _Graph:
             )
             met.update(further)
             waiting += further
-            closing.properties |= dict.fromkeys(each.properties, ANYTHING)
-            closing.patterns |= dict.fromkeys(each.patterns, ANYTHING)
-            closing.prefix += [ANYTHING] * (len(each.prefix) - len(closing.prefix))
+            names |= dict.fromkeys(each.properties, ANYTHING)
+            patterns |= dict.fromkeys(each.patterns, ANYTHING)
+            prefix += [ANYTHING] * (len(each.prefix) - len(prefix))
             is_inner = each is not node
             if each.additional or (is_inner and each.evaluates_properties):
                 closing.additional = None
@@ -149,13 +163,15 @@ class _Keywords:
         ):  # old drafts ignore the keywords beside $ref
             node.is_only_ref = not node.has_default
             return
-        node.implied_kinds = frozenset().union(*(_IMPLIED[key] for key in value if key in _IMPLIED))
+        node.implied_kinds = _shared(frozenset().union(*(_IMPLIED[key] for key in value if key in _IMPLIED)))
         self._read_values()
         self._read_bounds()
         self._read_array()
         self._read_object()
         node.parts += self._list("allOf")
-        node.parts += [Node(branches=self._list(key)) for key in ("anyOf", "oneOf") if key in value]
+        unions = [Node(branches=self._list(key)) for key in ("anyOf", "oneOf") if key in value]
+        self._graph.steps.take(3 * len(unions))
+        node.parts += unions
         node.negated = self._one("not")
         if condition := self._one("if"):
             node.condition = condition, self._one("then") or ANYTHING, self._one("else") or ANYTHING
@@ -170,7 +186,7 @@ class _Keywords:
             names = value["type"] if isinstance(value["type"], list) else [value["type"]]
             if not all(isinstance(name, str) and name in _TYPES for name in names):
                 raise self._wrong("type", f"one or several of {', '.join(sorted(_TYPES))}")
-            node.kinds = frozenset().union(*(_TYPES[name] for name in names))
+            node.kinds = _shared(frozenset().union(*(_TYPES[name] for name in names)))
         if "enum" in value:
             node.values = {key_of(each): each for each in self._typed("enum", list, "an array")}
         if "const" in value:
@@ -178,17 +194,20 @@ class _Keywords:
             node.values = {key: value["const"]} if node.values is None or key in node.values else {}
         if node.values is not None:
             node.values = {key: each for key, each in node.values.items() if kind_of(each) in node.kinds}
-            node.value_kinds = frozenset(map(kind_of, node.values.values()))
+            node.value_kinds = _shared(frozenset(map(kind_of, node.values.values())))
         node.pattern = self._typed("pattern", str, "a string")
 
     def _read_bounds(self) -> None:
         node = self._node
-        for bounds, word, tighter in ((node.lower, "min", 1), (node.upper, "max", -1)):
+        lower: dict[str, Bound] = {}
+        upper: dict[str, Bound] = {}
+        for bounds, word, tighter in ((lower, "min", 1), (upper, "max", -1)):
             for kind, noun in _COUNTS.items():
                 if (count := self._count(word + noun)) is not None:
                     bounds[kind] = Bound(word + noun, count)
             if found := list(self._number_bounds(f"{word}imum")):
                 bounds["number"] = max(found, key=lambda each: each.tightness(tighter))
+        node.lower, node.upper = lower or EMPTY, upper or EMPTY
         step = self._checked("multipleOf", lambda each: _is_number(each) and each > 0, "a number above 0")
         node.multiple_of = None if step is None else Fraction(str(step))
 
@@ -208,7 +227,7 @@ class _Keywords:
         if isinstance(self._value.get("items"), list) and self._draft < 2020:
             node.prefix, node.items = self._list("items"), self._one("additionalItems")
         else:
-            node.prefix, node.items = self._list("prefixItems"), self._one("items")
+            node.prefix, node.items = self._list("prefixItems") or (), self._one("items")
         node.is_unique = bool(self._typed("uniqueItems", bool, "true or false"))
         node.contains, node.contains_max = self._one("contains"), self._count("maxContains")
         if (least := self._count("minContains")) is not None:
@@ -218,13 +237,18 @@ class _Keywords:
         node = self._node
         node.properties, node.patterns = self._by_name("properties"), self._by_name("patternProperties")
         node.additional, node.names = self._one("additionalProperties"), self._one("propertyNames")
-        node.required = dict.fromkeys(self._checked("required", _are_names, "an array of names") or ())
+        node.required = (
+            dict.fromkeys(self._checked("required", _are_names, "an array of names") or ()) or EMPTY
+        )
+        names: dict[str, list[str]] = {}
+        nodes: dict[str, Node] = {}
         for key in ("dependencies",) if self._draft <= 7 else ("dependentRequired", "dependentSchemas"):
             for name, each in (self._typed(key, dict, "an object") or {}).items():
                 if _are_names(each):
-                    node.dependent_names[name] = each
+                    names[name] = each
                 else:
-                    node.dependent_nodes[name] = self._inner(each, f"{key}/{name}")
+                    nodes[name] = self._inner(each, f"{key}/{name}")
+        node.dependent_names, node.dependent_nodes = names or EMPTY, nodes or EMPTY
 
     def _referred(self, key: str) -> Node:
         address = self._typed(key, str, "a string")
@@ -251,9 +275,9 @@ class _Keywords:
             for at, each in enumerate(self._typed(key, list, "an array") or ())
         ]
 
-    def _by_name(self, key: str) -> dict[str, Node]:
+    def _by_name(self, key: str) -> Mapping[str, Node]:
         found = self._typed(key, dict, "an object") or {}
-        return {name: self._inner(each, f"{key}/{name}") for name, each in found.items()}
+        return {name: self._inner(each, f"{key}/{name}") for name, each in found.items()} or EMPTY
 
     def _inner(self, value: Any, step: str) -> Node:
         resolver, path = self._resolver, below(self._path, f"/{step}")
@@ -278,6 +302,11 @@ class _Keywords:
 
     def _wrong(self, key: str, expected: str) -> InvalidSchema:
         return InvalidSchema(f"{self._path}/{key} is {shown(self._value[key])}, but must be {expected}")
+
+
+@cache
+def _shared(kinds: frozenset[str]) -> frozenset[str]:
+    return kinds
 
 
 def _is_number(value: Any) -> bool:
