@@ -12,7 +12,7 @@ from kbroker.cluster import commands as c
 from kbroker.cluster.entities import Broker
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config.alter import DELETE
-from kbroker.config.options import DEAD_LETTER_TOPIC, ResourceType
+from kbroker.config.options import DEAD_LETTER_TOPIC, RETRY_BACKOFF, RETRY_BACKOFF_MAX, ResourceType
 from kbroker.errors import ErrorCode, KafkaError
 
 CLUSTER = 1  # several brokers; each partition has one replica
@@ -31,8 +31,9 @@ BACKUP = 12  # restore points in a bucket, and the calls between brokers that ma
 KAFKA_4_4 = 13  # the features that came with Kafka 4.4
 DEAD_LETTERS = KAFKA_4_4  # dead-letter topics (KIP-1191), and their calls between brokers
 STREAMS_GROUPS = KAFKA_4_4  # streams groups (KIP-1071) and their records
+RETRY_PAUSES = 14  # pauses before the retries of share groups, and their call between brokers
 
-LEVEL = KAFKA_4_4  # the highest that this version knows
+LEVEL = RETRY_PAUSES  # the highest that this version knows
 
 
 class FirstUse(NamedTuple):
@@ -71,6 +72,13 @@ _LEVELS: dict[type, int] = {
     **dict.fromkeys((c.BeginPoint, c.AdoptPoint, c.SweepPoints, c.BeginRestore, c.ReportRestored), BACKUP),
 }
 
+# Configs of groups that an older leader would ignore: it would write no letters, or retry without a pause.
+_GROUP_CONFIG_LEVELS = {
+    DEAD_LETTER_TOPIC: DEAD_LETTERS,
+    RETRY_BACKOFF: RETRY_PAUSES,
+    RETRY_BACKOFF_MAX: RETRY_PAUSES,
+}
+
 
 def check(command: c.Command, brokers: Iterable[Broker]) -> None:
     """Raise UNSUPPORTED_VERSION unless all of these brokers can apply `command`."""
@@ -104,8 +112,8 @@ def level_of(command: c.Command) -> int:
 
 
 def level_of_change(change: c.ConfigChange) -> int:
-    """Return the level that a change of configs needs. An older leader would archive records without their letters."""
-    names_topic = any(
-        op.name == DEAD_LETTER_TOPIC and (op.value or "").strip() for op in change.ops if op.op != DELETE
-    )
-    return DEAD_LETTERS if change.type == ResourceType.GROUP and names_topic else CLUSTER
+    """Return the level that a change of configs needs."""
+    if change.type != ResourceType.GROUP:
+        return CLUSTER
+    names = [op.name for op in change.ops if op.op != DELETE and (op.value or "").strip()]
+    return max([_GROUP_CONFIG_LEVELS.get(name, CLUSTER) for name in names], default=CLUSTER)

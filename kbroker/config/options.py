@@ -64,7 +64,10 @@ DOUBLE, LIST, CLASS, PASSWORD = ConfigType.DOUBLE, ConfigType.LIST, ConfigType.C
 
 READ_ONLY, CLUSTER_WIDE, PER_BROKER = "read-only", "cluster-wide", "per-broker"
 
-DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"  # of a group; setting it needs a feature level
+# Options of a group that need a feature level.
+DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+RETRY_BACKOFF = "kbroker.share.retry.backoff.ms"
+RETRY_BACKOFF_MAX = "kbroker.share.retry.backoff.max.ms"
 
 PLUGIN_DOC = "An option of a plug-in of Kafka's; has no effect here."
 
