@@ -336,12 +336,12 @@ class GroupCoordinator:
         is_upgrade = group is not None and group.kind == CLASSIC and group.members
         yield from self.env.topics.look_up(self.env.topics.names() if is_upgrade else names)
 
-    def was_assigned(self, group_id: str, topic_id: bytes, partition: int) -> bool:
-        """Tell whether a share group lists a partition. KafkaError unless its shard serves here."""
+    def first_start(self, group_id: str, topic_id: bytes, partition: int) -> int | None:
+        """Return `Listing.first_start` of a share group; None without one. KafkaError unless its shard serves here."""
         group = self.group(group_id)
         if group is None or group.kind != SHARE:
-            return False
-        return partition in cast("ShareGroup", group).partitions.get(topic_id, ())
+            return None
+        return cast("ShareGroup", group).listing.first_start(topic_id, partition)
 
     def hosted_groups(self) -> Iterator[HostedGroup]:
         """Yield the groups of all shards that are loaded."""

@@ -71,6 +71,10 @@ class TopicCatalog:
         """Return the names of all topics."""
         return list(self._state.topics)
 
+    def missing(self, names: frozenset[str]) -> frozenset[str]:
+        """Return those of these names that no topic has."""
+        return names.difference(self._state.topics)
+
     def shared(self, names: frozenset[str]) -> frozenset[str]:
         """Return one object for equal subscriptions. A full garbage collection visits each name of each copy."""
         known = self._subscriptions.setdefault(hash(names), names)

@@ -18,7 +18,7 @@ class Action(IntEnum):
 
     READ = 0
     OPEN = 1  # a leader takes the state over; GROUP_ID_NOT_FOUND if there is none
-    CREATE = 2  # as OPEN, but a missing state is created
+    CREATE = 2  # as OPEN, but a missing state is created with the request's start offset
     WRITE = 3
     RESET = 4
     DELETE = 5
@@ -62,7 +62,8 @@ CreateTopic = Callable[[str, dict[str, str], Done], None]
 
 # Each request comes with its partition of `__share_group_state`.
 ASK_STATES = Method(4, list[tuple[int, StateRequest]], list[StateAnswer])
-# To a group's coordinator: NONE if the group was ever assigned this partition.
+# To a group's coordinator: NONE if the group was ever assigned this partition, with the state to create. Versions
+# before 0.10.0 tell no state.
 ASK_ASSIGNED = Method(5, ShareKey, StateAnswer)
 # To the leader of partitions, each by topic id and number: their high watermarks; -1 where it cannot tell.
 ASK_ENDS = Method(6, list[tuple[bytes, int]], list[int])

@@ -46,7 +46,7 @@ class PartitionContext(NamedTuple):
     alarms: Alarms
     states: StateClient
     searches: TimeSearches
-    ask_assigned: Callable[[ShareKey, Done], None]
+    ask_assigned: Callable[[ShareKey, Callable[[StateAnswer], None]], None]
     forget: Callable[[ShareKey], None]
     new_copier: Callable[[Source], Copier]
 
@@ -89,10 +89,11 @@ class SharePartition:
         self.partition.watch(self)
         self._context.states.ask(StateRequest(Action.OPEN, self.key, self._leader_epoch), self._opened)
 
-    def _ask(self, action: Action) -> None:
+    def _ask(self, action: Action, start: int = NO_START) -> None:
         self._end_if_unused()
         if not self.ended:
-            self._context.states.ask(StateRequest(action, self.key, self._leader_epoch), self._opened)
+            request = StateRequest(action, self.key, self._leader_epoch, start=start)
+            self._context.states.ask(request, self._opened)
 
     def _opened(self, answer: StateAnswer) -> None:
         if answer.state is None or not answer.state.has_archiving:
@@ -108,11 +109,11 @@ class SharePartition:
         else:
             self._later(lambda: self._ask(Action.OPEN))
 
-    def _create_if_assigned(self, error: ErrorCode) -> None:
+    def _create_if_assigned(self, answer: StateAnswer) -> None:
         """Create a state only for a partition that the group lists: deleting the group must find it."""
-        if not error:
-            self._ask(Action.CREATE)
-        elif error is ErrorCode.GROUP_ID_NOT_FOUND:
+        if not answer.error:
+            self._ask(Action.CREATE, NO_START if answer.state is None else answer.state.start)
+        elif answer.error is ErrorCode.GROUP_ID_NOT_FOUND:
             self.end(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         else:
             self._later(lambda: self._ask(Action.OPEN))

@@ -46,8 +46,11 @@ class ShareGroups(Protocol):
     def config_of(self, group_id: str) -> GroupConfig:
         """Return the config of any share group."""
 
-    def was_assigned(self, group_id: str, topic_id: bytes, partition: int) -> bool:
-        """Tell whether a share group lists a partition. KafkaError unless the group is coordinated here."""
+    def first_start(self, group_id: str, topic_id: bytes, partition: int) -> int | None:
+        """Return the start offset of a new state, or NO_START; None unless the group lists the partition.
+
+        KafkaError unless the group is coordinated here.
+        """
 
 
 class Shares:
@@ -316,24 +319,24 @@ class Shares:
 
     # -- other calls
 
-    def _ask_assigned(self, key: ShareKey, done: Callable[[ErrorCode], None]) -> None:
+    def _ask_assigned(self, key: ShareKey, done: Callable[[StateAnswer], None]) -> None:
         if GROUPS_TOPIC not in self._cluster.shard_counts:
-            return done(ErrorCode.GROUP_ID_NOT_FOUND)
+            return done(StateAnswer(ErrorCode.GROUP_ID_NOT_FOUND))
         coordinator = coordinator_of(self._cluster, GROUPS_TOPIC, key.group_id)
-        unknown = ErrorCode.COORDINATOR_NOT_AVAILABLE
+        unknown = StateAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if coordinator == NO_BROKER:
             return done(unknown)
-        self._calls.call(
-            coordinator, methods.ASK_ASSIGNED, key, lambda told: done(unknown if told is None else told.error)
-        )
+        self._calls.call(coordinator, methods.ASK_ASSIGNED, key, lambda told: done(told or unknown))
 
     def _tell_assigned(self, key: ShareKey, answer: Callable[[StateAnswer], None]) -> None:
         try:
             self.check_not_changing(key.group_id)
-            assigned = self._groups.was_assigned(*key)
+            start = self._groups.first_start(*key)
         except KafkaError as error:
             return answer(StateAnswer(error.code))
-        answer(StateAnswer(ErrorCode.NONE if assigned else ErrorCode.GROUP_ID_NOT_FOUND))
+        if start is None:
+            return answer(StateAnswer(ErrorCode.GROUP_ID_NOT_FOUND))
+        answer(StateAnswer(ErrorCode.NONE, StoredState(0, -1, start, [])))
 
     def ask_ends(self, keys: list[ShareKey], done: Callable[[dict[ShareKey, int]], None]) -> None:
         """Call `done` with the high watermarks of these share partitions, as far as their leaders tell them."""

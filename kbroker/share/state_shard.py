@@ -24,7 +24,7 @@ from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.share import records
 from kbroker.share.methods import Action, StateAnswer, StateRequest
-from kbroker.share.stored import NO_START, ShareKey, StoredState
+from kbroker.share.stored import ShareKey, StoredState
 from kbroker.turn import Turn
 
 logger = logs.get_logger("groups")
@@ -109,7 +109,7 @@ class StateShard:
         if action is Action.RESET:
             return self._save(key, self._new_state(stored, request.start), answer)
         if action is not Action.WRITE:
-            state = stored or self._new_state(None, NO_START)
+            state = stored or self._new_state(None, request.start)
             return self._save(key, state._replace(leader_epoch=request.leader_epoch), answer)
         assert stored is not None
         state = stored.updated(request.start, request.spans)

@@ -225,6 +225,32 @@ def test_a_share_group_goes_on_from_kafka_to_kbroker(certificates: Certificates,
             assert [(2, 2, 1), (3, 3, 2), (4, 4, 1), (7, 8, 1), (10, 14, 1)] == queue.worker().take()
 
 
+@pytest.mark.long
+def test_kafka_takes_a_share_group_back_whose_list_has_tags_of_kbroker(
+    certificates: Certificates, tmp_path: Path
+) -> None:
+    """The group's second partition is an added one, and a member has named a topic that does not exist."""
+    with kafka_and_successor(tmp_path, certificates) as (broker, at, successor):
+        with Queue(at, "jobs") as queue:
+            queue.worker().leave()
+            queue.grow(2)
+            queue.produce(3, partition=1)
+        broker.stop()
+        successor.start()
+
+        with Queue(at, queue.name, topic_id=queue.topic_id) as queue:
+            eventually(lambda: queue.heartbeat("bob", 0, ["jobs", "missing"]).assignment.topic_partitions)
+            anne = queue.worker()
+            assert [(0, 2, 1)] == anne.take(partition=1)
+            assert 0 == anne.acknowledge((0, 0, ACCEPT), partition=1)
+        successor.stop()
+        shutil.rmtree(broker.data_dir / "cluster")  # Kafka takes each folder for a partition
+        broker.start()
+
+        with Queue(at, queue.name, topic_id=queue.topic_id) as queue:
+            eventually(lambda: queue.progress(1), equals=(1, 2), despite=AssertionError)
+
+
 def found(raw: RawClient, *groups: str) -> None:
     """Wait for the groups' coordinator: Kafka makes the topic of groups first."""
     for name in groups:

@@ -341,6 +341,23 @@ def test_a_start_offset_of_minus_one_is_none_and_a_lower_one_is_the_logs_start(n
     assert [(first, 4, 1)] == queue.worker().take()
 
 
+@pytest.mark.parametrize("is_empty", [False, True])
+def test_a_group_that_began_at_the_end_gets_all_records_of_added_partitions(new_queue, is_empty):
+    """KAFKA-20742."""
+    queue = new_queue(auto_offset_reset="latest")
+    anne = queue.worker()
+    if is_empty:
+        anne.leave()
+
+    queue.grow(2)
+    queue.produce(3, partition=1)
+
+    anne = queue.worker() if is_empty else anne
+    eventually(anne.heartbeat, equals=[0, 1])
+    assert (0, 3) == queue.progress(1)
+    assert [(0, 2, 1)] == anne.take(partition=1)
+
+
 def test_start_offsets_create_their_group_and_name_what_does_not_exist(queue):
     queue.produce(5)
     ask = queue.coordinator.ask

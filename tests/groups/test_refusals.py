@@ -8,7 +8,6 @@ from kbroker.cluster.commands import AlterConfigs, ConfigChange, CreatePartition
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.config.alter import ConfigOp
 from kbroker.config.options import ResourceType
-from kbroker.cooperative import run_now
 from kbroker.coordination.record_building import size_of
 from kbroker.errors import ErrorCode as E
 from kbroker.groups import refusals
@@ -80,7 +79,10 @@ def test_a_share_consumer_whose_topics_fit_no_list_is_refused_and_the_others_sta
     for _ in range(2):
         small = share_beat(house, "small", "t", epoch=small.epoch)
     assert [frozenset(range(6))] == list(small.assignment.values())
-    assert (1, small.assignment) == (house.groups.group("g").members, house.groups.group("g").partitions)
+    assert (1, small.assignment) == (
+        house.groups.group("g").members,
+        house.groups.group("g").listing.partitions,
+    )
 
 
 def test_of_share_consumers_that_join_together_the_one_that_needs_less_room_stays(house):
@@ -280,22 +282,3 @@ def test_records_of_partitions_have_the_bytes_of_the_general_encoder_and_their_s
     assert size_of(
         [consumer_records.current("g", "m", Current(assigned=assigned))]
     ) <= consumer_records.held_bytes(target, one)
-
-
-def test_a_list_of_partitions_has_the_bytes_of_the_general_encoder_and_its_stated_size(house):
-    counts = {"a": 1, "b" * 126: 126, "c" * 127: 127}
-    ids = {name: house.create(name, count) for name, count in counts.items()}
-    listed = share_records.PartitionList("g")
-    empty_bytes = listed.size_bytes
-
-    run_now(listed.add({ids[name]: range(count) for name, count in counts.items()}, house.groups.env.topics))
-
-    topics = [
-        s.TopicPartitionsInfo(topic_id=ids[name], topic_name=name, partitions=[*range(n)])
-        for name, n in counts.items()
-    ]
-    assert value_of(s.SharePartitionsValue(initialized_topics=topics)) == listed.record()[1]
-    assert size_of([listed.record()]) <= listed.size_bytes
-    assert (
-        empty_bytes + sum(share_records.listed_bytes(*each) for each in counts.items()) == listed.size_bytes
-    )

@@ -26,7 +26,7 @@ def beat(house, member_id, epoch=0):
 def described(house):
     group = house.groups.group("g")
     found = group.description()
-    return found._replace(members=sorted(found.members)), group.partitions
+    return found._replace(members=sorted(found.members)), group.listing
 
 
 @settings(max_examples=25)

@@ -14,8 +14,6 @@ from kbroker.config.groups import duration_ms_of
 from kbroker.errors import ErrorCode as E
 from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
 from kbroker.protocol.messages.topics import (
-    CreatePartitionsRequest,
-    CreatePartitionsTopic,
     DeleteRecordsPartition,
     DeleteRecordsRequest,
     DeleteRecordsTopic,
@@ -277,8 +275,7 @@ def test_a_fetch_does_not_wait_while_a_full_window_waits_for_its_members_acknowl
 def test_new_partitions_are_assigned_and_a_deleted_topic_takes_its_offsets_along(serve):
     _, queue = serve()
     anne = queue.worker()
-    grown = CreatePartitionsTopic(name="jobs", count=2, assignments=None)
-    queue.coordinator.ask(CreatePartitionsRequest(topics=[grown], timeout_ms=60_000), 3)
+    queue.grow(2)
     eventually(anne.heartbeat, such_that=[0, 1].__eq__)
     queue.produce(1, partition=1)
     assert [(0, 0, 1)] == anne.take(partition=1)
@@ -289,6 +286,18 @@ def test_new_partitions_are_assigned_and_a_deleted_topic_takes_its_offsets_along
     eventually(anne.heartbeat, such_that=[].__eq__)
     anne.leave()
     assert E.NONE == queue.delete()
+
+
+def test_a_running_group_gets_all_records_of_a_topic_that_is_created_again(serve):
+    broker, queue = serve(auto_offset_reset="latest")
+    anne = queue.worker()
+
+    broker.delete_topic("jobs")
+    queue.topic_id = queue.coordinator.create("jobs", 2)
+    queue.produce(3)
+
+    eventually(anne.heartbeat, equals=[0, 1])
+    assert [(0, 2, 1)] == anne.take()
 
 
 def test_a_deleted_partition_delivers_nothing_before_its_watchers_are_told(serve):

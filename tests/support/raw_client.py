@@ -144,10 +144,10 @@ class RawClient:
         [topic] = self.ask(CreateTopicsRequest(topics=[wanted], timeout_ms=int(LIMIT_S * 1000)), 7).topics
         assert topic.error_code == 0, topic.error_message
         for index in range(partitions):
-            self._await_leader(wanted.name, index)
+            self.await_leader(wanted.name, index)
         return topic.topic_id
 
-    def _await_leader(self, name: str, partition: int) -> None:
+    def await_leader(self, name: str, partition: int) -> None:
         """Apache Kafka answers a creation before its leaders lead; kbroker leads at once."""
         request = fetch_request(name, partition=partition)
         eventually(

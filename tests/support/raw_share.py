@@ -10,6 +10,7 @@ from kbroker.config import ResourceType
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import configs, share_offsets
 from kbroker.protocol.messages.groups import DeleteGroupsRequest
+from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.share_fetch import (
     AcknowledgementBatch,
     AcknowledgePartition,
@@ -18,6 +19,11 @@ from kbroker.protocol.messages.share_fetch import (
     ShareFetchRequest,
 )
 from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest, ShareGroupHeartbeatRequest
+from kbroker.protocol.messages.topics import (
+    CreatePartitionsAssignment,
+    CreatePartitionsRequest,
+    CreatePartitionsTopic,
+)
 from kbroker.protocol.record import Record
 from kbroker.protocol.records import build_batch
 from tests.support.raw_client import RawClient, address_of, produce_request
@@ -136,6 +142,18 @@ class Queue(ExitStack):
             )
             answer = self.producer.ask(produce_request(self.name, records, partition=partition), 9)
             assert 0 == answer.responses[0].partition_responses[0].error_code
+
+    def grow(self, count):
+        """Raise the number of partitions. The new ones have the replicas of the first."""
+        [topic] = self.producer.ask(MetadataRequest(topics=[MetadataRequestTopic(name=self.name)]), 12).topics
+        placed = [CreatePartitionsAssignment(broker_ids=topic.partitions[0].replica_nodes)]
+        grown = CreatePartitionsTopic(
+            name=self.name, count=count, assignments=placed * (count - len(topic.partitions))
+        )
+        [result] = self.producer.ask(CreatePartitionsRequest(topics=[grown], timeout_ms=60_000), 3).results
+        assert 0 == result.error_code, result.error_message
+        for partition in range(count):
+            self.producer.await_leader(self.name, partition)
 
     def heartbeat(self, member_id, epoch=0, topics=None):
         request = heartbeat_request(self.name, member_id, epoch, topics)

@@ -28,6 +28,7 @@ from kbroker.groups.share.events import (
     ShareHeartbeat,
     ShareHeartbeatResult,
 )
+from kbroker.groups.share.listing import ListingBuilder
 from kbroker.groups.share.planning import SharePlanned
 from kbroker.groups.target import NOTHING, TARGET_MARGIN_MS, Target
 
@@ -47,15 +48,17 @@ class ShareGroup:
 
     def __init__(self, group_id: str, stored: records.StoredGroup, env: GroupEnvironment, now: Now) -> None:
         self.group_id = group_id
-        self.partitions = stored.partitions  # all that were assigned or given a start offset
+        self.listing = stored.listing
         self._env = env
         self._members = stored.members
         self._changes = Changes()
         self._target = Target(group_id, stored.target, records.TARGETS, env.topics, self._changes)
         self._sessions = Deadlines()
         self._refusals = Refusals()
+        # By member id, the names that had no topic when it subscribed.
+        self._missed: dict[str, frozenset[str]] = {}
         for member in self._members.values():
-            self._target.resubscribe((), member.profile.topics)
+            self._resubscribe(member.id, frozenset(), member.profile.topics)
             self._renew_session(member.id, now)
 
     @property
@@ -118,7 +121,7 @@ class ShareGroup:
         if before is not None and beat.epoch == LEAVE_EPOCH:
             self._remove(before, "it has left")
             return ShareHeartbeatResult(ErrorCode.NONE, None, beat.member_id, LEAVE_EPOCH)
-        if not self._members and not self.partitions:
+        if not self._members and not self.listing.partitions:
             # Members that start together share the first records. The first one would fetch from all partitions.
             self._target.postpone(now.wall_ms)
         member = self._update_profile(before, beat)
@@ -169,10 +172,16 @@ class ShareGroup:
             raise KafkaError(ErrorCode.INVALID_REQUEST, why)
         self._changes.save(record)
         self._members[member.id] = member
-        self._target.resubscribe(old.topics, topics)
+        self._resubscribe(member.id, old.topics, topics)
         if before is None:
             self._log("member joined", member)
         return member
+
+    def _resubscribe(self, member_id: str, before: frozenset[str], after: frozenset[str]) -> None:
+        """Count a subscription. Note its missing topics now: they may have records before the next plan begins."""
+        self._target.resubscribe(before, after)
+        if missed := self._env.topics.missing(after) | (self._missed.pop(member_id, frozenset()) & after):
+            self._missed[member_id] = missed
 
     def _renew_session(self, member_id: str, now: Now) -> None:
         timeout_ms = self._env.config_of(self.group_id).share_session_timeout_ms
@@ -182,7 +191,7 @@ class ShareGroup:
         del self._members[member.id]
         self._sessions.drop(member.id)
         self._target.drop(member.id)
-        self._target.resubscribe(member.profile.topics, ())
+        self._resubscribe(member.id, member.profile.topics, frozenset())
         self._advance(changed=True)
         self._log("member removed", member, why=why)
 
@@ -199,18 +208,19 @@ class ShareGroup:
     def _plan(self, now: Now, interval_ms: int) -> None:
         if (plan := self._target.plan(now.wall_ms, interval_ms)) is not None:
             members = sorted(self._members.values())
-            basis = planning.Basis(self.group_id, members, self.partitions, self._env.batch_bytes())
+            missed = [*self._missed.values(), self._env.topics.missing(self._target.subscribed())]
+            basis = planning.Basis(self.group_id, members, self.listing, missed, self._env.batch_bytes())
             self._changes.run(planning.compute(plan, basis, self._env.topics))
 
     def _take_target(self, outcome: SharePlanned, now: Now) -> None:
         """Install a target. Without one, or if an admin has changed the partitions, the next heartbeat plans again."""
         basis, planned, listed = outcome
-        if not self._target.finish(planned.plan) or basis.partitions is not self.partitions:
+        if not self._target.finish(planned.plan) or basis.listing is not self.listing:
             return
         if planned.too_large:
             return self._refuse(basis, frozenset(planned.too_large))
         if listed:  # before the target: a leader creates a state only for a partition that is listed
-            self.partitions, record = listed
+            self.listing, record = listed
             self._changes.save(record)
         self._target.install(planned, self._members, now.wall_ms)
 
@@ -227,17 +237,15 @@ class ShareGroup:
     def _change_partitions(self, change: ChangePartitions) -> PartitionsChanged:
         if self._members:
             raise KafkaError(ErrorCode.NON_EMPTY_GROUP, "The group has members: stop its consumers first.")
-        listed, topics = records.PartitionList(self.group_id), self._env.topics
-        run_now(
-            listed.add({id: some for id, some in self.partitions.items() if id not in change.remove}, topics)
-        )
+        listed = ListingBuilder(self.group_id, self.listing, self._env.topics)
+        run_now(listed.keep(but=change.remove))
         size_before, batch_bytes = listed.size_bytes, self._env.batch_bytes()
-        run_now(listed.add(change.add, topics))
+        run_now(listed.add(change.add))
         if listed.size_bytes > max(size_before, batch_bytes):
             raise KafkaError(ErrorCode.INVALID_REQUEST, _LIST_TOO_LARGE.format(batch_bytes))
-        self.partitions = listed.partitions
-        self._changes.save(records.group_epoch(self.group_id, self._target), listed.record())
-        return PartitionsChanged(ErrorCode.NONE, None, self.partitions)
+        self.listing, record = run_now(listed.finish(batch_bytes))
+        self._changes.save(records.group_epoch(self.group_id, self._target), record)
+        return PartitionsChanged(ErrorCode.NONE, None, self.listing.partitions)
 
     # -- requests that all kinds get
 
@@ -257,7 +265,7 @@ class ShareGroup:
         """Return NONE once the group has no members, and its states are deleted."""
         if self._members:
             return ErrorCode.NON_EMPTY_GROUP
-        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if self.partitions else ErrorCode.NONE
+        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if self.listing.partitions else ErrorCode.NONE
 
     def tombstones(self) -> list[Record]:
         """Return the records that remove the group."""

@@ -6,8 +6,9 @@ from typing import NamedTuple
 
 from kbroker.cooperative import Pace, Work
 from kbroker.coordination.record_building import Record
-from kbroker.groups.share import assignor, records
+from kbroker.groups.share import assignor
 from kbroker.groups.share.events import Member
+from kbroker.groups.share.listing import AWAITED_MAX, Listing, ListingBuilder
 from kbroker.groups.target import NOTHING, Assignment, Plan, Planned, Subscriber
 from kbroker.groups.topic_catalog import TopicCatalog
 
@@ -17,7 +18,8 @@ class Basis(NamedTuple):
 
     group_id: str
     members: list[Member]
-    partitions: Assignment  # that the group lists
+    listing: Listing
+    missed: list[frozenset[str]]  # names that have no topic, or had none when a member subscribed
     batch_bytes: int
 
 
@@ -26,7 +28,7 @@ class SharePlanned(NamedTuple):
 
     basis: Basis
     planned: Planned[Assignment]
-    listed: tuple[Assignment, Record] | None = None  # the group's partitions, if the target adds some
+    listed: tuple[Listing, Record] | None = None  # if the plan adds partitions or names
 
 
 class _Subscription(NamedTuple):
@@ -39,40 +41,52 @@ class _Subscription(NamedTuple):
 def compute(plan: Plan[Assignment], basis: Basis, catalog: TopicCatalog) -> Work[SharePlanned]:
     """Add new partitions to the group's list, and run the assignor."""
     pace, grown_list = Pace(), None
+    listing = yield from _with_missed(basis, pace)
     counts: dict[bytes, int] = {}
     known: dict[frozenset[str], _Subscription] = {}  # most members subscribe alike
     subscribers = []
     for member in basis.members:
         names = member.profile.topics
         if names not in known:
-            known[names] = yield from _look_up(names, basis.partitions, catalog, counts, pace)
+            known[names] = yield from _look_up(names, listing, catalog, counts, pace)
         subscribers.append(
             Subscriber(member.id, None, known[names].ids, plan.previous.get(member.id, NOTHING))
         )
-    if any(each.growth for each in known.values()):
-        listed = records.PartitionList(basis.group_id)
-        yield from listed.add(basis.partitions, catalog)
+    if listing is not basis.listing or any(each.growth for each in known.values()):
+        listed = ListingBuilder(basis.group_id, listing, catalog)
+        yield from listed.keep()
         if too_large := (yield from _beyond(known, basis.batch_bytes - listed.size_bytes, pace)):
             refused = [each.id for each in basis.members if each.profile.topics in too_large]
             return SharePlanned(basis, Planned(plan, {}, {}, refused))
-        grown = {id: range(n) for id, n in sorted(counts.items()) if len(basis.partitions.get(id, ())) < n}
-        yield from listed.add(grown, catalog)
-        grown_list = listed.partitions, listed.record()
+        grown = {id: range(n) for id, n in sorted(counts.items()) if len(listing.partitions.get(id, ())) < n}
+        yield from listed.add(grown)
+        if listed.size_bytes <= basis.batch_bytes:  # else the limit was lowered, and only names are new
+            grown_list = yield from listed.finish(basis.batch_bytes)
     planned = yield from plan.outcome((yield from assignor.assign(subscribers, counts)))
     return SharePlanned(basis, planned, grown_list)
 
 
+def _with_missed(basis: Basis, pace: Pace) -> Work[Listing]:
+    """Return the group's listing with the names that its members wait for. The same object if it has them all."""
+    listing, new = basis.listing, set[str]()
+    for names in basis.missed:
+        if len(new) < AWAITED_MAX:
+            new |= names.difference(listing.names)
+        if pace.over(len(names) // 10):
+            yield
+    return listing._replace(names={**dict.fromkeys(sorted(new)), **listing.names}) if new else listing
+
+
 def _look_up(
-    names: frozenset[str], listed: Assignment, catalog: TopicCatalog, counts: dict[bytes, int], pace: Pace
+    names: frozenset[str], listing: Listing, catalog: TopicCatalog, counts: dict[bytes, int], pace: Pace
 ) -> Work[_Subscription]:
     """Return the topics of a subscription, and add their partition counts to `counts`."""
     ids, growth = [], {}
     for name in names:
         if (shape := catalog.get(name)) is not None:
             ids.append(shape.id)
-            count, before = counts.setdefault(shape.id, shape.partitions), len(listed.get(shape.id, ()))
-            if before < count:
-                growth[shape.id] = records.listed_bytes(name, count) - records.listed_bytes(name, before)
+            if size := listing.growth_bytes(name, shape.id, counts.setdefault(shape.id, shape.partitions)):
+                growth[shape.id] = size
         if pace.over():
             yield
     return _Subscription(frozenset(ids), growth)

@@ -6,10 +6,11 @@ from collections.abc import Iterable, Mapping
 from struct import Struct
 from typing import Any
 
-from kbroker.cooperative import Pace, Work
-from kbroker.coordination.record_building import RECORD_OVERHEAD_MAX, Record
-from kbroker.groups.records import assigned_topics, compact_count, int32s, value_of
+from kbroker.cooperative import Work
+from kbroker.coordination.record_building import Record
+from kbroker.groups.records import assigned_topics, value_of
 from kbroker.groups.share.events import Member, Profile
+from kbroker.groups.share.listing import Listing
 from kbroker.groups.target import Assignment, Target
 from kbroker.groups.target_records import StoredTarget, TargetRecords, group_key, member_key
 from kbroker.groups.topic_catalog import TopicCatalog
@@ -17,8 +18,6 @@ from kbroker.protocol.messages import share_group_records as m
 from kbroker.protocol.messages.consumer_group_records import TargetPartitions
 
 _CURRENT_HEAD = Struct(">hiib")  # version, epoch, previous epoch, state
-_ID_BYTES = 16
-_LIST_BYTES = 10  # of a list of partitions, beside its topics
 
 TARGETS: TargetRecords[Assignment] = TargetRecords(
     m.TARGET_EPOCH,
@@ -33,53 +32,6 @@ def group_epoch(group_id: str, of: Target[Assignment]) -> Record:
     """Return the record of the group epoch."""
     value = m.ShareEpochValue(epoch=of.group_epoch, metadata_hash=of.metadata_hash)
     return group_key(m.GROUP_EPOCH, group_id), value_of(value)
-
-
-def listed_bytes(name: str, partitions: int) -> int:
-    """Return the bytes that so many partitions of a topic take in a `PartitionList`."""
-    if not partitions:
-        return 0
-    return (
-        _ID_BYTES
-        + len(compact_count(len(name)))
-        + len(name)
-        + len(compact_count(partitions))
-        + 4 * partitions
-        + 1
-    )
-
-
-class PartitionList:
-    """The partitions that a group may have states for, and their record. It is built in slices."""
-
-    def __init__(self, group_id: str) -> None:
-        self.partitions: dict[bytes, frozenset[int]] = {}
-        self._key = group_key(m.PARTITIONS, group_id)
-        self._entries: dict[bytes, bytes] = {}  # by topic id
-
-    @property
-    def size_bytes(self) -> int:
-        """The bytes that the record takes in a batch at most."""
-        return len(self._key) + _LIST_BYTES + RECORD_OVERHEAD_MAX + sum(map(len, self._entries.values()))
-
-    def add(self, partitions: Mapping[bytes, Iterable[int]], topics: TopicCatalog) -> Work[None]:
-        """Add partitions. Those of deleted topics are left out: their states have gone with them."""
-        pace = Pace()
-        for id, some in partitions.items():
-            if name := topics.name_of(id):
-                listed = self.partitions[id] = self.partitions.get(id, frozenset()).union(some)
-                self._entries[id] = (
-                    id + compact_count(len(name)) + name.encode() + int32s(sorted(listed)) + b"\0"
-                )
-                if pace.over(1 + len(listed) // 20):
-                    yield
-
-    def record(self) -> Record:
-        """Return the record. Its version is 0, and all topics are initialized: none is initializing or being deleted."""
-        entries = self._entries.values()
-        return self._key, b"".join(
-            [b"\0\0", compact_count(0), compact_count(len(entries)), *entries, compact_count(0), b"\0"]
-        )
 
 
 def profile(group_id: str, member: Member) -> Record:
@@ -111,7 +63,7 @@ class StoredGroup:
     def __init__(self, topics: TopicCatalog) -> None:
         self.target: StoredTarget[Assignment] = StoredTarget()
         self.members: dict[str, Member] = {}
-        self.partitions: Assignment = {}
+        self.listing = Listing()
         self._topics = topics
 
     def read(self, records: Mapping[bytes, bytes]) -> Work[None]:
@@ -123,10 +75,17 @@ class StoredGroup:
             case m.ShareEpochValue():
                 self.target.take_group_epoch(value.epoch, value.metadata_hash)
             case m.SharePartitionsValue():
-                listed = value.initializing_topics + value.initialized_topics
-                self.partitions = _assignment_of(listed + self._half_deleted(value))
+                self.listing = self._listing_of(value)
             case _:
                 self._take_of_member(self.members.get(key.member_id) or Member(key.member_id), value)
+
+    def _listing_of(self, value: m.SharePartitionsValue) -> Listing:
+        listed = value.initializing_topics + value.initialized_topics
+        return Listing(
+            _assignment_of(listed + self._half_deleted(value)),
+            {each.topic_id: each.added_from for each in listed if each.added_from >= 0},
+            dict.fromkeys([each.topic_name for each in listed] + value.awaited_topics),
+        )
 
     def _half_deleted(self, value: m.SharePartitionsValue) -> list[m.TopicPartitionsInfo]:
         """Return the topics whose states Kafka had begun to delete. The next deletion must find what is left."""

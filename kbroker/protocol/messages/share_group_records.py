@@ -37,10 +37,15 @@ class ShareCurrentValue(Message, valid="0", flexible=0):
     assigned_partitions: list[TargetPartitions] = array(TargetPartitions)
 
 
+# The tag of kbroker's own fields. Kafka and earlier versions skip it, and Kafka numbers its tags from 0 on.
+OWN_TAG = 100
+
+
 class TopicPartitionsInfo(Struct):
     topic_id: bytes = uuid()
     topic_name: str = string()
     partitions: list[int] = array(INT32)
+    added_from: int = int32(default=-1, tag=OWN_TAG)  # the first partition that came after the group's start
 
 
 class TopicInfo(Struct):
@@ -54,6 +59,7 @@ class SharePartitionsValue(Message, valid="0", flexible=0):
     initializing_topics: list[TopicPartitionsInfo] = array(TopicPartitionsInfo)
     initialized_topics: list[TopicPartitionsInfo] = array(TopicPartitionsInfo)
     deleting_topics: list[TopicInfo] = array(TopicInfo)
+    awaited_topics: list[str] = array(STRING, tag=OWN_TAG)  # known names without a listed topic
 
 
 MEMBER = 10

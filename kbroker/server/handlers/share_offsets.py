@@ -14,7 +14,8 @@ from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.share.events import ChangePartitions, PartitionsChanged
-from kbroker.groups.target import NOTHING, Assignment
+from kbroker.groups.share.listing import Listing
+from kbroker.groups.target import Assignment
 from kbroker.protocol.messages import share_offsets as m
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
@@ -25,7 +26,7 @@ from kbroker.server.large_requests import Awaited
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 from kbroker.share.methods import Action, StateAnswer, StateRequest
-from kbroker.share.stored import NO_START, ShareKey
+from kbroker.share.stored import NO_START, ShareKey, StoredState
 
 # Items of work that a request for a stored state counts for.
 REQUEST_ITEMS = 4
@@ -62,10 +63,10 @@ def handle_describe_share_group_offsets(
 def _describe(
     services: Services, call: Call, asked: m.DescribeShareGroupOffsetsRequestGroup
 ) -> Work[list[m.DescribeShareGroupOffsetsResponseTopic]]:
-    listed, catalog = _listed(services, asked.group_id), services.groups.env.topics
+    listing, catalog = _listing(services, asked.group_id), services.groups.env.topics
     if asked.topics is None:
         named = {}
-        for topic_id, held in list(listed.items()):
+        for topic_id, held in list(listing.partitions.items()):
             if name := catalog.name_of(topic_id):
                 named[name] = sorted(held)
             yield 1
@@ -85,7 +86,8 @@ def _describe(
             topic.partitions.append(answer := _Described(partition_index=index, start_offset=NO_START))
             if not allowed:
                 answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            elif index in listed.get(topic.topic_id, ()):
+            elif (first_start := listing.first_start(topic.topic_id, index)) is not None:
+                answer.start_offset = first_start  # until it has a state
                 stored.append((ShareKey(asked.group_id, topic.topic_id, index), answer))
             yield 1
         yield 1
@@ -97,13 +99,13 @@ def _describe(
     return topics
 
 
-def _listed(services: Services, group_id: str) -> Assignment:
+def _listing(services: Services, group_id: str) -> Listing:
     try:
-        return share_group(services, group_id).partitions
+        return share_group(services, group_id).listing
     except KafkaError as error:
         if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
             raise
-        return NOTHING
+        return Listing()
 
 
 def _fill(services: Services, stored: list[tuple[ShareKey, _Described]]) -> Work[None]:
@@ -113,10 +115,11 @@ def _fill(services: Services, stored: list[tuple[ShareKey, _Described]]) -> Work
     services.shares.ask_ends(keys, ends)
     yield from ends
     for key, answer in stored:
-        state = states[key].state
-        answer.error_code = states[key].error
-        if state is not None and state.start != NO_START:
-            answer.start_offset, answer.leader_epoch = state.start, max(state.leader_epoch, 0)
+        answer.error_code = error = states[key].error
+        state = states[key].state or StoredState(0, -1, NO_START if error else answer.start_offset, [])
+        answer.start_offset = state.start
+        if state.start != NO_START:
+            answer.leader_epoch = max(state.leader_epoch, 0)
             answer.lag = state.lag(ends.value[key]) if key in ends.value else -1
 
 

@@ -1,0 +1,134 @@
+"""`Listing`: the partitions that a share group may have states for, and where those states begin. Knows no log.
+
+`share.auto.offset.reset` applies to the partitions that a topic has when the group first names it. Every later partition
+of that name begins at offset 0: an added one (KAFKA-20742), and those of a topic that is created or created again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from itertools import chain
+from struct import Struct
+from typing import NamedTuple
+
+from kbroker.cooperative import Pace, Work
+from kbroker.coordination.record_building import RECORD_OVERHEAD_MAX, Record
+from kbroker.groups.records import compact_count, int32s
+from kbroker.groups.target import NOTHING, Assignment
+from kbroker.groups.target_records import group_key
+from kbroker.groups.topic_catalog import TopicCatalog
+from kbroker.protocol.messages import share_group_records as m
+
+# Names without a topic that a group remembers: as many as one member may subscribe to. The oldest are forgotten, and
+# `share.auto.offset.reset` applies to them again.
+AWAITED_MAX = 10_000
+
+_ID_BYTES = 16
+_LIST_BYTES = 10  # of a list of partitions, beside its topics
+_AWAITED_BYTES = 10  # of the awaited names, beside those
+_NO_TAGS = b"\0"
+_ADDED_FROM = Struct(">BBBi")  # the number of tags, the tag, its size, its value
+
+
+class Listing(NamedTuple):
+    """The content of a group's list. Never changed in place."""
+
+    partitions: Assignment = NOTHING  # all that were assigned or given a start offset
+    added_from: Mapping[bytes, int] = {}  # by topic id: its partitions from this one on begin at offset 0
+    names: Mapping[str, None] = {}  # of the listed topics, then the awaited ones, the newest first
+
+    def first_start(self, topic_id: bytes, partition: int) -> int | None:
+        """Return the start offset of a partition's new state: 0, or -1 for the group's reset. None: it is not listed."""
+        if partition not in self.partitions.get(topic_id, ()):
+            return None
+        first = self.added_from.get(topic_id)
+        return 0 if first is not None and partition >= first else -1
+
+    def growth_bytes(self, name: str, topic_id: bytes, partitions: int) -> int:
+        """Return the bytes by which so many partitions of a topic make the record longer at most."""
+        before = len(self.partitions.get(topic_id, ()))
+        if before >= partitions:
+            return 0
+        gets_tag = name in self.names and topic_id not in self.added_from
+        tag_bytes = _ADDED_FROM.size - len(_NO_TAGS) if gets_tag else 0
+        return _entry_bytes(name, partitions) - _entry_bytes(name, before) + tag_bytes
+
+
+def _entry_bytes(name: str, partitions: int) -> int:
+    if not partitions:
+        return 0
+    return _ID_BYTES + len(_text(name)) + len(compact_count(partitions)) + 4 * partitions + len(_NO_TAGS)
+
+
+def _text(name: str) -> bytes:
+    data = name.encode()
+    return compact_count(len(data)) + data
+
+
+class ListingBuilder:
+    """Builds the successor of a listing, and its record, in slices: `keep`, then `add`, then `finish`."""
+
+    def __init__(self, group_id: str, before: Listing, topics: TopicCatalog) -> None:
+        self._key = group_key(m.PARTITIONS, group_id)
+        self._before = before
+        self._topics = topics
+        self._partitions: dict[bytes, frozenset[int]] = {}
+        self._added_from: dict[bytes, int] = {}
+        self._names: dict[str, None] = {}
+        self._forgotten: set[str | None] = set()
+        self._entries: dict[bytes, bytes] = {}  # by topic id
+
+    @property
+    def size_bytes(self) -> int:
+        """The bytes that the record takes in a batch at most, without awaited names."""
+        return len(self._key) + _LIST_BYTES + RECORD_OVERHEAD_MAX + sum(map(len, self._entries.values()))
+
+    def keep(self, but: Collection[bytes] = ()) -> Work[None]:
+        """Take the listed partitions over, `but` for those of topics that the group is to forget."""
+        self._forgotten = set(map(self._topics.name_of, but))
+        self._added_from = dict(self._before.added_from)
+        return self.add({id: some for id, some in self._before.partitions.items() if id not in but})
+
+    def add(self, partitions: Mapping[bytes, Iterable[int]]) -> Work[None]:
+        """Add partitions. Those of deleted topics are left out: their states have gone with them."""
+        pace, before = Pace(), self._before
+        for id, some in partitions.items():
+            if name := self._topics.name_of(id):
+                listed = self._partitions[id] = self._partitions.get(id, frozenset()).union(some)
+                if name in before.names and (new := listed.difference(before.partitions.get(id, ()))):
+                    self._added_from[id] = min(min(new), self._added_from.get(id, max(new)))
+                self._names[name] = None
+                self._entries[id] = id + _text(name) + int32s(sorted(listed)) + self._tags_of(id)
+                if pace.over(1 + len(listed) // 20):
+                    yield
+
+    def _tags_of(self, topic_id: bytes) -> bytes:
+        first = self._added_from.get(topic_id)
+        return _NO_TAGS if first is None else _ADDED_FROM.pack(1, m.OWN_TAG, 4, first)
+
+    def finish(self, batch_bytes: int) -> Work[tuple[Listing, Record]]:
+        """Return the listing and its record. Names without a listed topic stay as far as the batch has room."""
+        pace, room = Pace(), batch_bytes - self.size_bytes - _AWAITED_BYTES
+        awaited: dict[str, bytes] = {}
+        for name in self._before.names:
+            if name not in self._names and name not in self._forgotten:
+                room -= len(text := _text(name))
+                if room < 0 or len(awaited) == AWAITED_MAX:
+                    break
+                awaited[name] = text
+            if pace.over():
+                yield
+        added_from = {id: first for id, first in self._added_from.items() if id in self._partitions}
+        listing = Listing(self._partitions, added_from, dict.fromkeys(chain(self._names, awaited)))
+        return listing, (self._key, self._value(awaited.values()))
+
+    def _value(self, awaited: Collection[bytes]) -> bytes:
+        """Return the value of version 0. All topics are initialized: none is initializing or being deleted."""
+        tags = _NO_TAGS
+        if awaited:
+            names = compact_count(len(awaited)) + b"".join(awaited)
+            size = compact_count(len(names) - 1)  # unlike a count, the size of a tag is not one more
+            tags = bytes((1, m.OWN_TAG)) + size + names
+        entries = self._entries.values()
+        none = compact_count(0)
+        return b"".join([b"\0\0", none, compact_count(len(entries)), *entries, none, tags])
