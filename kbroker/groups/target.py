@@ -139,10 +139,14 @@ class Target(Generic[A]):
         before, self.metadata_hash = self.metadata_hash, self._topics.hash_of(self._subscribers)
         return before != self.metadata_hash
 
-    def advance(self, *, changed: bool) -> bool:
+    def advance(self, *, changed: bool, is_empty: bool) -> bool:
         """Raise the group epoch if the members have `changed`, or the subscribed topics have. Tell whether it rose."""
         changed = self.follow_topics() or changed
         self.group_epoch += changed
+        if changed and is_empty:  # KAFKA-20442: a group without members has its target, which is empty
+            self.abandon()
+            self.epoch = self.group_epoch
+            self._changes.save(self._records.epoch(self._group_id, self.epoch, self.assigned_ms))
         return changed
 
     # -- members

@@ -207,3 +207,14 @@ def test_the_apis_of_classic_groups_list_and_delete_a_consumer_group_but_do_not_
         scene.ask(delete, 2).results[0].error_code,
         scene.describe().error_code,
     )
+
+
+def test_a_group_whose_last_member_has_left_has_the_assignment_of_its_epoch(scene):
+    """KAFKA-20442."""
+    a = RawConsumer(scene, "a").join()
+    epoch = a.epoch
+
+    a.beat(member_epoch=-1)
+
+    described = scene.describe()
+    assert (epoch + 1, epoch + 1) == (described.group_epoch, described.assignment_epoch)

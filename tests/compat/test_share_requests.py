@@ -371,3 +371,13 @@ def test_start_offsets_create_their_group_and_name_what_does_not_exist(queue):
         alter_offsets_request(queue.name, queue.name, 0, 9),
     ):
         assert E.UNKNOWN_TOPIC_OR_PARTITION == ask(request, 0).responses[0].partitions[0].error_code
+
+
+def test_a_group_whose_last_member_has_left_has_the_assignment_of_its_epoch(queue):
+    """KAFKA-20442."""
+    anne = queue.worker()
+
+    anne.leave()
+
+    described = queue.described()
+    assert anne.epoch < described.group_epoch == described.assignment_epoch

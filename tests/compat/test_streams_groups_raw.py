@@ -388,3 +388,14 @@ def test_a_group_and_the_offsets_of_its_topics_are_deleted_only_without_members(
     assert (E.GROUP_SUBSCRIBED_TO_TOPIC, E.NON_EMPTY_GROUP) == errors()
     a.beat(member_epoch=-1)
     assert ([("streams", "streams", "Empty")], (0, 0), []) == (scene.listed(), errors(), scene.listed())
+
+
+def test_a_group_whose_last_member_has_left_has_the_assignment_of_its_epoch(scene):
+    """KAFKA-20442."""
+    [a] = stable(scene, "a")
+    epoch = a.epoch
+
+    a.beat(member_epoch=-1)
+
+    described = scene.describe()
+    assert (epoch + 1, epoch + 1) == (described.group_epoch, described.assignment_epoch)

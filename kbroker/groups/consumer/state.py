@@ -250,7 +250,7 @@ class GroupState:
     def advance_epoch(self) -> None:
         """Raise the group epoch if members, subscriptions or subscribed topics have changed."""
         target = self.target
-        if target.advance(changed=bool(self._new_cause)):
+        if target.advance(changed=bool(self._new_cause), is_empty=not self.roster.members):
             self.cause, self._new_cause = self._new_cause or "subscribed topics have changed", ""
             self.changes.save(records.group_epoch(self.group_id, target.group_epoch, target.metadata_hash))
 

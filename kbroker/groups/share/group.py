@@ -202,7 +202,7 @@ class ShareGroup:
     # -- the target
 
     def _advance(self, *, changed: bool) -> None:
-        if self._target.advance(changed=changed):
+        if self._target.advance(changed=changed, is_empty=self.is_empty):
             self._changes.save(records.group_epoch(self.group_id, self._target))
 
     def _plan(self, now: Now, interval_ms: int) -> None:

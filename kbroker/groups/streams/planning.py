@@ -67,7 +67,7 @@ class Planning:
         delay_ms = self._env.config_of(self._group_id).streams_initial_rebalance_delay_ms
         self._gathers_until = now.monotonic + delay_ms / 1000
 
-    def advance(self, now: Now, *, changed: bool) -> bool:
+    def advance(self, now: Now, *, changed: bool, is_empty: bool) -> bool:
         """Raise the group epoch if the members have `changed`, or topics or configs have. Tell whether it rose."""
         changed = self.target.follow_topics() or changed
         if self._layout_hash != self.target.metadata_hash:
@@ -75,7 +75,7 @@ class Planning:
             self.layout = layout_of(self.topology, self._env.topics, self._env.batch_bytes())
         standbys = self._env.config_of(self._group_id).streams_num_standby_replicas
         terms = records.Terms(-1 if self.layout.problem else self.topology.epoch, standbys)
-        if not self.target.advance(changed=changed or terms != self._terms):
+        if not self.target.advance(changed=changed or terms != self._terms, is_empty=is_empty):
             return False
         self._terms, self.changed_at = terms, now.monotonic
         self._changes.save(records.group_epoch(self._group_id, self.target, terms))

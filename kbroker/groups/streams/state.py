@@ -191,7 +191,7 @@ class GroupState:
     def update_target(self, now: Now) -> None:
         """Raise the group epoch if needed, and compute its target unless that must wait."""
         planning = self.planning
-        if planning.advance(now, changed=bool(self._new_cause)):
+        if planning.advance(now, changed=bool(self._new_cause), is_empty=not self.roster.members):
             self.cause, self._new_cause = self._new_cause or "its topics or configs have changed", ""
         self.endpoints.follow(planning.topology, planning.layout.partitions)
         planning.update_target(self.roster.members, self.reported, now)
