@@ -248,6 +248,17 @@ def test_a_missing_topic_is_created_on_request_with_room_for_the_largest_record(
     assert [(0, largest)] == scene.letters()
 
 
+def test_a_created_topic_has_create_time_although_the_brokers_default_is_log_append_time(scene):
+    creates = {"errors.deadletterqueue.auto.create.topics.enable": True}
+    scene.start(creates | {"log.message.timestamp.type": "LogAppendTime"}, topic=None)
+    scene.produce(b"a")
+
+    scene.reject()
+
+    assert [(0, b"a")] == scene.letters()
+    assert "CreateTime" in scene.command("config get topic dlq.jobs message.timestamp.type").stdout
+
+
 def test_a_topic_that_cannot_be_created_is_the_reason(scene):
     scene.start({"errors.deadletterqueue.auto.create.topics.enable": True}, topic=None, name="dlq.a_b")
     scene.broker.create_topic("dlq.a.b")  # the names collide

@@ -24,6 +24,9 @@ COMMIT_MS = 5000
 # A created topic takes batches that are so much larger than those of the first letter's source: room for the headers.
 HEADERS_BYTES = 64 * 1024
 
+# A created topic keeps the timestamps of its letters whatever the brokers' default is, as in Kafka.
+_CREATED_WITH = {ENABLE: "true", "message.timestamp.type": "CreateTime"}
+
 # The fixes for the errors with which a topic refuses a batch for its content.
 _REFUSALS = {
     ErrorCode.MESSAGE_TOO_LARGE: "raise that limit",
@@ -83,7 +86,7 @@ class LetterTopics:
         waiting = self._creating.setdefault(name, [])
         waiting.append(done)
         if len(waiting) == 1:
-            self._create_topic(name, {ENABLE: "true", "max.message.bytes": str(bytes_max)}, ended)
+            self._create_topic(name, _CREATED_WITH | {"max.message.bytes": str(bytes_max)}, ended)
 
     def batch_bytes_max(self, topic: Topic) -> int:
         """Return a topic's `max.message.bytes`."""
