@@ -10,9 +10,18 @@ from typing import TYPE_CHECKING, Any
 
 from kbroker.config.alter import APPEND, DELETE, SET, SUBTRACT, ConfigOp, altered
 from kbroker.config.client_metrics import check_subscription
-from kbroker.config.groups import GROUP_OPTIONS, bounds_of
+from kbroker.config.groups import GROUP_OPTIONS, GroupConfig, bounds_of
 from kbroker.config.listeners import PREFIX
-from kbroker.config.options import INT, LIST, PER_BROKER, READ_ONLY, Option, ResourceType
+from kbroker.config.options import (
+    INT,
+    LIST,
+    PER_BROKER,
+    READ_ONLY,
+    RETRY_BACKOFF,
+    RETRY_BACKOFF_MAX,
+    Option,
+    ResourceType,
+)
 from kbroker.config.topics import TOPIC_OPTIONS, TopicConfig
 from kbroker.errors import ErrorCode, KafkaError
 
@@ -217,6 +226,7 @@ def _check_alter_group(
         if GROUP_OPTIONS[name].type is INT:
             _check_bounds(settings, name, int(after[name]))
     _check_sessions(settings, after)
+    _check_backoff(GroupConfig(after, settings))
     return list(ops)
 
 
@@ -245,6 +255,14 @@ def _check_sessions(settings: Settings, values: Mapping[str, str]) -> None:
         session, heartbeat = (int(values.get(name) or settings.value(f"group.{name}")) for name in names)
         if session <= heartbeat:
             raise _invalid(f"{names[0]} must be greater than {names[1]}")
+
+
+def _check_backoff(config: GroupConfig) -> None:
+    first, longest = config.retry_backoff_ms, config.retry_backoff_max_ms
+    if first > longest:
+        raise _invalid(
+            f"{RETRY_BACKOFF} ({first}) must not be above {RETRY_BACKOFF_MAX} ({longest}): set both"
+        )
 
 
 def _check_alter_client_metrics(

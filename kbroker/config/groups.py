@@ -15,6 +15,8 @@ from kbroker.config.options import (
     INT,
     LIST,
     LONG,
+    RETRY_BACKOFF,
+    RETRY_BACKOFF_MAX,
     STRING,
     BadValue,
     ConfigType,
@@ -28,6 +30,10 @@ _DURATION = re.compile(
     re.ASCII | re.IGNORECASE,
 )
 _BY_DURATION = "by_duration:"
+
+# The longest pause before a retry. A record that waits holds its partition's start offset as a lock does, and no lock
+# may be longer.
+RETRY_BACKOFF_MS_MAX = 3_600_000
 
 
 def check_offset_reset(value: str) -> str | None:
@@ -111,6 +117,15 @@ class GroupOptions:
     share_renew_acknowledge_enable = option(
         "share.renew.acknowledge.enable", BOOLEAN, True,
         doc="Whether a member may keep a record for longer.",
+    )  # fmt: skip
+    retry_backoff_ms: int = option(
+        RETRY_BACKOFF, INT, 0, at_least=0, at_most=RETRY_BACKOFF_MS_MAX,
+        doc="Pause before the second delivery of a record that was released or whose lock has ended. It doubles with "
+        "each further delivery; 0: no pauses.",
+    )  # fmt: skip
+    retry_backoff_max_ms: int = option(
+        RETRY_BACKOFF_MAX, INT, 60_000, at_least=1, at_most=RETRY_BACKOFF_MS_MAX,
+        doc="Longest pause before a record is delivered again.",
     )  # fmt: skip
     dead_letter_topic: str = option(
         DEAD_LETTER_TOPIC, STRING, "", check=check_dead_letter_topic,

@@ -334,6 +334,7 @@ class Node:
             create_topic=self._create_topic,
             turn=self._turn,
             clock=clock,
+            random=self._random,
             threads=self._threads,
             leased=self.membership.leased,
         )

@@ -40,6 +40,7 @@ class StateAnswer(msgspec.Struct, array_like=True):
 
     error: ErrorCode
     state: StoredState | None = None
+    is_reopened: bool = False  # after OPEN: the leader is known to have written this state in its epoch
 
 
 class AppendRequest(msgspec.Struct, array_like=True):
@@ -71,3 +72,5 @@ ASK_ENDS = Method(6, list[tuple[bytes, int]], list[int])
 APPEND_LETTERS = Method(10, AppendRequest, AppendAnswer)
 # To the leader of share partitions whose stored states have records that wait for their dead letters.
 RESUME_LETTERS = Method(11, list[ShareKey], StateAnswer)
+# To the leader of share partitions whose stored states an admin has reset or deleted.
+CHECK_STATES = Method(12, list[ShareKey], StateAnswer)

@@ -17,8 +17,9 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition, Watcher
 from kbroker.replication.time_search import TimeSearches
-from kbroker.seams import Clock
+from kbroker.seams import Clock, Random
 from kbroker.share import reading
+from kbroker.share.backoff import Backoff
 from kbroker.share.methods import Action, StateAnswer, StateRequest
 from kbroker.share.state_client import StateClient
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
@@ -34,6 +35,8 @@ logger = logs.get_logger("groups")
 
 # The pause before a step of opening is tried again.
 OPEN_PAUSE_SECONDS = 0.1
+# The least time from one alarm to the next. Each looks at the whole window, and thousands of pauses may end in a second.
+ALARM_GAP_SECONDS = 0.01
 
 Done = Callable[[ErrorCode], None]
 
@@ -43,6 +46,7 @@ class PartitionContext(NamedTuple):
 
     turn: Turn
     clock: Clock
+    random: Random
     alarms: Alarms
     states: StateClient
     searches: TimeSearches
@@ -59,8 +63,18 @@ class Delivery(NamedTuple):
     is_last_attempt: bool
 
 
+class Retries(NamedTuple):
+    """The records of a share partition that wait for their next delivery."""
+
+    key: ShareKey
+    topic: str
+    records: int
+    next_due_seconds: float  # from now on
+    holds_back: bool  # the window is full, and the partition has records behind it
+
+
 class SharePartition:
-    """Lives while a session follows it, a record is locked or waits for its dead letter, or a change is not stored."""
+    """Lives while a session follows it, a record is locked or waits for a retry or a letter, or a change is not stored."""
 
     def __init__(
         self, key: ShareKey, partition: Partition, config: GroupConfig, context: PartitionContext
@@ -69,10 +83,11 @@ class SharePartition:
         self.partition = partition
         self.config = config
         self.ended = ErrorCode.NONE  # why it serves no more
-        self.armed_at = inf  # the alarm's: when the first lock ends, or earlier
+        self.armed_at = inf  # the alarm's: when the first lock or pause ends, or earlier
         self._context = context
         self._leader_epoch = partition.leader_epoch
         self._state_epoch = -1
+        self._is_reopened = False  # this leader has served the state before, until its pauses ended
         self._window: Window | None = None  # None until the stored state is read
         self._followers = 0
         self._watchers: dict[Watcher, None] = {}
@@ -101,6 +116,7 @@ class SharePartition:
         if self.ended:
             return
         if answer.state is not None:
+            self._is_reopened = answer.is_reopened
             self._choose_start(answer.state)
         elif answer.error is ErrorCode.GROUP_ID_NOT_FOUND:
             self._context.ask_assigned(self.key, self._create_if_assigned)
@@ -155,6 +171,10 @@ class SharePartition:
             locks_max=config.share_partition_max_record_locks,
         )
         self._set_dead_letters(self._window)
+        if not self._is_reopened and (backoff := self._backoff()) is not None:
+            # Without its pause, a record would spend a delivery early at each change of the leader.
+            self._window.repeat_pauses(backoff)
+            self._arm(self._window.next_due)
         self._request_write()  # a later leader must not choose a later start
         self._copy_discarded()
 
@@ -163,7 +183,7 @@ class SharePartition:
         clock.call_at(clock.monotonic() + seconds, call)
 
     def configure(self, config: GroupConfig) -> None:
-        """Apply a new config of the group. Locks keep their ends."""
+        """Apply a new config of the group. Locks keep their ends, and so do pauses within the new longest one."""
         self.config = config
         if self._window is not None:
             self._window.set_limits(
@@ -172,6 +192,10 @@ class SharePartition:
             )
             self._set_dead_letters(self._window)
             self._store_changes(self._window)
+            if self._window.waiting:
+                longest_ms = config.retry_backoff_max_ms if config.retry_backoff_ms else 0
+                self._window.end_pauses_by(self._context.clock.monotonic() + longest_ms * 0.001)
+                self._arm(self._window.next_due)
         self.retry_letters()
         self._wake()
 
@@ -306,8 +330,11 @@ class SharePartition:
             self._window.take_back(holder, acquired)
             self._wake()
 
-    def acknowledge(self, holder: Hashable, acknowledgements: list[Acknowledgement]) -> None:
-        """Apply a member's acknowledgements, all or none: KafkaError. They count after `when_written`."""
+    def acknowledge(self, holder: Hashable, acknowledgements: list[Acknowledgement], *, leaves: bool) -> None:
+        """Apply a member's acknowledgements, all or none: KafkaError. They count after `when_written`.
+
+        A member that `leaves` begins no pause: franz-go then releases the records that it has never handed out.
+        """
         if self._window is None:
             raise KafkaError(
                 ErrorCode.INVALID_RECORD_STATE, "The locks have ended with a change of the leader."
@@ -317,7 +344,9 @@ class SharePartition:
         ):
             why = "The group may not renew locks: set its share.renew.acknowledge.enable to true."
             raise KafkaError(ErrorCode.INVALID_RECORD_STATE, why)
-        self._window.acknowledge(holder, acknowledgements, self._new_deadline())
+        backoff = None if leaves else self._backoff()
+        self._window.acknowledge(holder, acknowledgements, self._new_deadline(), backoff)
+        self._arm(self._window.next_due)
         self._locks_ended(self._window)
 
     def release_all(self, holder: Hashable) -> None:
@@ -326,27 +355,52 @@ class SharePartition:
             self._window.release_all(holder)
             self._locks_ended(self._window)
 
-    def expire_locks(self) -> None:
-        """Release the records whose lock is over. The alarm calls this."""
+    def expire(self) -> None:
+        """End the locks and pauses that are over. The alarm calls this."""
         window = self._window
         if window is not None:
-            window.expire(self._context.clock.monotonic())
-            if (deadline := window.next_deadline) < self.armed_at:
-                self._context.alarms.set(self, deadline)
+            now = self._context.clock.monotonic()
+            is_due = window.next_due <= now
+            window.expire(now, self._backoff())
+            self._arm(max(window.next_deadline, now + ALARM_GAP_SECONDS))
             self._locks_ended(window)
+            if is_due:
+                self._wake()
             self._end_if_unused()
 
     def _new_deadline(self) -> float:
         deadline: float = self._context.clock.monotonic() + self.config.share_record_lock_duration_ms * 0.001
-        if deadline < self.armed_at:
-            self._context.alarms.set(self, deadline)
+        self._arm(deadline)
         return deadline
+
+    def _arm(self, when: float) -> None:
+        if when < self.armed_at:
+            self._context.alarms.set(self, when)
 
     def _locks_ended(self, window: Window) -> None:
         if window.has_changes:
             self._request_write()
             self._wake()  # KAFKA-19227: records are free, or the window has room again
             self._copy_discarded()
+
+    # -- pauses
+
+    @property
+    def retries(self) -> Retries | None:
+        """The records that wait for their next delivery; None without any."""
+        window, partition = self._window, self.partition
+        if window is None or not window.waiting:
+            return None
+        seconds = max(0.0, window.next_due - self._context.clock.monotonic())
+        holds_back = window.is_full and window.end < partition.high_watermark
+        return Retries(self.key, partition.tp.topic, window.waiting, seconds, holds_back)
+
+    def _backoff(self) -> Backoff | None:
+        config, context = self.config, self._context
+        if not config.retry_backoff_ms:
+            return None
+        first, longest = config.retry_backoff_ms * 0.001, config.retry_backoff_max_ms * 0.001
+        return Backoff(context.clock.monotonic(), first, longest, context.random.random())
 
     # -- dead letters
 
@@ -413,6 +467,10 @@ class SharePartition:
             return done(self.ended)
         self._waiting.append(done)
         self._request_write()
+
+    def check_stored(self) -> None:
+        """End if an admin has reset or deleted the stored state. Without a session, only a write finds that out."""
+        self.when_written(lambda _: None)
 
     def _store_changes(self, window: Window) -> None:
         if window.has_changes:

@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Protocol, cast
 
+from kbroker.cluster.features import RETRY_PAUSES
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
@@ -24,7 +25,7 @@ from kbroker.model import NO_BROKER, BrokerId
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
-from kbroker.seams import Clock, Threads
+from kbroker.seams import Clock, Random, Threads
 from kbroker.share import methods
 from kbroker.share.methods import AppendAnswer, AppendRequest, CreateTopic, StateAnswer, StateRequest
 from kbroker.share.stored import ShareKey, StoredState
@@ -33,7 +34,7 @@ from kbroker.turn import Turn
 if TYPE_CHECKING:
     from kbroker.share.dead_letters.copier import Copiers, Waiting
     from kbroker.share.dead_letters.reminders import Reminders
-    from kbroker.share.partition import PartitionContext, SharePartition
+    from kbroker.share.partition import PartitionContext, Retries, SharePartition
     from kbroker.share.state_client import StateClient
     from kbroker.share.state_shard import StateShard
 
@@ -67,6 +68,7 @@ class Shares:
         create_topic: CreateTopic,
         turn: Turn,
         clock: Clock,
+        random: Random,
         threads: Threads,
         leased: Callable[[], bool] = lambda: True,
     ) -> None:
@@ -78,8 +80,9 @@ class Shares:
         self._create_topic = create_topic
         self._turn = turn
         self._clock = clock
+        self._random = random
         self._threads = threads
-        self._alarms = Alarms(clock, _expire_locks)
+        self._alarms = Alarms(clock, _expire)
         self._loaders = RoundRobin(clock, partial(logger.exception, "reading share states broke"))
         self._led: dict[str, dict[ShareKey, SharePartition]] = {}  # by group, none empty
         self._changing: list[str] = []  # a group id for each admin request that changes start offsets
@@ -101,6 +104,7 @@ class Shares:
         self._calls.serve(methods.ASK_ENDS, self._tell_ends)
         self._calls.serve(methods.APPEND_LETTERS, self._append_letters)
         self._calls.serve(methods.RESUME_LETTERS, self._resume_letters)
+        self._calls.serve(methods.CHECK_STATES, self._check_states)
         self.shards.start()
 
     def stop(self) -> None:
@@ -172,7 +176,7 @@ class Shares:
 
     def release_all(self, group_id: str, holder: Hashable) -> None:
         """Release all records that a member of a group holds here."""
-        for share in list(self._led.get(group_id, {}).values()):
+        for share in self._all_led(group_id):
             share.release_all(holder)
 
     @cached_property
@@ -182,6 +186,7 @@ class Shares:
         return PartitionContext(
             self._turn,
             self._clock,
+            self._random,
             self._alarms,
             self.states,
             self._partitions.searches,
@@ -190,7 +195,9 @@ class Shares:
             lambda source: self._copiers.new(source),
         )
 
-    def _all_led(self) -> list[SharePartition]:
+    def _all_led(self, group_id: str | None = None) -> list[SharePartition]:
+        if group_id is not None:
+            return list(self._led.get(group_id, {}).values())
         return [share for led in self._led.values() for share in led.values()]
 
     def _forget(self, key: ShareKey) -> None:
@@ -198,6 +205,28 @@ class Shares:
         del led[key]
         if not led:
             del self._led[key.group_id]
+
+    # -- pauses
+
+    def retries(self, group_id: str | None = None) -> Iterator[Retries | None]:
+        """Yield for each share partition, of one group or of all, its records that wait for a retry, or None.
+
+        The caller may pause between them.
+        """
+        for share in self._all_led(group_id):
+            yield share.retries
+
+    def tell_changed(self, keys: list[ShareKey]) -> None:
+        """Tell leaders of states that an admin has reset or deleted, so that they show no pauses of the former ones."""
+        if self._cluster.level_in_use >= RETRY_PAUSES:
+            for leader, some in self._by_leader(keys).items():
+                self._calls.call(leader, methods.CHECK_STATES, some, lambda _: None)
+
+    def _check_states(self, keys: list[ShareKey], answer: Callable[[StateAnswer], None]) -> None:
+        for key in keys:
+            if (share := self.if_open(key)) is not None and share.retries is not None:
+                share.check_stored()
+        answer(StateAnswer(ErrorCode.NONE))
 
     # -- dead letters
 
@@ -211,7 +240,7 @@ class Shares:
 
         The caller may pause between them.
         """
-        for share in self._all_led() if group_id is None else list(self._led.get(group_id, {}).values()):
+        for share in self._all_led(group_id):
             yield share.waiting_letters
 
     @cached_property
@@ -340,11 +369,7 @@ class Shares:
 
     def ask_ends(self, keys: list[ShareKey], done: Callable[[dict[ShareKey, int]], None]) -> None:
         """Call `done` with the high watermarks of these share partitions, as far as their leaders tell them."""
-        by_leader: dict[BrokerId, list[ShareKey]] = {}
-        for key in keys:
-            view = self._partitions.view_of(key.topic_id, key.partition)
-            if view is not None and view.leader != NO_BROKER:
-                by_leader.setdefault(view.leader, []).append(key)
+        by_leader = self._by_leader(keys)
         ends: dict[ShareKey, int] = {}
 
         def answered(leader: BrokerId, told: list[int] | None) -> None:
@@ -359,6 +384,14 @@ class Shares:
             partitions = [(key.topic_id, key.partition) for key in asked]
             self._calls.call(leader, methods.ASK_ENDS, partitions, partial(answered, leader))
 
+    def _by_leader(self, keys: list[ShareKey]) -> dict[BrokerId, list[ShareKey]]:
+        by_leader: dict[BrokerId, list[ShareKey]] = {}
+        for key in keys:
+            view = self._partitions.view_of(key.topic_id, key.partition)
+            if view is not None and view.leader != NO_BROKER:
+                by_leader.setdefault(view.leader, []).append(key)
+        return by_leader
+
     def _tell_ends(self, partitions: list[tuple[bytes, int]], answer: Callable[[list[int]], None]) -> None:
         answer([self._end_of(topic_id, index) for topic_id, index in partitions])
 
@@ -370,9 +403,9 @@ class Shares:
         return partition.high_watermark if partition.is_watermark_current else -1
 
 
-def _expire_locks(owner: AlarmOwner) -> None:
+def _expire(owner: AlarmOwner) -> None:
     share = cast("SharePartition", owner)
     try:
-        share.expire_locks()
+        share.expire()
     except Exception as error:  # noqa: BLE001 - a door: others have alarms too
         share.failed(error)

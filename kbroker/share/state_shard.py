@@ -60,6 +60,8 @@ class StateShard:
         self.epoch = partition.leader_epoch
         self.states: dict[ShareKey, StoredState] = {}
         self._archiving: dict[ShareKey, None] = {}  # states that had such a record at the last look
+        # The leader epoch of each state's last WRITE since the load.
+        self._written_in: dict[ShareKey, int] = {}
         self.state_log = StateMachineLog(
             partition,
             self,
@@ -104,7 +106,10 @@ class StateShard:
             return answer(StateAnswer(ErrorCode.NONE, stored))
         if error := self._refusal(request, stored):
             return answer(StateAnswer(error))
+        if action is Action.OPEN and self._written_in.get(key) == request.leader_epoch:
+            answer = partial(_reopened, answer)
         if action is Action.DELETE:
+            self._written_in.pop(key, None)
             return self._append(key, records.tombstone(key), None, answer)
         if action is Action.RESET:
             return self._save(key, self._new_state(stored, request.start), answer)
@@ -112,6 +117,7 @@ class StateShard:
             state = stored or self._new_state(None, request.start)
             return self._save(key, state._replace(leader_epoch=request.leader_epoch), answer)
         assert stored is not None
+        self._written_in[key] = request.leader_epoch
         state = stored.updated(request.start, request.spans)
         if key in self._unsaved:
             return self._save(key, state, answer)
@@ -185,6 +191,7 @@ class StateShard:
             if key.topic_id in topic_ids:
                 self.states.pop(key, None)
                 self._archiving.pop(key, None)
+                self._written_in.pop(key, None)
             if pace.over():
                 yield
 
@@ -229,6 +236,7 @@ class StateShard:
         if self._prune_timer is not None:
             self._prune_timer.cancel()
         self.states, self._changing, self._unsaved, self._archiving = {}, set(), {}, {}
+        self._written_in = {}
         self._prune_timer = None
 
     def apply(self, entry: records.Entry, producer_id: int) -> None:
@@ -256,6 +264,10 @@ class StateShard:
     def failed(self, error: KafkaError) -> None:
         """Drop what was read. The `StateMachineLog` has logged the error."""
         self.reset()
+
+
+def _reopened(answer: Answer, told: StateAnswer) -> None:
+    answer(StateAnswer(told.error, told.state, is_reopened=True))
 
 
 def _ignore(*_: object) -> None:

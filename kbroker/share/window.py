@@ -1,4 +1,4 @@
-"""`Window`: the records of a share partition that are in flight, with their locks and delivery counts.
+"""`Window`: the records of a share partition that are in flight, with their locks, pauses and delivery counts.
 
 A pure state machine. Knows offsets and the time that it is told; knows no log, no clock and no storage.
 """
@@ -12,6 +12,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.share.backoff import Backoff
 from kbroker.share.stored import ACKNOWLEDGED, ACQUIRED, ARCHIVED, ARCHIVING, AVAILABLE, Span
 
 # The types of acknowledgement, with Kafka's numbers.
@@ -20,6 +21,9 @@ ACCEPT: Final = 1
 RELEASE: Final = 2
 REJECT: Final = 3
 RENEW: Final = 4
+
+# The state of a record in the pause before its next delivery. It is stored as AVAILABLE.
+WAITING: Final = -1
 
 # Records beyond `locks_max` that a fetch may acquire to complete a batch. Each record in flight may take 20 bytes of the
 # stored state, which must fit one batch of `__share_group_state`. The rest of a larger batch waits for a later fetch.
@@ -72,7 +76,7 @@ class _Run:
         self.state = state
         self.deliveries = deliveries
         self.holder: Hashable = None  # the member, while the records are acquired
-        self.deadline = 0.0  # the end of its lock
+        self.deadline = 0.0  # the end of its lock, or of its pause
         self.was_rejected = False  # while the records are ARCHIVING
 
 
@@ -88,7 +92,9 @@ class Window:
         "delivery_limit",
         "end",
         "locks_max",
+        "next_due",
         "start",
+        "waiting",
     )
 
     def __init__(
@@ -106,6 +112,8 @@ class Window:
         self.locks_max = locks_max
         self.dead_letters = dead_letters  # a discarded record is ARCHIVING until `copied`
         self.archiving = 0  # records in that state
+        self.waiting = 0  # records in a pause
+        self.next_due = inf  # the end of the first pause
         self._runs: list[_Run] = []  # in order, without holes
         self._available = 0  # records in `_runs` that can be acquired
         self._changes: list[Span] = []
@@ -142,8 +150,15 @@ class Window:
 
     @property
     def next_deadline(self) -> float:
-        """The time at which the first lock ends; inf without one."""
-        return min([run.deadline for run in self._runs if run.state == ACQUIRED], default=inf)
+        """The time at which the first lock or pause ends; inf without one."""
+        return min(
+            self.next_due, min([run.deadline for run in self._runs if run.state == ACQUIRED], default=inf)
+        )
+
+    @property
+    def is_full(self) -> bool:
+        """Whether new records have to wait until the start offset moves."""
+        return self.end - self.start >= self.locks_max
 
     # -- acquiring
 
@@ -176,7 +191,7 @@ class Window:
 
     def waits_for(self, holder: Hashable) -> bool:
         """Tell whether the window is full, and a member holds some of its records."""
-        if self.end - self.start >= self.locks_max:
+        if self.is_full:
             for run in self._runs:
                 if run.state == ACQUIRED and run.holder == holder:
                     return True
@@ -223,15 +238,26 @@ class Window:
     def archive(self, first: int, last: int) -> None:
         """Archive offsets that have nothing to deliver. Acquired ones stay with their member."""
         self._extend(last)
+        waited = self.waiting
         for run in self._cut(first, last):
+            if run.state == WAITING:
+                self._end_pause(run)
             if run.state == AVAILABLE:
                 self._available -= run.last - run.first + 1
                 self._change(run, ARCHIVED)
+        if self.waiting < waited:
+            self._find_next_due()
         self._advance()
 
     # -- ending locks
 
-    def acknowledge(self, holder: Hashable, acknowledgements: list[Acknowledgement], deadline: float) -> None:
+    def acknowledge(
+        self,
+        holder: Hashable,
+        acknowledgements: list[Acknowledgement],
+        deadline: float,
+        backoff: Backoff | None = None,
+    ) -> None:
         """Apply a member's acknowledgements, all or none. `deadline`: the end of a renewed lock.
 
         KafkaError unless the member holds all records that they name from `start` on.
@@ -246,7 +272,7 @@ class Window:
                 if each.type == RENEW:
                     run.deadline = deadline
                 elif each.type == RELEASE:
-                    self._release(run)
+                    self._release(run, backoff)
                 elif each.type == REJECT:
                     self._discard(run, was_rejected=True)
                 else:
@@ -267,25 +293,59 @@ class Window:
             at += 1
 
     def release_all(self, holder: Hashable) -> None:
-        """Release all records of a member."""
+        """Release all records of a member, without a pause."""
         for run in self._runs:
             if run.state == ACQUIRED and run.holder == holder:
-                self._release(run)
+                self._release(run, None)
         self._advance()
 
-    def expire(self, now: float) -> None:
-        """Release the records whose lock is over."""
+    def expire(self, now: float, backoff: Backoff | None = None) -> None:
+        """Release the records whose lock is over, and make those available whose pause is."""
         for run in self._runs:
             if run.state == ACQUIRED and run.deadline <= now:
-                self._release(run)
+                self._release(run, backoff)
+            elif run.state == WAITING and run.deadline <= now:
+                self._end_pause(run)
+        self._find_next_due()
         self._advance()
 
-    def _release(self, run: _Run) -> None:
+    def _release(self, run: _Run, backoff: Backoff | None) -> None:
         if run.deliveries >= self.delivery_limit:
             self._discard(run, was_rejected=False)
         else:
             self._available += run.last - run.first + 1
             self._change(run, AVAILABLE)
+            if backoff is not None:
+                self._pause(run, backoff)
+
+    # -- pauses
+
+    def repeat_pauses(self, backoff: Backoff) -> None:
+        """Begin a pause for each available record that was delivered before. The stored state has no times."""
+        for run in self._runs:
+            if run.state == AVAILABLE and run.deliveries:
+                self._pause(run, backoff)
+
+    def end_pauses_by(self, latest: float) -> None:
+        """Shorten the pauses that would end after a time."""
+        for run in self._runs:
+            if run.state == WAITING:
+                run.deadline = min(run.deadline, latest)
+        self._find_next_due()
+
+    def _pause(self, run: _Run, backoff: Backoff) -> None:
+        self._available -= run.last - run.first + 1
+        self.waiting += run.last - run.first + 1
+        run.state, run.deadline = WAITING, backoff.due(run.deliveries)
+        self.next_due = min(self.next_due, run.deadline)
+
+    def _end_pause(self, run: _Run) -> None:
+        self._available += run.last - run.first + 1
+        self.waiting -= run.last - run.first + 1
+        run.state = AVAILABLE
+
+    def _find_next_due(self) -> None:
+        self.next_due = min([run.deadline for run in self._runs if run.state == WAITING], default=inf)
 
     # -- dead letters
 

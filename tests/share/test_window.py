@@ -1,10 +1,12 @@
 """A window and its stored state, against a twin that keeps each offset by itself."""
 
+from math import inf
 from random import Random
 
 import pytest
 
 from kbroker.errors import KafkaError
+from kbroker.share.backoff import Backoff
 from kbroker.share.stored import (
     ACKNOWLEDGED,
     ACQUIRED,
@@ -26,27 +28,30 @@ def by_offset(spans):
 
 class Twin:
     def __init__(self):
-        self.states, self.counts, self.locks = {}, {}, {}
+        self.states, self.counts, self.locks, self.dues = {}, {}, {}, {}
 
     @property
     def start(self):
         return next(at for at in range(10_000) if self.states.get(at, AVAILABLE) < ACKNOWLEDGED)
 
-    def end_lock(self, at, kind):
+    def end_lock(self, at, kind, backoff):
         del self.locks[at]
         if kind == RELEASE and self.counts[at] < LIMIT:
             self.states[at] = AVAILABLE
+            if backoff is not None:
+                self.dues[at] = backoff.due(self.counts[at])
         else:
             self.states[at] = ACKNOWLEDGED if kind == ACCEPT else ARCHIVED
 
-    def release(self, is_chosen):
+    def release(self, is_chosen, backoff=None):
         for at in [at for at, lock in self.locks.items() if is_chosen(*lock)]:
-            self.end_lock(at, RELEASE)
+            self.end_lock(at, RELEASE, backoff)
 
 
 def acquire(window, twin, member, now, wanted):
     offer = window.offer(wanted)
     free = [at for at in range(twin.start, twin.start + LOCKS) if twin.states.get(at, AVAILABLE) == AVAILABLE]
+    free = [at for at in free if at not in twin.dues]
     assert bool(free) == (offer is not None)
     if offer is not None:
         got = by_offset(window.acquire(member, offer.first, offer.last, now + LOCK_S))
@@ -58,7 +63,7 @@ def acquire(window, twin, member, now, wanted):
             twin.states[at], twin.counts[at], twin.locks[at] = ACQUIRED, count, (member, now + LOCK_S)
 
 
-def acknowledge(window, twin, member, now, random):
+def acknowledge(window, twin, member, now, random, backoff):
     first = random.choice([*twin.locks, max(0, twin.start - 1), twin.start + 5])
     each = Acknowledgement(first, first + random.randrange(3), random.choice([0, 1, 1, 2, 2, 2, 3, 4]))
     named = range(max(first, twin.start), each.last + 1)
@@ -66,12 +71,12 @@ def acknowledge(window, twin, member, now, random):
         with pytest.raises(KafkaError):
             window.acknowledge(member, [each], now + LOCK_S)
         return
-    window.acknowledge(member, [each], now + LOCK_S)
+    window.acknowledge(member, [each], now + LOCK_S, backoff)
     for at in named:
         if each.type == RENEW:
             twin.locks[at] = member, now + LOCK_S
         else:
-            twin.end_lock(at, each.type)
+            twin.end_lock(at, each.type, backoff)
 
 
 @pytest.mark.slow
@@ -81,15 +86,18 @@ def test_a_window_and_its_stored_state_agree_with_the_twin(seed):
     window, writes = Window(0, [], delivery_limit=LIMIT, locks_max=LOCKS), []
     for step in range(400):
         member, chance, now = random.choice("ab"), random.random(), step * 0.2
+        backoff = Backoff(now, 0.5, 3.0, random.random()) if seed % 2 else None
         if chance < 0.3:
             acquire(window, twin, member, now, random.randint(1, 12))
         elif chance < 0.95:
-            acknowledge(window, twin, member, now, random)
+            acknowledge(window, twin, member, now, random, backoff)
         else:
             window.release_all(member)
             twin.release(lambda holder, _, member=member: holder == member)
-        window.expire(now)
-        twin.release(lambda _, deadline, now=now: deadline <= now)
+        window.expire(now, backoff)
+        twin.release(lambda _, deadline, now=now: deadline <= now, backoff)
+        twin.dues = {at: due for at, due in twin.dues.items() if due > now}
+        assert (len(twin.dues), min(twin.dues.values(), default=inf)) == (window.waiting, window.next_due)
         writes.append((window.start, window.take_changes()))
         assert twin.start == window.start
 
@@ -150,3 +158,29 @@ def test_records_that_were_never_sent_count_no_delivery():
     window.take_back("a", window.acquire("a", 0, 4, 1.0))
 
     assert [(0, 4, 1)] == window.acquire("b", 0, 4, 1.0)
+
+
+@pytest.mark.parametrize(
+    ("first", "longest", "chance", "pauses"),
+    [
+        (1, 12, 0.0, [1, 2, 4, 8, 10, 10]),
+        (1, 12, 1.0, [1.2, 2.4, 4.8, 9.6, 12, 12]),
+        (5, 5, 0.0, [5] * 6),
+        (5, 5, 1.0, [5] * 6),
+    ],
+)
+def test_a_pause_doubles_and_stays_between_the_first_and_the_longest(first, longest, chance, pauses):
+    backoff = Backoff(100.0, first, longest, chance)
+
+    assert pytest.approx(pauses) == [backoff.due(count) - 100 for count in (1, 2, 3, 4, 5, 32_767)]
+
+
+def test_deleted_records_wait_no_longer():
+    spans = [Span(0, 1, AVAILABLE, 1), Span(3, 3, AVAILABLE, 2)]
+    window = Window(0, spans, delivery_limit=LIMIT, locks_max=LOCKS)
+    window.repeat_pauses(Backoff(0.0, 1.0, 60.0, 0.0))
+    assert (3, 1.0, 2) == (window.waiting, window.next_due, window.offer(1).first)
+
+    window.archive(0, 2)
+
+    assert (3, 1, 2.0, 4) == (window.start, window.waiting, window.next_due, window.offer(1).first)

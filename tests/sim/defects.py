@@ -105,7 +105,7 @@ def _store_only_the_first_start_offset(write_out, share):
 
 
 @_wraps("released-records-dropped", Window, "_release")
-def _take_released_records_for_accepted(_, window, run):
+def _take_released_records_for_accepted(_, window, run, backoff):
     window._change(run, ACKNOWLEDGED)
 
 

@@ -80,7 +80,8 @@ def delete_offsets_request(group, topic):
 
 
 def _option(name):
-    return ("" if name.startswith("errors_") else "share.") + name.replace("_", ".")
+    prefix = {"errors": "", "retry": "kbroker.share."}.get(name.partition("_")[0], "share.")
+    return prefix + name.replace("_", ".")
 
 
 def letters_to(topic, *, copy=True):
@@ -92,7 +93,7 @@ def letters_to(topic, *, copy=True):
 
 
 def configure_request(group, **options):
-    """Return the request that sets a group's options: names without "share.", underscores for dots."""
+    """Return the request that sets a group's options: names without "share." or "kbroker.share.", underscores for dots."""
     changes = [
         configs.IncrementalAlterableConfig(name=_option(name), value=str(value))
         for name, value in options.items()

@@ -112,7 +112,7 @@ class Acknowledging:
 
     def apply(self, request: Request) -> Work[None]:
         """Apply the acknowledgements to their share partitions. The last request of a session then closes it."""
-        group_id = self._session.member.group_id
+        group_id, leaves = self._session.member.group_id, request.share_session_epoch == FINAL_EPOCH
         named: dict[ShareKey, list[AcknowledgementBatch]] = {}
         for topic in request.topics:
             for each in topic.partitions:
@@ -126,7 +126,7 @@ class Acknowledging:
                     raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
                 acknowledgements = _acknowledgements_of(batches, may_renew=request.is_renew_ack)
                 share = self._share_partition(key)
-                share.acknowledge(self._session.member, acknowledgements)
+                share.acknowledge(self._session.member, acknowledgements, leaves=leaves)
             except KafkaError as error:
                 self._outcomes[key] = error.with_traceback(None)
             else:
@@ -135,7 +135,7 @@ class Acknowledging:
                 share.when_written(partial(self._written, key))
             yield PARTITION_ITEMS
         self._one_less()
-        if request.share_session_epoch == FINAL_EPOCH:
+        if leaves:
             yield from self._services.share_sessions.closing(self._session)
 
     def _share_partition(self, key: ShareKey) -> SharePartition:

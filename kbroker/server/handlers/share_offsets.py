@@ -248,6 +248,7 @@ def _ask_all(services: Services, requests: list[StateRequest]) -> Work[dict[Shar
         for request in some:
             services.shares.states.ask(request, partial(_answered, answers, left, ended, request.key))
         yield from ended
+        services.shares.tell_changed([request.key for request in some if request.action is not Action.READ])
         yield REQUEST_ITEMS * len(some)
     return answers
 

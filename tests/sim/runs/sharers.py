@@ -45,13 +45,15 @@ class SimSharer:
         self._epoch = answer.member_epoch
         return bool(answer.assignment.topic_partitions)
 
-    async def fetch(self, tp: Place, at: object, records_max: int = 500) -> dict[int, int]:
+    async def fetch(
+        self, tp: Place, at: object, records_max: int = 500, wait_ms: int = 300
+    ) -> dict[int, int]:
         """Return the acquired offsets, each with its delivery count."""
         topics = await self._topics(tp)
         if self._followed.get(at) != tp:
             self._followed[at], self._session_epochs[at] = tp, 0
         request = raw_share.fetch_request(
-            self.group, self.id, 0, topics, max_records=records_max, max_wait_ms=300
+            self.group, self.id, 0, topics, max_records=records_max, max_wait_ms=wait_ms
         )
         answer = await self._in_session(at, request)
         own = [
