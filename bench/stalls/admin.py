@@ -25,6 +25,7 @@ def descriptions(stage: Stage) -> None:
     stage.measure("", own.DescribeRefusalsRequest())
     stage.measure("", own.DescribeBackupRequest())
     stage.measure("", own.DescribeDeadLettersRequest(group_id="nobody"))
+    stage.measure("", own.DescribeRetriesRequest(group_id="nobody"))
     update = cluster.FeatureUpdateKey(feature="group.version", max_version_level=1)
     stage.measure("", cluster.UpdateFeaturesRequest(feature_updates=[update]))
     stage.measure("a topic of # partitions", description(wide.name))

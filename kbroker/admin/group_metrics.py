@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from math import ceil, inf
 
 from kbroker.cooperative import Pace, Work
 from kbroker.observe import metrics as m
@@ -31,6 +32,7 @@ class GroupMetrics:
         self._groups = SeriesTable((m.GROUP_MEMBERS, m.GROUP_REBALANCING), rows_max)
         self._offsets = SeriesTable((m.GROUP_OFFSET,), rows_max)
         self._lags = SeriesTable((m.GROUP_LAG,), rows_max)
+        self._retries = SeriesTable((m.RETRIES_WAITING, m.RETRIES_NEXT_DUE), rows_max)
         self._letters = SeriesTable((m.DEAD_LETTERS_WAITING,), rows_max)
         self._by_state = Counter(dict.fromkeys(STATES, 0))
         self._pace = Pace()
@@ -48,11 +50,14 @@ class GroupMetrics:
             yield b""
         for _ in self._read_share_states():
             yield b""
+        for _ in self._read_retries():
+            yield b""
         for _ in self._read_dead_letters():
             yield b""
         yield render_labelled(m.GROUPS, self._by_state)
         yield render(m.DEAD_LETTERS, self._shares.letters_written)
         yield from self._letters.render()
+        yield from self._retries.render()
         yield from self._groups.render()
         yield from self._offsets.render()
         yield from self._lags.render()
@@ -94,6 +99,18 @@ class GroupMetrics:
                     self._lags.add(labels, state.lag(end))
             if self._pace.over(OFFSET_WEIGHT):
                 yield
+
+    def _read_retries(self) -> Work[None]:
+        records, next_due = Counter[str](), dict[str, float]()
+        for each in self._shares.retries():
+            if each is not None:
+                group_id = each.key.group_id
+                records[group_id] += each.records
+                next_due[group_id] = min(each.next_due_seconds, next_due.get(group_id, inf))
+            if self._pace.over(1 if each is None else OFFSET_WEIGHT):
+                yield
+        for group_id, count in records.items():
+            self._retries.add((label_value(group_id),), count, ceil(next_due[group_id]))
 
     def _read_dead_letters(self) -> Work[None]:
         records = Counter[tuple[str, str]]()

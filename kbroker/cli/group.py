@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from math import ceil
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
     from kbroker.client.dead_letters import DeadLetters
     from kbroker.client.group_kinds import Description
+    from kbroker.protocol.messages.own import WaitingRetries
 
 
 @click.group()
@@ -58,7 +60,7 @@ async def list_(session: Session, state: str | None) -> None:
 @group_argument
 @remote
 async def describe(session: Session, group: str) -> None:
-    """Show a group's members, offsets and lag, and the transactions or dead letters that it waits for."""
+    """Show a group's members, offsets and lag, and the transactions, retries or dead letters that it waits for."""
     from kbroker.client.group_kinds import SHARE
     from kbroker.client.groups import describe_group
 
@@ -67,6 +69,7 @@ async def describe(session: Session, group: str) -> None:
         rows = await progress_of(cluster, described)
         held = await holds(cluster, {_place(row): row.end for row in rows if row.end is not None})
         letters = await _dead_letters(cluster, group) if described.kind == SHARE else None
+        retries = await _retries(cluster, group) if described.kind == SHARE else []
     name_silent_brokers(cluster)
     state = described.group_state
     if session.json:
@@ -95,6 +98,7 @@ async def describe(session: Session, group: str) -> None:
                 "type": described.kind or None,
                 "epoch": described.epoch,
                 "dead_letters": _letters_as_json(letters),
+                "retries": [{name: getattr(each, name) for name in _RETRY_FIELDS} for each in retries],
             }
         )
         return
@@ -115,11 +119,12 @@ async def describe(session: Session, group: str) -> None:
     else:  # there is no heading: each row carries the state, and there is always one
         cells = [(*row, state, *_hold_as_cells(held.get(_place(row)))) for row in rows or [NOTHING]]
         table([*columns, "state", "held at", "held by"], cells)
-    for words in _waiting_in_words(letters):  # beside a table for programs, on stderr
-        click.echo(printable(words), err=not on_terminal())
+    for words in (*map(_retries_in_words, retries), *_waiting_in_words(letters)):
+        click.echo(printable(words), err=not on_terminal())  # beside a table for programs, on stderr
 
 
 NOTHING = Progress(*[None] * len(Progress._fields))
+_RETRY_FIELDS = ("topic", "partition", "records", "next_due_ms", "holds_back")
 
 
 def _place(row: Progress) -> Place:
@@ -136,6 +141,18 @@ def _why_no_task_runs(described: Description) -> list[str]:
             "the logs of the application and of its coordinator name the fix",
         ]
     return []
+
+
+async def _retries(cluster: Cluster, group: str) -> list[WaitingRetries]:
+    from kbroker.client.retries import retries_of
+
+    return await retries_of(cluster, group)
+
+
+def _retries_in_words(each: WaitingRetries) -> str:
+    records = "1 record waits" if each.records == 1 else f"{each.records} records wait"
+    words = f"{each.topic}-{each.partition}: {records} for a retry, the next is due in {ceil(each.next_due_ms / 1000)} s"
+    return words + ("; new records wait too, at share.partition.max.record.locks" if each.holds_back else "")
 
 
 async def _dead_letters(cluster: Cluster, group: str) -> DeadLetters | None:

@@ -261,6 +261,14 @@ GROUP_LAG = _groups.add(
     help="High watermark minus committed offset, at least 0. Of a share group, without its processed records. "
     "Only for partitions with a replica on the coordinator.",
 )
+RETRIES_WAITING = _groups.add(
+    Gauge, "kbroker_retries_waiting", "group",
+    help="Records of led partitions that wait for the pause before their next delivery. Only while there are some.",
+)
+RETRIES_NEXT_DUE = _groups.add(
+    Gauge, "kbroker_retries_next_due_seconds", "group",
+    help="Time until the first of those pauses ends, rounded up.",
+)
 DEAD_LETTERS = _groups.add(
     Counter, "kbroker_dead_letters_total",
     help="Dead letters that share groups have written for the partitions that this broker leads.",

@@ -252,6 +252,7 @@ OWN_APIS: dict[int, Api] = {
     27510: _api(
         "handlers.dead_letters.handle_describe_dead_letters", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)
     ),
+    27511: _api("handlers.retries.handle_describe_retries", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)),
 }
 
 

@@ -11,7 +11,7 @@ from markupsafe import escape
 from kbroker.testing import Broker
 from tests.support.console import KBROKER, LIMIT_S, Visitor, commit, console, run_command_of
 from tests.support.peers import Endpoint
-from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
+from tests.support.raw_share import REJECT, RELEASE, TAKES_LETTERS, Queue, letters_to
 from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopology
 from tests.support.transactions import leave_hanging
 from tests.support.waiting import eventually
@@ -155,6 +155,21 @@ def test_a_share_group_shows_why_its_dead_letters_wait_and_then_the_newest_of_it
         assert not any(words in page.text for words in ("mail-0 at 1 ", "another group", "cannot be written"))
         search = html.unescape(re.search(r'href="([^"]*)">Search the topic', page.body.decode())[1])
         assert list(range(12)) == sorted(visitor.get(search).offsets)
+
+
+def test_a_share_group_shows_its_records_that_wait_for_a_retry(broker, visitor):
+    pauses = {"retry_backoff_ms": 3_000_000, "retry_backoff_max_ms": 3_000_000}
+    with Queue(Endpoint(broker.bootstrap_servers), "retried", **pauses) as queue:
+        queue.produce(5)
+        worker = queue.worker()
+        worker.take()
+        assert "Retries" not in visitor.get("/groups/retried").text
+
+        worker.acknowledge((0, 2, RELEASE))
+
+        assert re.search(
+            r"3 records in a pause .* retried-0 3 \d\d min .*pass", visitor.get("/groups/retried").text
+        )
 
 
 def test_a_share_group_shows_its_members_and_is_reset_to_a_start_offset(broker, visitor):

@@ -1,15 +1,21 @@
 """Pauses before retries on one real broker. They last an hour, so none ends by itself."""
 
+import json
+import re
 from contextlib import ExitStack
+from urllib.request import urlopen
 
 import pytest
 from click.testing import CliRunner
 
 from kbroker.cli import main
 from kbroker.errors import ErrorCode as E
+from kbroker.protocol.messages.own import DescribeRetriesRequest
 from kbroker.testing import Broker
-from tests.support.peers import Endpoint
+from tests.support import acls
+from tests.support.peers import Endpoint, free_ports
 from tests.support.raw_share import ACCEPT, RELEASE, Queue, configure
+from tests.support.waiting import LIMIT_S, eventually
 
 AN_HOUR = {"retry_backoff_ms": 3_600_000, "retry_backoff_max_ms": 3_600_000}
 FIRST, LONGEST = "kbroker.share.retry.backoff.ms", "kbroker.share.retry.backoff.max.ms"
@@ -33,6 +39,10 @@ class Scene(ExitStack):
         [(first, last, _)] = worker.take()
         assert E.NONE == worker.acknowledge((first, last, RELEASE))
         return worker
+
+    def waiting(self):
+        told = self.queue.coordinator.ask(DescribeRetriesRequest(group_id="jobs"), 0)
+        return [each.records for each in told.waiting]
 
     def command(self, line, status=0):
         done = CliRunner().invoke(main, [*line.split(), "-b", self.broker.bootstrap_servers])
@@ -120,3 +130,61 @@ def test_pauses_that_cannot_work_are_refused_with_the_option_to_change(scene):
         ("share.retry.backoff.ms=1000", f"did you mean {FIRST}?"),
     ]:
         assert words in scene.command(f"config set group jobs {configs}", status=1).stderr
+
+
+def test_the_command_line_and_the_metrics_show_the_records_that_wait_and_when_the_next_is_due(scene):
+    [port] = free_ports(1)
+    queue = scene.start(
+        {"kbroker.admin.port": port, "kbroker.admin.host": "127.0.0.1"}, partition_max_record_locks=100
+    )
+    anne = scene.fail(3)
+
+    [told] = json.loads(scene.command("group describe jobs -o json").stdout)["retries"]
+    assert 3_000_000 < told.pop("next_due_ms") <= 3_600_000
+    assert {"topic": "jobs", "partition": 0, "records": 3, "holds_back": False} == told
+    with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=LIMIT_S) as page:
+        metrics = page.read().decode()
+    assert 'kbroker_retries_waiting{group="jobs"} 3\n' in metrics
+    assert re.search(r'kbroker_retries_next_due_seconds{group="jobs"} 3\d{3}\n', metrics)
+
+    queue.produce(97, 1)
+    anne.take()
+    words = r"jobs-0: 3 records wait for a retry, the next is due in 3\d{3} s; new records wait too, .*\n"
+    assert re.fullmatch(words, scene.command("group describe jobs").stderr)
+
+
+@pytest.mark.parametrize("change", [lambda queue: queue.alter(1), Queue.delete_offsets, Queue.delete])
+def test_records_wait_without_a_member_until_an_admin_changes_the_start_offsets(scene, change):
+    queue = scene.start()
+    anne = scene.fail(3)
+    anne.acknowledge(epoch=-1)
+    anne.leave()
+    assert [3] == scene.waiting()
+
+    assert E.NONE == change(queue)
+
+    eventually(scene.waiting, equals=[])
+
+
+def test_the_records_that_wait_are_told_only_with_describe_on_the_group_and_the_topic(scene):
+    plain, sasl = free_ports(2)
+    listeners = {
+        "super.users": "User:ANONYMOUS",
+        "listeners": f"PLAINTEXT://127.0.0.1:{plain},SASL_PLAINTEXT://127.0.0.1:{sasl}",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config": acls.JAAS,
+    }
+    queue = scene.start(acls.AUTHORIZER | listeners)
+    scene.fail(1)
+    anne = scene.enter_context(acls.logged_in(("127.0.0.1", sasl), "anne"))
+
+    def told(*resources):
+        acls.set_acls(
+            queue.coordinator, *[acls.allow("DESCRIBE", each, "jobs", user="*") for each in resources]
+        )
+        answer = anne.ask(DescribeRetriesRequest(group_id="jobs"), 0)
+        return answer.error_code, len(answer.waiting)
+
+    assert (E.GROUP_AUTHORIZATION_FAILED, 0) == told("TOPIC")
+    assert (E.NONE, 0) == told("GROUP")
+    assert (E.NONE, 1) == told("GROUP", "TOPIC")

@@ -89,6 +89,7 @@ APIS: dict[int, tuple[str, str]] = {
     27502: ("own", "AlterMoves"),
     27503: ("own", "DescribeBackup"),
     27510: ("own", "DescribeDeadLetters"),
+    27511: ("own", "DescribeRetries"),
 }
 
 

@@ -126,3 +126,25 @@ class DescribeDeadLettersResponse(Message, key=27510, valid="0", flexible=0):
     error_code: int = int16()
     topic: str = string()
     waiting: list[WaitingLetters] = array(WaitingLetters)
+
+
+class DescribeRetriesRequest(Message, key=27511, valid="0", flexible=0):
+    """A share group whose records in a pause are asked for."""
+
+    group_id: str = string()
+
+
+class WaitingRetries(Struct):
+    topic: str = string()
+    partition: int = int32()
+    records: int = int64()
+    next_due_ms: int = int64()  # from now on
+    holds_back: bool = boolean()  # the window is full, and the partition has records behind it
+
+
+class DescribeRetriesResponse(Message, key=27511, valid="0", flexible=0):
+    """The records that wait for their next delivery, in the partitions that this broker leads."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    waiting: list[WaitingRetries] = array(WaitingRetries)

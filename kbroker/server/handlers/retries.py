@@ -1,0 +1,35 @@
+"""DescribeRetries: the records of a share group that wait for their next delivery."""
+
+from __future__ import annotations
+
+from math import ceil
+
+from kbroker.cooperative import Work
+from kbroker.protocol.messages.own import DescribeRetriesRequest, DescribeRetriesResponse, WaitingRetries
+from kbroker.security.acls import Resource
+from kbroker.server.call import Call
+from kbroker.server.services import Services
+
+
+def handle_describe_retries(
+    services: Services, call: Call, request: DescribeRetriesRequest
+) -> Work[DescribeRetriesResponse]:
+    """DescribeRetries: v0.
+
+    Any broker answers, for the partitions that it leads. Partitions of topics that the client may not describe are left
+    out.
+    """
+    response = DescribeRetriesResponse()
+    for each in services.shares.retries(request.group_id):
+        if each is not None and call.shows(Resource.TOPIC, each.topic):
+            response.waiting.append(
+                WaitingRetries(
+                    topic=each.topic,
+                    partition=each.key.partition,
+                    records=each.records,
+                    next_due_ms=ceil(each.next_due_seconds * 1000),
+                    holds_back=each.holds_back,
+                )
+            )
+        yield 1
+    return response
