@@ -26,6 +26,7 @@ from kbroker.cluster.raft import messages
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode
+from kbroker.groups.share.listing import Listing
 from kbroker.node import inspection, startup
 from kbroker.node.node import Node
 from kbroker.replication.follower.fetcher import Fetcher
@@ -38,7 +39,7 @@ from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.replication.transaction_rules import EndMarker
 from kbroker.share.partition import SharePartition
-from kbroker.share.stored import ACKNOWLEDGED
+from kbroker.share.stored import ACKNOWLEDGED, NO_START
 from kbroker.share.window import Window
 from kbroker.storage.checks import spot_checks
 from kbroker.storage.compaction import cleaner
@@ -106,6 +107,19 @@ def _store_only_the_first_start_offset(write_out, share):
 
 @_wraps("released-records-dropped", Window, "_release")
 def _take_released_records_for_accepted(_, window, run, backoff):
+    window._change(run, ACKNOWLEDGED)
+
+
+@_wraps("added-partitions-begin-at-the-end", Listing, "first_start")
+def _let_the_reset_decide_in_added_partitions(first_start, listing, topic_id, partition):
+    start = first_start(listing, topic_id, partition)
+    return NO_START if start == 0 and partition else start
+
+
+@_wraps("paused-records-dropped", Window, "_end_pause")
+def _archive_records_after_their_pause(end_pause, window, run):
+    end_pause(window, run)
+    window._available -= run.last - run.first + 1
     window._change(run, ACKNOWLEDGED)
 
 

@@ -25,6 +25,8 @@ from tests.sim.runs.run import WORK, Outcome, run_seed
         ("marker-before-decision", "marker before its decision"),
         ("acceptance-not-stored", "delivered after its acceptance"),
         pytest.param("released-records-dropped", "shared record forgotten", marks=pytest.mark.long),
+        pytest.param("added-partitions-begin-at-the-end", "job without acceptance", marks=pytest.mark.long),
+        pytest.param("paused-records-dropped", "job without acceptance", marks=pytest.mark.long),
     ],
 )
 def test_a_planted_defect_is_found_within_50_seeds(defect, harm):

@@ -28,6 +28,7 @@ from tests.sim.faults.voters import give_only_a_seed
 from tests.sim.runs import backup, consumers, sharers
 from tests.sim.runs.admin import Balances, Moves, Quotas, Topics
 from tests.sim.runs.groups import Commits, Member
+from tests.sim.runs.jobs import Jobs
 from tests.sim.runs.liveness import SESSION_SECONDS
 from tests.sim.runs.records import CarelessProducer, IdempotentProducer, Reader
 from tests.sim.runs.repairs import is_complete
@@ -107,6 +108,9 @@ WORK = [
     "partitions assigned by a coordinator",
     "shared records accepted",
     "shared records delivered again",
+    "partitions added under a share group",
+    "jobs delivered again",
+    "dead letters",
     *(f"transactions that {end}" for end in ("commit", "abort", "die", "time out")),
     "topics created and configured",
     "topics deleted",
@@ -265,6 +269,7 @@ def _workloads(stage: Stage) -> list[Workload]:
         consumers.Consumer(stage, "third", {"events": 2, "table": 1}),
         consumers.Bystander(stage, "fourth", {"events": 2, "table": 1}),
         *sharers.sharers_of(stage),
+        Jobs(stage),
         Transactions(stage, version=1),
         Transactions(stage, version=2),
         Topics(stage),
