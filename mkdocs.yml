@@ -33,6 +33,7 @@ nav:
       - Install and start: installing.md
       - Connect a client: clients.md
   - How-to:
+      - Run a job queue: job-queue.md
       - Test:
           - Brokers in your tests: testing.md
           - Faults on command: faults.md
