@@ -67,6 +67,7 @@ class ResponseQueue:
         "_active",
         "_buffers",
         "_loading",
+        "_on_first",
         "_owner",
         "_send_one",
         "_share_asked",
@@ -103,6 +104,7 @@ class ResponseQueue:
         self._loading = False  # a thread reads the next piece of a region into the page cache
         self._active = True  # bytes were sent since the last `was_active`
         self._share_asked = False  # the turn will call `take_share`
+        self._on_first: Callable[[None], None] | None = None  # of `when_first`
 
     def are_many(self) -> bool:
         """Return whether so much is unanswered or unsent that no further request is taken."""
@@ -111,6 +113,22 @@ class ResponseQueue:
     def is_awaited(self) -> bool:
         """Return whether the peer waits for a response that it would take."""
         return len(self.waiting) > 0 and not self.socket_full
+
+    def has_open_slot(self) -> bool:
+        """Return whether a request still waits for its response to be given."""
+        return any(type(each) is Slot and each.encoded is None for each in self.waiting)
+
+    def when_first(self, call: Callable[[None], None]) -> None:
+        """Call `call` once, when the slot that is put next is the only response left, or the connection has closed.
+
+        The caller reads no further request meanwhile.
+        """
+        self._on_first = call
+
+    def _tell_first(self) -> None:
+        call, self._on_first = self._on_first, None
+        if call is not None:
+            call(None)
 
     def stamp_with(self, stamp: Callable[[Any], None] | None) -> None:
         """Call `stamp` with each response from now on, before it is encoded; None: no longer."""
@@ -127,6 +145,7 @@ class ResponseQueue:
         self._send_one = closed
         self.waiting.clear()
         self._owner = None
+        self._tell_first()
 
     def close(self, error: BaseException | None) -> None:
         """Close the connection, if it is open."""
@@ -228,6 +247,8 @@ class ResponseQueue:
                 if kind is Slot:
                     first = first.encoded
                     if first is None:
+                        if self._on_first is not None and len(waiting) == 1:
+                            self._tell_first()
                         break
                     kind = type(first)
                     waiting[0] = first

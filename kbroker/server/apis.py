@@ -7,6 +7,7 @@ tests of each version and the docs derive from this table.
 from __future__ import annotations
 
 import importlib
+import re
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
@@ -41,6 +42,7 @@ class Api(NamedTuple):
     served: Versions
     needs: Needs
     fast_path_of: FastPathOf | str | None = None  # opens a fast path for requests like this one
+    is_read: bool = False  # it shows the broker's state, so it waits for earlier responses (`ordered_reads`)
 
     def load(self) -> tuple[Handler, FastPathOf | None]:
         """Import the functions that `handler` and `fast_path_of` name."""
@@ -54,8 +56,14 @@ def _function(named: T | str) -> T:
     return cast(T, getattr(importlib.import_module(f"kbroker.server.{module}"), name))
 
 
+# The handlers that only show state, by their names.
+_READS = re.compile(
+    r"\.handle_(list_|.*describe|metadata$|find_coordinator$|offset_fetch$|offset_for_leader_epoch$)"
+)
+
+
 def _api(handler: str, first: int, last: int, needs: Needs) -> Api:
-    return Api(handler, (first, last), (first, last), needs)
+    return Api(handler, (first, last), (first, last), needs, is_read=bool(_READS.search(handler)))
 
 
 TOPIC, GROUP, CLUSTER = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER

@@ -22,6 +22,7 @@ from kbroker.protocol.frames import decode_request_header, encode_response, flex
 from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages import REQUESTS
 from kbroker.protocol.wire import Message
+from kbroker.server import ordered_reads
 from kbroker.server.apis import API_VERSIONS, Api, advertised
 from kbroker.server.call import NO_RESPONSE, Access, Call, RequestTrace
 from kbroker.server.handlers.api_versions import unsupported_version
@@ -116,7 +117,7 @@ class Peer:
 class _ServedApi:
     """An API at one version, with its handler and its decoder loaded."""
 
-    __slots__ = ("decode", "fast_path_of", "flexible", "handler", "key", "meter", "version")
+    __slots__ = ("decode", "fast_path_of", "flexible", "handler", "is_read", "key", "meter", "version")
 
     def __init__(self, key: int, version: int, api: Api, meter: RequestMeter | None) -> None:
         self.meter = meter
@@ -125,6 +126,7 @@ class _ServedApi:
         self.handler, self.fast_path_of = api.load()
         self.decode: Callable[[memoryview], Any] = decoder_of(REQUESTS[key], version)
         self.flexible = version >= flexible_from(key)
+        self.is_read = api.is_read
 
 
 class Dispatcher:
@@ -199,7 +201,12 @@ class Dispatcher:
             request = row.decode(body)
             if meter is not None and self._tracer is not None:
                 meter = _begin_trace(self._tracer, meter, call, request, arrived)
-            answer: Any = row.handler(self._services, call, request)
+            answer: Any
+            if row.is_read and len(body) <= ordered_reads.REQUEST_BYTES_MAX and responses.has_open_slot():
+                handle = partial(row.handler, self._services, call, request)
+                answer = ordered_reads.after_earlier(responses, self._services.clock, handle)
+            else:
+                answer = row.handler(self._services, call, request)
             is_slot = type(answer) is Slot
             if not isinstance(answer, Message) and not is_slot and answer is not NO_RESPONSE:
                 failed = partial(self._failed, connection, call, row, meter, arrived)

@@ -1,0 +1,38 @@
+"""Let a request that reads the broker's state begin after the earlier requests of its connection are answered.
+
+Responses leave in order, so one that is computed early would show an older state than the response before it. Clients rely
+on Kafka, which serves one request of a connection at a time: Java's consumer overwrites the high watermark of a Fetch
+with the end offset of the next ListOffsets, and Kafka Streams then waits for ever for a lag that is not negative.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from kbroker.cooperative import Work
+from kbroker.net.buffers import SHARED_SIZE
+from kbroker.net.responses import ResponseQueue
+from kbroker.seams import Clock
+from kbroker.server.call import NO_RESPONSE
+from kbroker.server.large_requests import Awaited, is_work
+
+# A larger request begins at once: while it waited, it would keep the memory budget from other connections.
+REQUEST_BYTES_MAX = SHARED_SIZE
+# The longest wait, which is that of a Fetch. A connection that is not read from may not see its peer's end.
+WAIT_SECONDS_MAX = 60.0
+
+
+def after_earlier(responses: ResponseQueue, clock: Clock, handle: Callable[[], Any]) -> Work[Any]:
+    """Call a handler once the responses before its own are sent, and return its answer."""
+    is_first: Awaited[None] = Awaited()
+    responses.when_first(is_first)
+    timer = clock.call_at(clock.monotonic() + WAIT_SECONDS_MAX, lambda: is_first(None))
+    try:
+        yield from is_first
+    finally:
+        timer.cancel()
+    if not responses.open:
+        return NO_RESPONSE
+    answer = handle()
+    return (yield from answer) if is_work(answer) else answer

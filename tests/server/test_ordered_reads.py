@@ -1,0 +1,70 @@
+"""The reads that wait for the earlier responses of their connection, and the limits of that wait."""
+
+import pytest
+
+from kbroker.net.responses import Slot
+from kbroker.protocol.frames import encode_request
+from kbroker.protocol.messages import APIS as NAMES
+from kbroker.protocol.messages.metadata import MetadataRequest
+from kbroker.server import ordered_reads
+from kbroker.server.apis import APIS, OWN_APIS
+from tests.server.handlers.test_waiting_fetches import wires
+from tests.support.services import House
+
+METADATA = b"".join(encode_request(MetadataRequest(topics=[]), 12, 1, None))
+
+
+@pytest.fixture
+def house(tmp_path):
+    house = House(tmp_path)
+    house.open_disk()
+    return house
+
+
+@pytest.fixture
+def wire(house):
+    """A connection whose first request is never answered."""
+    [wire] = wires(house, 1)
+    wire.connection.responses.put(Slot())
+    return wire
+
+
+def waiting_reads(house):
+    house.loop.step()
+    return len(house.services.driver.running)
+
+
+def test_a_read_begins_after_a_minute_at_the_latest(house, wire):
+    wire.arrive(METADATA)
+    house.broker.clock.advance(ordered_reads.WAIT_SECONDS_MAX * 1000 - 1)
+    assert 1 == waiting_reads(house)
+
+    house.broker.clock.advance(1)
+
+    assert 0 == waiting_reads(house)
+    assert wire.connection.responses.waiting[1].encoded is not None
+
+
+def test_a_read_ends_with_its_connection(house, wire):
+    wire.arrive(METADATA)
+    assert 1 == waiting_reads(house)
+
+    wire.connection.close()
+
+    assert 0 == waiting_reads(house)
+
+
+def test_a_large_read_does_not_wait(house, wire, monkeypatch):
+    monkeypatch.setattr(ordered_reads, "REQUEST_BYTES_MAX", 1)
+
+    wire.arrive(METADATA)
+
+    assert 0 == waiting_reads(house)
+
+
+def test_the_apis_that_list_or_describe_are_reads_and_four_more():
+    is_read = {NAMES[key][1]: api.is_read for key, api in (APIS | OWN_APIS).items()}
+    by_name = {name for name in is_read if name.startswith("List") or "Describe" in name}
+
+    others = {"Metadata", "FindCoordinator", "OffsetFetch", "OffsetForLeaderEpoch"}
+    assert by_name | others == {name for name in is_read if is_read[name]}
