@@ -17,6 +17,7 @@ pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
 RECORDS = 60  # of each round
 LIMIT_S = 90
+PAUSES = "kbroker.share.retry.backoff.ms=100"  # the last release lacks them
 OPTIONS = {
     "share.coordinator.state.topic.num.partitions": 3,
     "group.share.assignment.interval.ms": 0,
@@ -81,10 +82,10 @@ def test_every_rejected_record_has_its_letter_after_an_upgrade_and_a_kill_of_eac
     try:
         cluster.home = None
         for broker in cluster.brokers:
-            assert re.search("Unknown group config|needs feature level", configure(cluster, *naming).stderr)
+            assert re.search("Unknown group config|needs feature level", configure(cluster, PAUSES).stderr)
             reject_all(consumer, produced(f"upgrade {broker.id}"), lambda id=broker.id: cluster.restart(id))
         cluster.create_topic("dlq.jobs", 3, TAKES_LETTERS)
-        assert 0 == configure(cluster, *naming).returncode
+        assert 0 == configure(cluster, *naming, PAUSES).returncode
 
         rejected = set()
         for broker in cluster.brokers:
