@@ -68,7 +68,7 @@ class _Config(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
     override_metadata: Document | UnsetType | None = UNSET
     default_rule_set: Document | UnsetType | None = UNSET
     override_rule_set: Document | UnsetType | None = UNSET
-    compatibility_level: str | UnsetType | None = UNSET  # some clients send the level under both names
+    compatibility_level: str | UnsetType | None = UNSET  # a client sends it back beside the new level
 
 
 class _Mode(msgspec.Struct):
@@ -178,15 +178,11 @@ class Request:
             if value is not UNSET
         }
         _within_limits(fields)
-        for name in ("compatibility", "compatibilityLevel", "compatibilityPolicy"):
+        for name in ("compatibility", "compatibilityPolicy"):
             if fields.get(name):
                 fields[name] = fields[name].upper()
-        level = fields.get("compatibility")
-        if (
-            fields.pop("compatibilityLevel", None) not in (None, level)
-            or not fields
-            or level not in (None, *LEVELS)
-        ):
+        level, level_as_read = fields.get("compatibility"), fields.pop("compatibilityLevel", None)
+        if not fields or level not in (None, *LEVELS) or (level_as_read and not level):
             raise Refusal(
                 Code.INVALID_LEVEL,
                 f'Invalid compatibility level: give "compatibility" as one of {", ".join(LEVELS)}',

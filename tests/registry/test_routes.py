@@ -278,6 +278,13 @@ def test_a_subjects_level_overrides_the_global_one_until_it_is_deleted(api):
     assert {"compatibilityLevel": "BACKWARD"} == api.get("/config")
 
 
+def test_a_config_that_was_read_may_be_sent_back_with_another_level(api):
+    """Python's client keeps the level that it has read beside the one that is set."""
+    api.ok("PUT", "/config", api.get("/config") | {"compatibility": "FULL"})
+
+    assert {"compatibilityLevel": "FULL"} == api.get("/config")
+
+
 def test_the_lenient_policy_lets_an_open_object_gain_a_property_until_it_is_removed(api):
     def body(*names):
         properties = {name: {"type": "string"} for name in names}
