@@ -70,6 +70,7 @@ class Replay:
         self.offset = offset  # of the next batch
         self.write_backs: list[WriteBack] = []  # the oldest first
         self._removals: Removals = {}
+        self._earlier_removals: Removals = {}  # of former replays: an older copy of the log may return
         self._last: ConsumedRecord | None = None
         self._last_of_former = None if former is None else former._last
         self._differs_from_former = False
@@ -102,14 +103,18 @@ class Replay:
             self.state.apply(record)
             self._overwritten[record.key] = None
         self.write_backs = former.write_backs
+        self._earlier_removals = {
+            key: former._earlier_removals.get(key, set()) | former._removals.get(key, set())
+            for key in former._earlier_removals | former._removals
+        }
         is_other_log = self._differs_from_former or self.offset < former.offset
         if not is_other_log and self.start <= former.start:
             self._is_deletion_expected = former._is_deletion_expected
             return False
         if former._is_deletion_expected:
-            self.write_backs = []
+            self.write_backs, self._earlier_removals = [], {}
             return False
-        self.write_backs.append(WriteBack(former.state, former._removals))
+        self.write_backs.append(WriteBack(former.state, self._earlier_removals))
         if self.start > (former.start if is_other_log else former.offset):
             for write_back in self.write_backs:
                 write_back.miss_records()

@@ -74,13 +74,16 @@ class WriteBack:
         new_removals = removals.get(key, set()) - self._removals.get(key, set())
         if version.id in new_removals or self._is_removed_since(key, removals):
             return []
+        # Where earlier versions had this number, a soft deletion in the topic is theirs.
+        earlier_ids = self._removals.get(key, set())
         present = state.find(version.subject, version.number)
         if present is not None and _is_same(present, version):
-            is_undeleted = version.is_deleted and not present.is_deleted
-            return [records.of_version(present._replace(is_deleted=True))] if is_undeleted else []
-        if present is not None and present.id not in self._removals.get(key, ()):
+            is_deleted = version.is_deleted or (present.is_deleted and version.id not in earlier_ids)
+            wanted = present._replace(is_deleted=is_deleted)
+            return [] if wanted == present else [records.of_version(wanted)]
+        if present is not None and present.id not in earlier_ids:
             return self._moved(version, state)
-        is_deleted = version.is_deleted or self._is_deleted_since(version, state)
+        is_deleted = version.is_deleted or (not earlier_ids and self._is_deleted_since(version, state))
         return [self._record(version._replace(is_deleted=is_deleted), state)]
 
     def _moved(self, version: Version, state: State) -> list[Record]:

@@ -105,6 +105,34 @@ async def test_a_running_instance_writes_back_all_but_what_was_deleted_for_good(
     assert (before, (1, 7)) == (await contents(fresh), await fresh.add("new", '"double"'))
 
 
+@pytest.mark.parametrize("again", ['"int"', '"long"'], ids=["with the same id", "with another"])
+async def test_a_deletion_that_a_loss_brings_back_spares_a_subject_that_was_registered_anew(
+    broker, start, again
+):
+    running = await start()
+    await running.add("other", '"int"')
+    await running.add("orders", '"int"')
+    await purge(running, "orders")
+    await running.add("orders", again)
+    before = await running.live()
+
+    replace_topic(broker, 3)  # it ends with the soft deletion
+
+    assert before == await running.live() == await (await start()).live()
+
+
+async def test_a_schema_that_was_deleted_for_good_stays_so_when_the_same_backup_returns_twice(broker, start):
+    running = await start()
+    await running.add("orders", '"int"')
+    await purge(running, "orders")
+    await running.add("orders", '"long"')
+
+    for _ in range(2):
+        replace_topic(broker, 1)
+
+        assert ({("orders", 1): 2}, []) == (await running.live(), running.store.state.with_id(1))
+
+
 async def test_a_log_that_was_cut_and_has_grown_beyond_its_old_end_is_a_loss_too(broker, start):
     running = await start()
     await running.add("a", '"int"')
