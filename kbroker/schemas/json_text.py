@@ -32,7 +32,7 @@ def read(text: str, *, is_exact: bool = False) -> Any:
 
 def write(value: Any, *, sort_keys: bool = False, is_exact: bool = False) -> str:
     """Return compact JSON. Without `is_exact`, each number with a fraction is the nearest float."""
-    if is_exact and any(isinstance(each, ExactFloat) for level in _levels(value) for each in level):
+    if is_exact and has_exact_number(value):
         text = _exactly_written(value, sort_keys)
     else:
         text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), sort_keys=sort_keys)
@@ -43,6 +43,11 @@ def write(value: Any, *, sort_keys: bool = False, is_exact: bool = False) -> str
     except UnicodeEncodeError:
         raise InvalidSchema("a string of the schema holds half of a surrogate pair") from None
     return text
+
+
+def has_exact_number(value: Any) -> bool:
+    """Tell whether a value has a number that no float has."""
+    return any(isinstance(each, ExactFloat) for level in _levels(value) for each in level)
 
 
 def _exactly_written(value: Any, sort_keys: bool) -> str:

@@ -34,6 +34,16 @@ def test_a_schema_finds_the_rounded_text_that_an_earlier_release_stored_of_it():
     assert stored.identity in parse("JSON", AMOUNT).identities(normalize=False, is_look_up=False)
 
 
+@pytest.mark.parametrize("is_lenient", [False, True])
+def test_a_schema_evolves_from_the_rounded_text_that_an_earlier_release_stored_of_it(is_lenient):
+    stored = parse("JSON", AMOUNT.replace("9999999999999999.99", "1e+16"))
+
+    def is_compatible(text):
+        return not incompatibilities(reader=parse("JSON", text), writer=stored, is_lenient=is_lenient)
+
+    assert (True, False) == (is_compatible(AMOUNT), is_compatible(AMOUNT.replace(":9999", ":8999")))
+
+
 @pytest.mark.parametrize("number", ["1e-4000", "1e-999999999", "1e-" + "9" * 30, "0." + "1" * 5000])
 def test_a_number_whose_digits_would_fill_the_memory_is_refused(number):
     with pytest.raises(InvalidSchema, match="too many digits"):

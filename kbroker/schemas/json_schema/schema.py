@@ -21,16 +21,16 @@ class JsonSchema(Schema):
             raise InvalidSchema(
                 f"the text is {json_text.shown(self._value)}, but a schema is an object, true or false"
             )
-        referenced = {}
+        self._referenced = {}
         for name, each in references.items():
             try:
-                referenced[name] = json_text.read(each, is_exact=True)
+                self._referenced[name] = json_text.read(each, is_exact=True)
             except InvalidSchema as error:
                 raise InvalidSchema(
                     f"the reference {json_text.shown(name)} is no JSON Schema: {error}"
                 ) from None
         self.text = json_text.write(self._value, is_exact=True)
-        self._registry, address = documents.registry_of(self._value, referenced)
+        self._registry, address = documents.registry_of(self._value, self._referenced)
         self._root = reading.read(self._value, self._registry.resolver(address))
 
     @cached_property
@@ -48,10 +48,27 @@ class JsonSchema(Schema):
         return getattr(jsonschema, f"Draft{name}Validator")(self._value, registry=self._registry)
 
     def compare(self, writer: Self) -> list[Incompatibility]:
-        return inclusion.compare(self._root, writer._root)
+        return self._compare(writer, is_lenient=False)
 
     def compare_leniently(self, writer: Self) -> list[Incompatibility]:
-        return inclusion.compare(self._root, writer._root, is_lenient=True)
+        return self._compare(writer, is_lenient=True)
 
     def field_names(self) -> set[str]:
         return set(self._root.properties)
+
+    def _compare(self, writer: Self, *, is_lenient: bool) -> list[Incompatibility]:
+        """Compare by the nearest floats if one schema has only those: a release before 0.10 may have rounded it."""
+        is_rounded = self._has_exact_number != writer._has_exact_number
+        read, written = (each._rounded if is_rounded else each for each in (self, writer))
+        return inclusion.compare(read._root, written._root, is_lenient=is_lenient)
+
+    @cached_property
+    def _has_exact_number(self) -> bool:
+        return json_text.has_exact_number([self._value, self._referenced])
+
+    @property
+    def _rounded(self) -> JsonSchema:
+        if not self._has_exact_number:
+            return self
+        references = {name: json_text.write(each) for name, each in self._referenced.items()}
+        return JsonSchema(json_text.write(self._value), references)
