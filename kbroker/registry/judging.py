@@ -60,7 +60,7 @@ def recognize(case: Case, submission: Submission, *, is_look_up: bool = False) -
     equals_holder = (
         case.holder is not None
         and case.holder.content._replace(text=given.text) == given
-        and _identity(case.holder) == schema.identity
+        and schema.identity in _identities(case.holder)
     )
     return Verdict(tuple(given._replace(text=text) for text in texts), equal, equals_holder)
 
@@ -74,7 +74,7 @@ def _equal_versions(
     for identity in (
         [schema.identity] if is_import else schema.identities(normalize=normalize, is_look_up=is_look_up)
     ):
-        yield from (version for version, source in found if _identity(source) == identity)
+        yield from (version for version, source in found if identity in _identities(source))
     if not (is_import or case.source.content.references):
         # Java's generated classes carry the types that their schema refers to.
         inlined = candidates(case, submission, with_other_references=True)
@@ -109,11 +109,12 @@ def serialized(source: Source) -> str:
 
 
 @lru_cache(IDENTITIES_KEPT_MAX)
-def _identity(source: Source) -> bytes | None:
+def _identities(source: Source) -> tuple[bytes, ...]:
     try:
-        return _parse_stored(source).identity
+        schema = _parse_stored(source)
+        return schema.identity, *schema.other_identities
     except (InvalidSchema, SchemaTooLarge):
-        return None
+        return ()
 
 
 @lru_cache(IDENTITIES_KEPT_MAX)

@@ -42,6 +42,8 @@ class Schema(ABC):
     # The text to store and to serve. It is printed anew, so white space never matters, and it parses to itself.
     # For Protobuf it is .proto text, and equal for a file and for its descriptor. Some texts of Java's stay.
     text: str
+    # Further identities under which a stored text is found, where it may have been printed of several schemas.
+    other_identities: tuple[bytes, ...] = ()
 
     @property
     @abstractmethod

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from kbroker.schemas import parse
 from tests.schemas.java_texts import EDITION, EDITION_OF_JAVA, PAIRS, TWO_AFTER_MAP, TWO_AFTER_MAP_OF_JAVA
 from tests.support.registry import optional, record
 
@@ -46,6 +47,20 @@ def test_java_gets_a_version_of_its_own_where_its_deserializer_would_misread_the
 
     assert (2, javas) == (added["version"], added["schema"])
     assert added == api.ok("POST", "/subjects/a", protobuf(javas.replace("\n\n", "\n")))
+
+
+@pytest.mark.parametrize("nested", ["message Line {}", "message Line {} message Note {}"])
+def test_a_text_of_another_registry_is_found_with_its_map_before_or_after_the_nested_messages(api, nested):
+    """Python's client sends a descriptor, which has the order of the .proto file."""
+    head, labels = 'syntax = "proto3"; message Order {', "map<string, string> labels = 1;"
+    api.ok("PUT", "/mode/a", {"mode": "IMPORT"})
+    number = api.register("a", **protobuf(f"{head} {labels}\n\n  {nested} }}"), id=5000)
+    api.ok("DELETE", "/mode/a")
+
+    for body in (f"{labels} {nested}", f"{nested} {labels}"):
+        sent = protobuf(parse("PROTOBUF", f"{head} {body} }}").serialized)
+
+        assert number == api.ok("POST", "/subjects/a", sent)["id"] == api.register("a", **sent)
 
 
 def test_an_avro_schema_with_its_references_inside_finds_the_version_that_refers_to_them(api):

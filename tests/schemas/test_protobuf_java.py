@@ -140,6 +140,15 @@ def test_a_map_in_a_text_that_confluent_has_stored_comes_after_the_nested_messag
         assert stored.identity in proto(sent).identities(normalize=normalize, is_look_up=False)
 
 
+@pytest.mark.parametrize("indexes", [b"\4\0\0", b"\4\0\2"], ids=["Java's", "Python's"])
+def test_the_one_message_after_a_map_in_a_text_that_confluent_has_stored_is_read_by_either_index(indexes):
+    text = 'syntax = "proto3"; message A { map<string, string> m = 1;\n\n  message B { int32 count = 1; } }'
+
+    codec = codec_of(parse("PROTOBUF", text, is_new=False))
+
+    assert b'{"count":7}' == codec.decode(indexes + b"\x08\7").json
+
+
 def test_a_text_that_kbroker_has_stored_keeps_the_indexes_of_its_descriptor():
     stored = parse("PROTOBUF", proto(TWO_AFTER_MAP).text, is_new=False)
 

@@ -42,9 +42,14 @@ class ProtobufSchema(Schema):
             self.text = text
         elif not is_new and "map<" in self.text and _OF_ANOTHER_REGISTRY.search(text):
             # Confluent prints all fields before the nested messages, and gives the entries the last indexes.
-            reordered = self._with_entries_last(normalize=False)
-            if reordered != self.text:
-                self._load(reordered, references)
+            # The sender's file may have had its maps before those messages, or after them.
+            orders = (
+                printed(self._files[-1], self._pool, normalize=True),
+                self._with_entries_last(normalize=True),
+            )
+            self.other_identities = tuple(map(self._digest, orders))
+            if _has_ambiguous_index(self._files[-1]):
+                self._load(self._with_entries_last(normalize=False), references)
 
     @cached_property
     def normalized_text(self) -> str:
@@ -162,3 +167,12 @@ def _entries_last(file: FileDescriptorProto) -> FileDescriptorProto:
     for _, message in evolution.descriptors(file):
         message.nested_type.sort(key=lambda each: each.options.map_entry)
     return file
+
+
+def _has_ambiguous_index(file: FileDescriptorProto) -> bool:
+    """Tell whether an index names one message if the entries of maps count, and another one if they do not."""
+    for _, message in evolution.descriptors(file):
+        indexes = [index for index, each in enumerate(message.nested_type) if not each.options.map_entry]
+        if any(rank < index < len(indexes) for rank, index in enumerate(indexes)):
+            return True
+    return False
