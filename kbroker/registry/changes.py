@@ -46,8 +46,13 @@ def delete_version(state: State, subject: str, number: int, *, permanent: bool) 
     if permanent:
         return Change(_removal(state, [version]), version.number)
     was_last = state.versions(subject) == [version]
-    written = records.of_version(version._replace(is_deleted=True))
-    return Change([written, *(_without_settings(state, subject) if was_last else ())], version.number)
+    # Of an id with several schemas, the first record counts. Compaction must leave them in their order.
+    holders = state.with_id(version.id)
+    rewritten = holders if len({each.content for each in holders}) > 1 else [version]
+    written = [
+        records.of_version(each._replace(is_deleted=True) if each == version else each) for each in rewritten
+    ]
+    return Change([*written, *(_without_settings(state, subject) if was_last else ())], version.number)
 
 
 def delete_subject(state: State, subject: str, *, permanent: bool) -> Change[list[int]]:

@@ -6,7 +6,8 @@ import pytest
 
 from kbroker.registry import changes, store
 from kbroker.registry.errors import Code, Refusal
-from kbroker.registry.model import Content
+from kbroker.registry.model import Content, Version
+from kbroker.registry.records import of_version
 from kbroker.registry.registration import Submission
 from kbroker.registry.replay import Origin
 from kbroker.schemas import Reference
@@ -177,6 +178,21 @@ async def test_a_dead_writers_misplaced_record_does_not_replace_a_schema_in_comp
     await compact(broker, quick)
 
     assert ['"long"'] == [each.content.text for each in (await start()).store.state.with_id(1)]
+
+
+async def test_an_id_with_two_schemas_keeps_its_first_meaning_through_a_deletion_and_compaction(
+    broker, start
+):
+    broker.create_topic(TOPIC, config=AT_ONCE)
+    for subject, text in (("first", '"int"'), ("second", '"long"')):
+        key, value = of_version(Version(subject, 1, 1, subject, Content("AVRO", text)))
+        broker.produce(TOPIC, value, key=key)
+    running = await start()
+
+    await running.store.write(lambda state: changes.delete_version(state, "first", 1, permanent=False))
+    await compact(broker, running)
+
+    assert ['"int"', '"long"'] == [each.content.text for each in (await start()).store.state.with_id(1)]
 
 
 async def test_misplaced_deletions_stay_without_effect_after_compaction(broker, start):
