@@ -16,6 +16,7 @@ from kbroker.registry.model import (
     Content,
     Document,
     Version,
+    canonical,
 )
 from kbroker.registry.records import (
     CLEAR_SUBJECT,
@@ -44,6 +45,7 @@ class State:
         self._by_id: dict[int, dict[Place, Version]] = {}
         self._by_guid: dict[str, dict[Place, Version]] = {}
         self._documents: dict[Key, Document] = {}  # the values of all other keys
+        self._past_settings: set[tuple[Key, bytes]] = set()  # each value that a config or a mode has had
         self._spellings: dict[Key, set[bytes]] = {}  # keys as other registries wrote them
 
     # -- records
@@ -73,6 +75,8 @@ class State:
         if not isinstance(number, int):
             raise Unreadable(f"its value has {number!r} in place of a number")
         self._documents[key] = fields
+        if key.kind in (CONFIG, MODE):
+            self._past_settings.add((key, canonical(fields)))
         if key in (HIGHEST_ID, ID_FLOOR):
             self.highest_id = max(self.highest_id, number)
         elif key.kind == DELETE_SUBJECT:
@@ -206,6 +210,10 @@ class State:
     def document(self, key: Key) -> Document | None:
         """Return the value of a key that is no schema's."""
         return self._documents.get(key)
+
+    def has_replaced(self, key: Key, fields: Document) -> bool:
+        """Tell whether a config or a mode had this value, and has another one or none now."""
+        return fields != self._documents.get(key) and (key, canonical(fields)) in self._past_settings
 
     def document_keys(self) -> list[Key]:
         """Return the keys that `document` has a value for."""

@@ -118,7 +118,9 @@ class WriteBack:
         return bool(before < version.number <= now)
 
     def _setting(self, key: Key, state: State, removals: Removals) -> list[Record]:
-        if state.document(key) is not None or self._is_removed_since(key, removals):
+        present = state.document(key)
+        is_kept = present is not None and not self.known.has_replaced(key, present)
+        if is_kept or self._is_removed_since(key, removals):
             return []
         return [records.of_document(key, self.known.document(key) or {})]
 
@@ -132,7 +134,9 @@ class WriteBack:
             return []
         if present is not None:
             return state.tombstones(key) if present.id in self._removals[key] else []
-        return [] if key in removals or state.document(key) is not None else state.tombstones(key)
+        if (fields := state.document(key)) is not None:
+            return state.tombstones(key) if self.known.has_replaced(key, fields) else []
+        return [] if key in removals else state.tombstones(key)
 
     def _floor(self, state: State, _: Removals) -> list[Record]:
         if self.known.needs_floor or not self._has_seen_all or not state.needs_floor:

@@ -133,6 +133,19 @@ async def test_a_schema_that_was_deleted_for_good_stays_so_when_the_same_backup_
         assert ({("orders", 1): 2}, []) == (await running.live(), running.store.state.with_id(1))
 
 
+async def test_a_config_or_a_mode_that_was_replaced_does_not_return_with_an_older_log(broker, start):
+    running = await start()
+    await change(running, changes.set_config, "orders", {"compatibilityLevel": "NONE"})
+    await change(running, changes.set_mode, "frozen", "READONLY", force=False)
+    await change(running, changes.set_config, "orders", {"compatibilityLevel": "FULL"})
+    await change(running, changes.delete_mode, "frozen")
+    before = await contents(running)
+
+    replace_topic(broker, 2)
+
+    assert before == await contents(running) == await contents(await start())
+
+
 async def test_a_log_that_was_cut_and_has_grown_beyond_its_old_end_is_a_loss_too(broker, start):
     running = await start()
     await running.add("a", '"int"')
