@@ -158,13 +158,16 @@ class Broker(msgspec.Struct, frozen=True, array_like=True):
 
 
 class StateView(Protocol):
-    """`ClusterState`, as the rules for leaders and replicas see it. They apply no commands and know no snapshots."""
+    """`ClusterState`, as its parts and the rules for leaders and replicas read it."""
 
     @property
     def brokers(self) -> Mapping[int, Broker]: ...
 
     @property
     def unfenced(self) -> Mapping[int, Broker]: ...
+
+    @property
+    def topics(self) -> Mapping[str, Topic]: ...
 
     @property
     def topics_by_id(self) -> Mapping[UUID, Topic]: ...
@@ -174,6 +177,12 @@ class StateView(Protocol):
 
     @property
     def intents(self) -> Intents: ...
+
+    @property
+    def is_used(self) -> bool: ...
+
+    @property
+    def is_restoring(self) -> bool: ...
 
     def partitions(self) -> Iterator[tuple[Topic, int, PartitionState]]: ...
 

@@ -55,9 +55,10 @@ _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
 _decoder = msgspec.msgpack.Decoder(Snapshot)
 
 
-def version_for(level_in_use: int) -> int:
-    """Return the version of a new snapshot."""
-    return VERSION_WITH_NETWORK_ACLS if level_in_use >= NETWORK_ACLS else VERSION
+def empty(level_in_use: int) -> Snapshot:
+    """Return a new snapshot, for the parts of a state to fill."""
+    version = VERSION_WITH_NETWORK_ACLS if level_in_use >= NETWORK_ACLS else VERSION
+    return Snapshot(version, "", [], [], [], 0, 0, level_in_use=level_in_use)
 
 
 def encode(saved: Snapshot) -> bytes:

@@ -43,6 +43,12 @@ def change(type, name, *ops, replace=False):
     return c.AlterConfigs([c.ConfigChange(type, name, [ConfigOp(*op) for op in ops], replace)])
 
 
+def test_each_command_has_one_owner():
+    owned = [kind for part in ClusterState().parts for kind in part.handlers]
+
+    assert sorted(c.Command.__args__, key=str) == sorted([*owned, c.UseLevel, c.EnableNetworkAcls], key=str)
+
+
 def test_the_first_forming_gives_the_cluster_its_id():
     assert "first" == state_after(c.FormCluster("first"), c.FormCluster("second")).cluster_id
 
@@ -293,7 +299,7 @@ def test_a_snapshot_from_before_deleted_topics_were_remembered_has_none():
 
 
 def test_the_newest_deleted_topics_are_remembered(monkeypatch):
-    monkeypatch.setattr("kbroker.cluster.state.DELETED_MAX", 2)
+    monkeypatch.setattr("kbroker.cluster.parts.topics.DELETED_MAX", 2)
     state = ClusterState()
     for number in range(4):
         state.apply(c.CreateTopics([new(f"t{number}", number=number + 1)]))

@@ -69,11 +69,7 @@ def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
             behind.append(TopicPartition(topic.name, index))
         _await_logs(partition, node_id)
     # Not by FenceBroker, which would take survivors out of their sets. No other broker has this state yet.
-    state.brokers = {
-        id: replace(each, fenced=True, incarnation=NO_PROCESS) for id, each in state.brokers.items()
-    }
-    state.unfenced = {}
-    state.next_broker_epoch += BROKER_EPOCHS_SKIPPED
+    state.parts.brokers.fence_all(NO_PROCESS, epochs_skipped=BROKER_EPOCHS_SKIPPED)
     state.apply(commands.RaiseEpochs(floors))
     state.apply(commands.AllocateProducerIds(node_id, PRODUCER_IDS_SKIPPED))
     voters = format.voter_set_of(stored).ids

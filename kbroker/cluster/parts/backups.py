@@ -1,0 +1,66 @@
+"""`Backups`: the restore points that the cluster has committed, and the restore that it began with."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from kbroker.cluster import commands as c
+from kbroker.cluster import snapshot
+from kbroker.cluster.backup import BackupProgress
+from kbroker.cluster.entities import Change, StateView
+from kbroker.cluster.parts.part import Handlers
+from kbroker.cluster.parts.topics import Topics
+from kbroker.cluster.snapshot import Snapshot
+
+
+class Backups:
+    """A `Part` of the cluster's state. `adopt` makes the whole state that of a restore point."""
+
+    def __init__(self, state: StateView, topics: Topics, adopt: Callable[[Snapshot, Change], None]) -> None:
+        self._state = state
+        self._topics = topics
+        self._adopt = adopt
+        self.progress = BackupProgress()
+        self.restored: c.Restore | None = None  # the point of a backup that the cluster began with
+        self.handlers: Handlers = {
+            c.BeginPoint: self._advance_backup,
+            c.AdoptPoint: self._advance_backup,
+            c.SweepPoints: self._advance_backup,
+            c.BeginRestore: self._begin_restore,
+            c.ReportRestored: self._report_restored,
+        }
+
+    def restore_awaits(self) -> list[int]:
+        """Return the brokers whose present registration has not reported its restored replicas."""
+        reported = {} if self.restored is None else self.restored.awaited
+        epochs = {id: each.epoch for id, each in self._state.brokers.items()}
+        return [id for id, epoch in reported.items() if epoch != epochs.get(id, 0)]
+
+    def write_to(self, saved: Snapshot) -> None:
+        """Set the backup and the restore of a new snapshot."""
+        saved.backup, saved.restored = self.progress, self.restored
+
+    def install(self, saved: Snapshot, change: Change) -> None:
+        """Take the backup and the restore of a snapshot."""
+        self.progress, self.restored = saved.backup, saved.restored
+
+    def _advance_backup(self, command: c.BeginPoint | c.AdoptPoint | c.SweepPoints, change: Change) -> bool:
+        after = self.progress.after(command)
+        self.progress = after or self.progress
+        return after is not None
+
+    def _begin_restore(self, command: c.BeginRestore, change: Change) -> None:
+        if self.restored is None and not self._state.is_used:
+            self._adopt(snapshot.decode(command.state), change)
+            self.restored = command.restore
+
+    def _report_restored(self, command: c.ReportRestored, change: Change) -> None:
+        if self.restored is None or command.broker not in self.restored.awaited:
+            return
+        epoch = max(command.epoch, self.restored.awaited[command.broker])
+        self.restored = replace(self.restored, awaited=self.restored.awaited | {command.broker: epoch})
+        if not self.restore_awaits():
+            self.restored = replace(self.restored, awaited={})
+            self._topics.fill_in_sync_sets(change)

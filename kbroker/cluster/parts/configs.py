@@ -1,0 +1,105 @@
+"""`Configs`: the dynamic configs of topics, brokers and groups, and the quotas."""
+
+from __future__ import annotations
+
+from kbroker.cluster import commands as c
+from kbroker.cluster.entities import Change, StateView
+from kbroker.cluster.parts.part import Handlers, differing
+from kbroker.cluster.snapshot import Snapshot
+from kbroker.config.alter import altered
+from kbroker.config.options import ResourceType
+from kbroker.errors import ErrorCode, KafkaError
+
+MIN_INSYNC = "min.insync.replicas"
+NO_CONFIG: dict[str, str] = {}
+_NO_QUOTA: dict[str, float] = {}
+
+
+class Configs:
+    """A `Part` of the cluster's state."""
+
+    def __init__(self, state: StateView) -> None:
+        self._state = state
+        self.overrides: dict[tuple[int, str], dict[str, str]] = {}  # by resource type and name, none empty
+        self.quotas: dict[c.QuotaEntity, dict[str, float]] = {}  # none empty
+        self.min_insync_of_brokers: int | None = None  # the highest that is set for one
+        self.handlers: Handlers = {
+            c.AlterConfigs: self._alter_configs,
+            c.AlterQuotas: self._alter_quotas,
+        }
+
+    def add_topic(self, name: str, configs: dict[str, str]) -> None:
+        """Keep the overrides of a new topic."""
+        if configs:
+            self.overrides[ResourceType.TOPIC, name] = dict(configs)
+
+    def drop_topic(self, name: str) -> None:
+        """Forget the overrides of a deleted topic."""
+        self.overrides.pop((ResourceType.TOPIC, name), None)
+
+    def derive_min_insync(self) -> None:
+        """Compute `min_insync_of_brokers` anew, after a change of the brokers or their configs."""
+        shared = self._min_insync_of("")
+        values = [
+            self._min_insync_of(str(id)) or shared or broker.min_insync_replicas
+            for id, broker in self._state.brokers.items()
+        ]
+        self.min_insync_of_brokers = max((int(value) for value in values if value), default=None)
+
+    def write_to(self, saved: Snapshot) -> None:
+        """Set the configs and quotas of a new snapshot."""
+        saved.configs = sorted(
+            (type, name, dict(sorted(of.items()))) for (type, name), of in self.overrides.items()
+        )
+        saved.quotas = sorted(
+            ((entity, dict(sorted(of.items()))) for entity, of in self.quotas.items()),
+            key=lambda item: [(type, name or "") for type, name in item[0]],  # no name is empty
+        )
+
+    def install(self, saved: Snapshot, change: Change) -> None:
+        """Take the configs and quotas of a snapshot."""
+        overrides = {(type, name): of for type, name, of in saved.configs}
+        change.configs_changed = differing(self.overrides, overrides)
+        self.overrides = overrides
+        self.derive_min_insync()
+        quotas = dict(saved.quotas)
+        change.quotas_changed = quotas != self.quotas
+        self.quotas = quotas
+
+    def _min_insync_of(self, broker: str) -> str | None:
+        return self.overrides.get((ResourceType.BROKER, broker), NO_CONFIG).get(MIN_INSYNC)
+
+    def _alter_configs(self, command: c.AlterConfigs, change: Change) -> list[KafkaError | None]:
+        return [self._alter(wanted, change) for wanted in command.changes]
+
+    def _alter(self, wanted: c.ConfigChange, change: Change) -> KafkaError | None:
+        if wanted.type == ResourceType.TOPIC and wanted.name not in self._state.topics:
+            return KafkaError(
+                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{wanted.name}' does not exist."
+            )
+        key = (wanted.type, wanted.name)
+        before = self.overrides.get(key, NO_CONFIG)
+        after = altered({} if wanted.replace else before, wanted.ops)
+        # a broker's option set to its former value counts as a change: the file it names may be a new one
+        if after == before and not (after and wanted.type == ResourceType.BROKER):
+            return None
+        if after:
+            self.overrides[key] = after
+        else:
+            del self.overrides[key]
+        if wanted.type == ResourceType.BROKER:
+            self.derive_min_insync()
+        change.configs_changed.append(key)
+        return None
+
+    def _alter_quotas(self, command: c.AlterQuotas, change: Change) -> None:
+        for wanted in command.changes:
+            before = self.quotas.get(wanted.entity, _NO_QUOTA)
+            after = {key: value for key, value in (before | wanted.values).items() if value is not None}
+            if after == before:
+                continue
+            if after:
+                self.quotas[wanted.entity] = after
+            else:
+                del self.quotas[wanted.entity]
+            change.quotas_changed = True

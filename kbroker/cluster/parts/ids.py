@@ -1,0 +1,38 @@
+"""`Ids`: the cluster's id, and the ids that the cluster gives out."""
+
+from __future__ import annotations
+
+from kbroker.cluster import commands as c
+from kbroker.cluster.entities import Change
+from kbroker.cluster.parts.part import Handlers
+from kbroker.cluster.snapshot import Snapshot
+
+
+class Ids:
+    """A `Part` of the cluster's state."""
+
+    def __init__(self) -> None:
+        self.cluster_id = ""
+        self.next_producer_id = 0
+        self.handlers: Handlers = {
+            c.FormCluster: self._form_cluster,
+            c.AllocateProducerIds: self._allocate_producer_ids,
+        }
+
+    def write_to(self, saved: Snapshot) -> None:
+        """Set the ids of a new snapshot."""
+        saved.cluster_id, saved.next_producer_id = self.cluster_id, self.next_producer_id
+
+    def install(self, saved: Snapshot, change: Change) -> None:
+        """Take the ids of a snapshot."""
+        self.cluster_id, self.next_producer_id = saved.cluster_id, saved.next_producer_id
+
+    def _form_cluster(self, command: c.FormCluster, change: Change) -> str:
+        if not self.cluster_id:
+            self.cluster_id = command.cluster_id
+        return self.cluster_id
+
+    def _allocate_producer_ids(self, command: c.AllocateProducerIds, change: Change) -> int:
+        first = self.next_producer_id
+        self.next_producer_id += command.count
+        return first
