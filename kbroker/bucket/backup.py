@@ -25,7 +25,7 @@ from kbroker.seams import Clock, Random, Threads, Timer
 
 logger = logs.get_logger("backup")
 
-# Longest time between two checks whether this broker is the controller, and whether anything is due.
+# Longest time between two checks of the controller whether anything is due.
 TICK_SECONDS = 1.0
 # While nothing has changed, the controller looks for changes so many times in an interval.
 LOOKS_PER_INTERVAL = 6
@@ -83,8 +83,8 @@ class Backup:
         self._clock = clock
         self._threads = threads.pool("bucket-points", 2, low_priority=True)  # a round's and a sweep's
         self._random = random
-        self._timer: Timer | None = None
         self._started_at = 0.0
+        self._is_stopped = False
         self._term: _Term | None = None
 
     @property
@@ -98,12 +98,11 @@ class Backup:
         """Take part in rounds, and make them whenever this broker is the controller. Returns at once."""
         self.leader.start()
         self._started_at = self._clock.monotonic()
-        self._schedule_tick()
+        self._cluster.on_term(self._begin_term, self._end_term)
 
     def stop(self) -> None:
         """Give up what is under way. Requests that were sent may still take effect."""
-        if self._timer is not None:
-            self._timer.cancel()
+        self._is_stopped = True
         if self._term is not None:
             status = self._term.status
             logger.info(
@@ -114,15 +113,8 @@ class Backup:
         self._end_term()
         self.leader.stop()
 
-    def _schedule_tick(self) -> None:
-        seconds = min(TICK_SECONDS, self._settings.kbroker_bucket_interval_ms * 0.001 / LOOKS_PER_INTERVAL)
-        self._timer = self._clock.call_at(self._clock.monotonic() + seconds, self._tick)
-
-    def _tick(self) -> None:
-        self._schedule_tick()
-        if self._cluster.leader != self._settings.node_id:
-            return self._end_term()
-        if self._term is None:
+    def _begin_term(self) -> None:
+        if not self._is_stopped:
             self._term = _Term(
                 self._bucket,
                 self._started_at,
@@ -133,7 +125,6 @@ class Backup:
                 threads=self._threads,
                 random=self._random,
             )
-        self._term.tick()
 
     def _end_term(self) -> None:
         term, self._term = self._term, None
@@ -188,6 +179,7 @@ class _Term:
         whole, whole_ms = _whole(cluster, bucket.url)
         if whole:
             self._saved_until = clock.monotonic() - max(clock.wall_ms() - whole_ms, 0) * 0.001
+        self._timer = self._next_tick()
 
     @property
     def status(self) -> BackupStatus:
@@ -209,7 +201,18 @@ class _Term:
         ]
         return f"a round is under way: {', '.join(uploads) or 'the controller waits for the bucket or for a broker'}"
 
-    def tick(self) -> None:
+    def end(self) -> None:
+        self._timer.cancel()
+        for job in (self._work, self._sweep):
+            if job is not None:
+                job.cancel()
+
+    def _next_tick(self) -> Timer:
+        seconds = min(TICK_SECONDS, self._settings.kbroker_bucket_interval_ms * 0.001 / LOOKS_PER_INTERVAL)
+        return self._clock.call_at(self._clock.monotonic() + seconds, self._tick)
+
+    def _tick(self) -> None:
+        self._timer = self._next_tick()
         if self._work is not None and not self._work.ended:
             if self._long_round and self._clock.monotonic() >= self._reported_at + LONG_ROUND_SECONDS:
                 self._reported_at = self._clock.monotonic()
@@ -222,11 +225,6 @@ class _Term:
             self._looked_at = now
             self._work = Job(self._look(may_write=is_round_due), self._work_ended, expected=_EXPECTED)
             self._work.start()
-
-    def end(self) -> None:
-        for job in (self._work, self._sweep):
-            if job is not None:
-                job.cancel()
 
     def _look(self, *, may_write: bool) -> Steps[None]:
         features.check_level(features.BACKUP, self._cluster.state.brokers.values())

@@ -17,7 +17,7 @@ import msgspec
 
 from kbroker.cluster import commands, journal
 from kbroker.cluster.commands import Command, FormCluster
-from kbroker.cluster.log import Done, LogStatus, MemberStatus
+from kbroker.cluster.log import Done, LogStatus, MemberStatus, Terms
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode, KafkaError, StartError
@@ -82,6 +82,8 @@ class LocalLog:
         self._journal_bytes_max = journal_bytes_max
         self._file: File
         self._listeners: list[Callable[[Change], None]] = []
+        self._terms = Terms()
+        self._terms.announce(leads=True)
         self._pending: list[_Pending] = []
         self._busy = False  # a group is being written and applied, or the journal compacted
         self._refusal: KafkaError | None = None  # why commands are refused
@@ -112,6 +114,10 @@ class LocalLog:
         """Call `call` after each command that changed something, before its `done`."""
         self._listeners.append(call)
 
+    def on_term(self, begin: Callable[[], None], end: Callable[[], None]) -> None:
+        """Call `begin` now and `end` at `close`: a single broker has one term."""
+        self._terms.listen(begin, end)
+
     def propose(self, command: Command, done: Done) -> None:
         """Call `done(result, None)` once the command is durable and applied, or `done(None, KafkaError)` if it failed."""
         if self._refusal is not None:
@@ -131,6 +137,7 @@ class LocalLog:
 
     def close(self) -> None:
         """Refuse new commands and those that wait. The group that is being written is finished."""
+        self._terms.announce(leads=False)
         self._refuse(KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, "the broker is stopping"))
         self._closed = True
         if not self._busy:

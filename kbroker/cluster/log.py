@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -74,5 +75,30 @@ class ReplicatedLog(Protocol):
     def on_change(self, call: Callable[[Change], None]) -> None:
         """Call `call` after each command that changed something, before its `done`. Earlier listeners come first."""
 
+    def on_term(self, begin: Callable[[], None], end: Callable[[], None]) -> None:
+        """Call `begin` when this broker becomes `leader`, at once if it is, and `end` when it ceases to be or closes."""
+
     def close(self) -> None:
         """Refuse new commands and those that wait. What is being written is finished."""
+
+
+class Terms:
+    """Tells the listeners of `ReplicatedLog.on_term` of each beginning and each end, once and in turns."""
+
+    def __init__(self, call: Callable[[Callable[[], None]], None] = operator.call) -> None:
+        self._call = call  # runs one listener
+        self._listeners: list[tuple[Callable[[], None], Callable[[], None]]] = []
+        self._leads = False
+
+    def listen(self, begin: Callable[[], None], end: Callable[[], None]) -> None:
+        """Add a listener, and tell it of the term that is under way."""
+        self._listeners.append((begin, end))
+        if self._leads:
+            self._call(begin)
+
+    def announce(self, *, leads: bool) -> None:
+        """Tell all listeners, if this broker has begun or ceased to lead."""
+        if leads != self._leads:
+            self._leads = leads
+            for begin, end in list(self._listeners):
+                self._call(begin if leads else end)

@@ -108,6 +108,17 @@ def test_what_was_done_is_there_after_the_next_start():
     assert [10] == again.do(ids())
 
 
+def test_a_single_broker_has_one_term_until_its_log_is_closed():
+    log, seen = Alone().log, []
+
+    log.on_term(lambda: seen.append("begins"), lambda: seen.append("ends"))
+    assert ["begins"] == seen
+
+    log.close()
+    log.close()
+    assert ["begins", "ends"] == seen
+
+
 def test_nothing_is_applied_or_answered_before_the_fsync():
     alone = Alone()
     alone.propose(ids())

@@ -47,7 +47,7 @@ class Seat:
         self._ended: dict[int, int] = {}
         self._measure: Callable[[], Work[Usage | None]] | None = None  # from `start` on
         self._usage = UsageExchange(peers, clock, RoundRobin(clock, _measuring_broke), self._own_usage)
-        log.on_leader(self._leader_changed)
+        log.on_term(self._begin_term, self.stop)
         log.on_change(self._changed)
         log.on_voters(self._voters_changed)
         peers.on_connected(self._connected)
@@ -75,10 +75,7 @@ class Seat:
         """Forget that a broker seemed to have ended."""
         self._ended.pop(broker, None)
 
-    def _leader_changed(self) -> None:
-        self.stop()
-        if self._log.leader != self._peers.node_id:
-            return
+    def _begin_term(self) -> None:
         self.active = ActiveController(
             self._log,
             self._peers,

@@ -14,7 +14,7 @@ from kbroker.cluster import commands
 from kbroker.cluster.commands import Command
 from kbroker.cluster.journal import is_local_file
 from kbroker.cluster.local import LocalLog
-from kbroker.cluster.log import Done, LogStatus, MemberStatus
+from kbroker.cluster.log import Done, LogStatus, MemberStatus, Terms
 from kbroker.cluster.peers import Channel, Peers
 from kbroker.cluster.raft import machine
 from kbroker.cluster.raft import messages as m
@@ -84,6 +84,7 @@ class RaftLog:
         self._on_failure = on_failure
         self._change_listeners: list[Callable[[Change], None]] = []
         self._leader_listeners: list[Callable[[], None]] = []
+        self._terms = Terms(call_back)
         self._applied_listeners: list[Callable[[], None]] = []
         self._voter_listeners: list[Callable[[], None]] = []
         self._refusal: KafkaError | None = None  # set when the log is closed
@@ -225,6 +226,10 @@ class RaftLog:
     def on_leader(self, call: Callable[[], None]) -> None:
         """Call `call` after each change of `leader`."""
         self._leader_listeners.append(call)
+
+    def on_term(self, begin: Callable[[], None], end: Callable[[], None]) -> None:
+        """Call `begin` when this broker becomes `leader`, and `end` when it ceases to be; both before `on_leader`."""
+        self._terms.listen(begin, end)
 
     def on_applied(self, call: Callable[[], None]) -> None:
         """Call `call` when `applied_index` has risen."""
@@ -523,6 +528,7 @@ class RaftLog:
             else:
                 logger.info("cluster log has a leader", leader=leader, term=engine.term)
             self.leader = leader
+            self._terms.announce(leads=leader == self._peers.node_id)
             for call in self._leader_listeners:
                 call_back(call)
 
@@ -554,6 +560,7 @@ class RaftLog:
             return
         self._refusal = refusal
         self.leader = NO_BROKER
+        self._terms.announce(leads=False)
         if self._timer is not None:
             self._timer.cancel()
         self._store.close()

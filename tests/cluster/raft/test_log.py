@@ -136,6 +136,19 @@ def test_a_new_leader_has_applied_all_earlier_commands_when_it_is_announced(grou
     assert [10] == seen
 
 
+def test_a_term_is_announced_once_at_its_beginning_and_once_at_its_end(group):
+    seen = []
+    for id in 0, 1, 2:
+        group[id].on_term(lambda id=id: seen.append(f"{id} begins"), lambda id=id: seen.append(f"{id} ends"))
+    assert ["0 begins"] == seen
+
+    group[0].hand_over(lambda: None, to=[1])
+    group.until(lambda: all(group[id].leader == 1 for id in (0, 1, 2)))
+    group[1].close()
+
+    assert ["0 begins", "0 ends", "1 begins", "1 ends"] == seen
+
+
 @pytest.mark.parametrize("voters", [3, 5])
 def test_no_election_time_out_passes_after_a_leaders_connection_is_closed(voters):
     group = Group(voters).formed()
