@@ -26,7 +26,7 @@ from kbroker.node import backups, startup, waiting
 from kbroker.node.changes import Changes
 from kbroker.node.monitoring import Monitoring
 from kbroker.node.network_acls import NetworkAcls
-from kbroker.node.restoring import Restoring
+from kbroker.node.restore.restoring import Restoring
 from kbroker.node.standalone import Standalone
 from kbroker.node.startup import Storage
 from kbroker.node.takeover import metadata
@@ -56,6 +56,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.admin.admin import Admin
+    from kbroker.bucket.backup import Backup
     from kbroker.bucket.store import Bucket
     from kbroker.node.membership import Membership
     from kbroker.server.authentication.authenticator import Authenticator
@@ -69,6 +70,23 @@ STOP_FLUSH_SECONDS = 10.0
 LOAD_SECONDS = 1.0
 
 
+class _Coordinators(NamedTuple):
+    """The coordinators, and the gate that creates their topics."""
+
+    gate: FeatureGate
+    groups: GroupCoordinator
+    shares: Shares
+    transactions: TransactionCoordinator
+
+
+class _Background(NamedTuple):
+    """The work on the logs that no request asks for, in the order of its start."""
+
+    log_maintenance: LogMaintenance
+    cleaner: Cleaner
+    scrubber: Scrubber
+
+
 class _Parts(NamedTuple):
     """The parts that need the open log directory."""
 
@@ -76,9 +94,7 @@ class _Parts(NamedTuple):
     services: Services
     changes: Changes
     dispatcher: Dispatcher
-    log_maintenance: LogMaintenance
-    cleaner: Cleaner
-    scrubber: Scrubber
+    background: _Background
 
 
 class Node:
@@ -266,14 +282,18 @@ class Node:
 
     def _serve(self, parts: _Parts) -> None:
         """Start the background work, and accept clients."""
-        for background in (parts.log_maintenance, parts.cleaner, parts.scrubber):
+        for background in parts.background:
             background.start()
             self._before_flush.callback(background.stop)
         if (backup := parts.services.backup) is not None:
             backup.start()
             self._before_flush.callback(backup.stop)
         self.monitoring.watch(
-            parts.services, self.connections, self._listeners, parts.cleaner, parts.scrubber
+            parts.services,
+            self.connections,
+            self._listeners,
+            parts.background.cleaner,
+            parts.background.scrubber,
         )
         self._after_flush.callback(self.monitoring.unwatch)
         self._listeners.serve(self.connections, parts.dispatcher)
@@ -312,32 +332,8 @@ class Node:
             turn=self._turn,
             clock=clock,
         )
-        gate = FeatureGate(storage.cluster, settings, clock=clock, random=self._random)
-        groups = GroupCoordinator(
-            settings=settings,
-            state=storage.cluster.state,
-            partitions=partitions,
-            turn=self._turn,
-            clock=clock,
-            threads=self._threads,
-            random=self._random,
-            leased=self.membership.leased,
-            require_level=gate.require,
-        )
         calls = Calls(settings.node_id, self.membership.calls)
-        shares = Shares(
-            settings=settings,
-            cluster=storage.cluster.state,
-            partitions=partitions,
-            groups=groups,
-            calls=calls,
-            create_topic=self._create_topic,
-            turn=self._turn,
-            clock=clock,
-            random=self._random,
-            threads=self._threads,
-            leased=self.membership.leased,
-        )
+        coordinators = self._build_coordinators(storage.cluster, partitions, calls)
         backup = backups.new_backup(
             bucket,
             settings=settings,
@@ -348,34 +344,85 @@ class Node:
             threads=self._threads,
             random=self._random,
         )
+        services = self._build_services(storage, partitions, coordinators, backup)
+        return _Parts(
+            storage=storage,
+            services=services,
+            changes=Changes(services, self.connections),
+            dispatcher=Dispatcher(
+                services,
+                APIS | OWN_APIS,
+                meters=self.monitoring.requests,
+                tracer=self.monitoring.tracer,
+                interceptor=self._interceptor,
+            ),
+            background=self._build_background(partitions, backup),
+        )
+
+    def _build_coordinators(
+        self, cluster: ReplicatedLog, partitions: Replicas, calls: Calls
+    ) -> _Coordinators:
+        settings, clock = self.settings, self._clock
+        gate = FeatureGate(cluster, settings, clock=clock, random=self._random)
+        groups = GroupCoordinator(
+            settings=settings,
+            state=cluster.state,
+            partitions=partitions,
+            turn=self._turn,
+            clock=clock,
+            threads=self._threads,
+            random=self._random,
+            leased=self.membership.leased,
+            require_level=gate.require,
+        )
+        shares = Shares(
+            settings=settings,
+            cluster=cluster.state,
+            partitions=partitions,
+            groups=groups,
+            calls=calls,
+            create_topic=self._create_topic,
+            turn=self._turn,
+            clock=clock,
+            random=self._random,
+            threads=self._threads,
+            leased=self.membership.leased,
+        )
+        transactions = TransactionCoordinator(
+            settings=settings,
+            cluster=cluster,
+            gate=gate,
+            partitions=partitions,
+            calls=calls,
+            write_to_groups=groups.write_marker,
+            new_producer_id=self._new_producer_id,
+            turn=self._turn,
+            clock=clock,
+            threads=self._threads,
+            leased=self.membership.leased,
+        )
+        return _Coordinators(gate, groups, shares, transactions)
+
+    def _build_services(
+        self, storage: Storage, partitions: Replicas, coordinators: _Coordinators, backup: Backup | None
+    ) -> Services:
+        settings, clock = self.settings, self._clock
         services = Services(
             node_id=settings.node_id,
             settings=settings,
             cluster=storage.cluster,
-            gate=gate,
+            gate=coordinators.gate,
             partitions=partitions,
-            groups=groups,
-            transactions=TransactionCoordinator(
-                settings=settings,
-                cluster=storage.cluster,
-                gate=gate,
-                partitions=partitions,
-                calls=calls,
-                write_to_groups=groups.write_marker,
-                new_producer_id=self._new_producer_id,
-                turn=self._turn,
-                clock=clock,
-                threads=self._threads,
-                leased=self.membership.leased,
-            ),
+            groups=coordinators.groups,
+            transactions=coordinators.transactions,
             directory=self.directory,
             clock=clock,
             random=self._random,
             sessions=FetchSessions(
                 settings.max_incremental_fetch_session_cache_slots, clock=clock, random=self._random
             ),
-            shares=shares,
-            share_sessions=ShareSessions(settings.group_share_max_share_sessions, shares),
+            shares=coordinators.shares,
+            share_sessions=ShareSessions(settings.group_share_max_share_sessions, coordinators.shares),
             producer_ids=ProducerIds(settings.node_id),
             quotas=self.quotas,
             metadata_cache=MetadataCache(),
@@ -391,17 +438,11 @@ class Node:
         )
         if services.authenticator and services.authorizer:
             services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)
-        return _Parts(
-            storage=storage,
-            services=services,
-            changes=Changes(services, self.connections),
-            dispatcher=Dispatcher(
-                services,
-                APIS | OWN_APIS,
-                meters=self.monitoring.requests,
-                tracer=self.monitoring.tracer,
-                interceptor=self._interceptor,
-            ),
+        return services
+
+    def _build_background(self, partitions: Replicas, backup: Backup | None) -> _Background:
+        settings, clock = self.settings, self._clock
+        return _Background(
             log_maintenance=LogMaintenance(partitions, self.directory, settings=settings, clock=clock),
             scrubber=Scrubber(self.directory, settings),
             cleaner=Cleaner(

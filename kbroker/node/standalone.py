@@ -9,7 +9,7 @@ from kbroker.cluster.local import LocalLog
 from kbroker.config import Settings
 from kbroker.node import startup, waiting
 from kbroker.node.changes import Changes
-from kbroker.node.restoring import Restoring
+from kbroker.node.restore.restoring import Restoring
 from kbroker.node.takeover import metadata
 from kbroker.observe import logs
 from kbroker.server.listeners import Listeners
@@ -67,7 +67,7 @@ class Standalone:
         """Recover the logs, and register."""
         startup.check_level(services.cluster.state)
         self._restoring.check(services, opened)
-        opened = await self._restoring.run(services, opened, services.propose, founders=1) or opened
+        opened = await self._restoring.run(services, opened, services.propose, founders=1)
         # Without a registration, folders are Kafka's, also where a start that was cut short has adopted their topics.
         if not services.cluster.state.brokers and services.cluster.state.restored is None:
             await metadata.take_over(services, opened.partitions)

@@ -18,9 +18,14 @@ async def until(
     """Wait until `there()`, or until the time is over."""
     deadline = clock.monotonic() + seconds_max
     while not there() and clock.monotonic() < deadline:
-        paused = asyncio.Event()
-        clock.call_at(clock.monotonic() + poll_seconds, paused.set)
-        await paused.wait()
+        await pause(clock, poll_seconds)
+
+
+async def pause(clock: Clock, seconds: float) -> None:
+    """Wait for so long."""
+    paused = asyncio.Event()
+    clock.call_at(clock.monotonic() + seconds, paused.set)
+    await paused.wait()
 
 
 async def flushed(directory: LogDirectory, seconds_max: float = inf) -> None:

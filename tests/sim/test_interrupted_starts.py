@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 
 from kbroker.errors import StartError
-from kbroker.node.membership import Membership
+from kbroker.node.registration import Registration
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 
@@ -104,7 +104,9 @@ def test_a_lost_folder_is_fetched_from_its_first_record_and_reported_once(sim):
     sim.stop(sim[0])
     sim[0].remove("t-0")
     sim[0].start()
-    sim.until(lambda: sim[0].opened and 0 in sim[0].state.unfenced and sim[0].node.membership.registration)
+    sim.until(
+        lambda: sim[0].opened and 0 in sim[0].state.unfenced and sim[0].node.membership.registration.entry
+    )
     sim[0].kill()
 
     sim.start()
@@ -134,7 +136,7 @@ def test_a_first_start_in_a_cluster_that_fails_before_the_logs_are_open_adds_no_
         before = sim[0].read("recovery-point-offset-checkpoint")
         sim[0].options["kbroker.cluster.voters"] = voters
 
-        with patch.object(Membership, "_report_logs", side_effect=StartError("interrupted")):
+        with patch.object(Registration, "report_logs", side_effect=StartError("interrupted")):
             for broker in sim.brokers:
                 broker.start()
             sim.until(lambda: not sim[0].running)

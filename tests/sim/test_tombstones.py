@@ -145,7 +145,7 @@ def test_a_leader_keeps_tombstones_below_the_bound_for_a_copy(sim, monkeypatch):
 def test_a_round_of_compaction_replaces_nothing_once_a_copy_has_lowered_its_limit(sim, monkeypatch):
     compact(sim)
     sim.run(2)
-    rounds, log = sim[0].node._parts.cleaner._rounds, replica(sim[0]).log
+    rounds, log = sim[0].node._parts.background.cleaner._rounds, replica(sim[0]).log
     write(sim, b"filler", key=b"filler")
     sim.until(lambda: rounds)
     before = list(log.segments)

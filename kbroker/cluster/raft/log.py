@@ -111,7 +111,7 @@ class RaftLog:
         journal = self._journal = self._store.journal
         damage = self._store.damage
         # This broker was in a later state than its disk holds. An earlier process may have learned that.
-        self.restored = journal.ballot.learning or damage is not None
+        self.went_back = journal.ballot.learning or damage is not None
         self._time = RaftTime(clock, lambda: self._store.write_seconds)
         self._outbox = Outbox(peers, self._store)
         self._download = Download(clock, self._outbox.send)
@@ -371,7 +371,7 @@ class RaftLog:
                 path=self._store.path,
                 peer=witness,
             )
-            self.restored = True
+            self.went_back = True
             self._journal.set_learning(True)
             core.engine.follow(core.engine.term)
         self._greet()

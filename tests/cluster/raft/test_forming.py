@@ -217,7 +217,7 @@ def test_a_voter_restored_from_a_copy_of_an_earlier_start_does_not_vote(group):
 
     group.start(1, 2).run(10)
 
-    assert (None, True) == (group.leader, group[1].restored)
+    assert (None, True) == (group.leader, group[1].went_back)
     assert ["acknowledged"] == group.start(0).converge()
 
 
@@ -229,7 +229,7 @@ def test_a_voter_restored_from_a_copy_made_while_it_ran_is_recognised_by_what_it
 
     group.start(1).until(lambda: group[1].status.learning)
 
-    assert (["t"], True) == (group.converge(), group[1].restored)
+    assert (["t"], True) == (group.converge(), group[1].went_back)
 
 
 def test_copies_of_all_voters_from_one_stop_start_as_they_are(group):

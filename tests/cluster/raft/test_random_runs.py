@@ -118,7 +118,7 @@ def run_faults(seed, joined_late):
     kept = group.converge()
 
     # A broker that first joins after an election cannot tell its disk from a wiped one.
-    assert counts["wipe"] or {id for id in ids if group[id].restored} <= joined_late
+    assert counts["wipe"] or {id for id in ids if group[id].went_back} <= joined_late
     acknowledged = {name: answer.result[0] for name, answer in topics.items() if answer.ok}
     assert acknowledged.keys() <= set(kept)
     assert all(isinstance(result, Topic) for result in acknowledged.values())

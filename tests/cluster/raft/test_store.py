@@ -50,7 +50,7 @@ def test_a_power_cut_at_any_step_of_installing_a_snapshot_leaves_a_journal_that_
         if 2 in group.processes:
             break
 
-        assert (15, False) == (len(group.start(2).converge()), group[2].restored)
+        assert (15, False) == (len(group.start(2).converge()), group[2].went_back)
     assert step > 5
 
 

@@ -15,7 +15,7 @@ from kbroker.storage.directory import Opened
 
 if TYPE_CHECKING:
     from kbroker.node.backups import OpenBucket
-    from kbroker.node.restorer import Restorer
+    from kbroker.node.restore.restorer import Restorer
 
 logger = logs.get_logger("backup")
 
@@ -26,6 +26,7 @@ class Restoring:
     def __init__(
         self, settings: Settings, *, clock: Clock, threads: Threads, open_bucket: OpenBucket | None
     ) -> None:
+        self.has_restored = False  # this process has filled its replicas from a backup
         self._settings = settings
         self._clock = clock
         self._threads = threads
@@ -49,20 +50,28 @@ class Restoring:
         propose: Callable[[Command], Awaitable[object]],
         *,
         founders: int,
-    ) -> Opened | None:
-        """Return the directory's content once the restore is complete; None if none was under way."""
+    ) -> Opened:
+        """Return the directory's content, once the restore is complete if one is under way."""
         state = services.cluster.state
         if state.is_restoring or (self._is_asked and state.restored is None):
-            return await self._restorer.run(services, opened, propose, founders)
-        if self._is_asked and state.restored is not None:
+            opened = await self._restorer.run(services, opened, propose, founders)
+            self.has_restored = True
+        elif self._is_asked and state.restored is not None:
             logger.info(
                 "restore complete before this start: nothing is restored now", point=state.restored.point
             )
-        return None
+        return opened
+
+    async def lead_share(self, services: Services, propose: Callable[[Command], Awaitable[object]]) -> None:
+        """Take over this broker's share of the partitions that it has restored. It is unfenced."""
+        if self.has_restored:
+            from kbroker.node.restore.election import lead_preferred
+
+            await lead_preferred(services.cluster.state, services.node_id, propose, self._clock)
 
     @cached_property
     def _restorer(self) -> Restorer:
-        from kbroker.node.restorer import Restorer
+        from kbroker.node.restore.restorer import Restorer
 
         return Restorer(
             self._settings, clock=self._clock, threads=self._threads, open_bucket=self._open_bucket

@@ -1,0 +1,205 @@
+"""`Registration`: a broker's entry in the cluster's state. Gathers the facts for `arrival`, and carries its steps out."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from uuid import UUID
+
+from kbroker.cluster import commands as c
+from kbroker.cluster import features
+from kbroker.cluster.raft import recovery
+from kbroker.cluster.raft.log import RaftLog
+from kbroker.cluster.state import Broker
+from kbroker.config import Settings
+from kbroker.errors import StartError
+from kbroker.model import Endpoint, TopicPartition
+from kbroker.node import arrival, inspection, startup
+from kbroker.node.arrival import Arrival, Facts, Former, Kind, Report
+from kbroker.observe import logs
+from kbroker.server.services import Services
+from kbroker.storage.directory import LogDirectory, Opened
+from kbroker.storage.identity import UNKNOWN_EPOCH
+
+logger = logs.get_logger("cluster")
+
+# An empty file beside the journal: the directory of a member came without a log, and has not been judged yet.
+LOG_REMOVED_FILE = "log.removed"
+
+
+class Registration:
+    """The registration of this process: `register`, and then `report_logs`."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        directory: LogDirectory,
+        log: RaftLog,
+        *,
+        incarnation: UUID,
+        endpoints: Sequence[Endpoint],
+        propose: Callable[[c.Command], Awaitable[object]],
+    ) -> None:
+        self.is_done = False  # this process has registered, and has not lost its place since
+        self._settings = settings
+        self._directory = directory
+        self._log = log
+        self._incarnation = incarnation
+        self._endpoints = endpoints
+        self._propose = propose
+
+    @property
+    def entry(self) -> Broker | None:
+        """This process's entry in the cluster's state."""
+        broker = self._log.state.brokers.get(self._settings.node_id)
+        return broker if broker is not None and broker.incarnation == self._incarnation else None
+
+    def epoch(self) -> int:
+        """Return this process's broker epoch. StartError if it has lost its entry."""
+        if self.entry is None:
+            raise StartError(self.why_lost())
+        return self.entry.epoch
+
+    def why_lost(self) -> str:
+        """Say why this process has no entry any more, and what to do."""
+        node_id = self._settings.node_id
+        if node_id in self._log.state.brokers:
+            return (
+                f"another process has registered as broker {node_id}: give each broker a node.id of its own"
+            )
+        return f"broker {node_id} was unregistered from the cluster: start it again to have it back"
+
+    def end(self) -> None:
+        """Note that this process has lost its place in the cluster."""
+        self.is_done = False
+
+    async def register(self, opened: Opened) -> Arrival:
+        """Judge the directory and register, fenced. The broker has caught up with the cluster's log."""
+        facts = self._facts(opened)
+        arrived = arrival.decide(facts)
+        self._settle_directory(arrived.kind, log_removed=facts.log_removed)
+        self._directory.begin_writing()
+        # An only replica goes on behind its lost offsets. All others begin empty, and so does a later topic of the name.
+        lost = sorted(tp for tp in opened.lost if self._replicas_of(tp) != (self._settings.node_id,))
+        named = {(self._log.state.topics[tp.topic].id, tp.partition) for tp in lost if self._replicas_of(tp)}
+        await self._register(clean=arrived.registers_clean, lost=named | opened.missing)
+        self._directory.folders.forget_lost(lost, opened.missing)
+        self._directory.folders.clear_nameless()
+        return arrived
+
+    def _facts(self, opened: Opened) -> Facts:
+        state, directory = self._log.state, self._directory
+        former = None
+        if (before := state.brokers.get(self._settings.node_id)) is not None:
+            is_same = before.directory == directory.identity.directory_id
+            former = Former(before.epoch, same_directory=is_same, before_recovery=recovery.is_awaited(before))
+        return Facts(
+            opened.clean_epoch,
+            former,
+            cluster_has_brokers=bool(state.brokers),
+            log_removed=directory.disk.exists(_log_removed_path(directory)),
+            log_went_back=self._log.went_back,
+            feature_level=state.feature_level,
+        )
+
+    def _settle_directory(self, kind: Kind, *, log_removed: bool) -> None:
+        directory = self._directory
+        if kind is Kind.REMOVED:
+            logger.warning(
+                "broker was removed from the cluster, and joins it again without its replicas",
+                cure=f"to keep it out, stop it and run `kbroker cluster remove {self._settings.node_id}`",
+            )
+        elif kind is Kind.OLDER_COPY:
+            logger.warning(
+                "log directory is an older copy: it counts as a new one", directory=self._settings.log_dir
+            )
+            directory.renew_id()
+        if log_removed:
+            path = _log_removed_path(directory)
+            directory.disk.remove(path)
+            directory.disk.sync_dir(path.rpartition("/")[0])
+
+    async def report_logs(
+        self, services: Services, opened: Opened, arrived: Arrival, *, restored: bool
+    ) -> None:
+        """Recover the replicated logs, and report those that may lack records."""
+        damaged = await inspection.damaged_replicas(services, opened.partitions)
+        report = arrived.report(feature_level=self._log.state.feature_level, restored=restored)
+        if report is Report.GIVE_UP_DAMAGED:
+            return await self._give_up(damaged) if damaged else None
+        reports = inspection.reports(
+            services, damaged, crashed=report is not Report.DAMAGED, after_recovery=report is Report.SURVIVORS
+        )
+        for at in range(0, len(reports), c.REPORTS_MAX):
+            await self._propose(
+                c.ReportReplicas(services.node_id, self.epoch(), reports[at : at + c.REPORTS_MAX])
+            )
+        for tp in damaged:
+            self._directory.release_log(tp)  # `open_partitions` opens it again, and corrects its checkpoints
+
+    async def _give_up(self, damaged: Mapping[TopicPartition, UUID]) -> None:
+        """Leave the ISRs of damaged logs, and put their folders aside, in a cluster below the feature level REPAIR.
+
+        Other members may report damage at the same time. The last one stays in the set, and keeps its folder.
+        """
+        named = [(topic_id, tp.partition) for tp, topic_id in damaged.items()]
+        if self._log.state.feature_level >= features.DAMAGED_LOGS:
+            await self._register(clean=False, damaged=named)
+        else:
+            topics = self._log.state.topics_by_id
+            lost = [(id, at) for id, at in named if id in topics and len(topics[id].partitions[at].isr) > 1]
+            await self._register(clean=False, lost=lost)
+        for tp, topic_id in damaged.items():
+            topic = self._log.state.topics.get(tp.topic)
+            if (
+                topic
+                and topic.id == topic_id
+                and self._settings.node_id in topic.partitions[tp.partition].isr
+            ):
+                logger.error("damaged log is served: no other replica is in sync", partition=str(tp))
+                self._directory.release_log(tp)  # `open_partitions` opens it again
+            else:
+                self._directory.put_aside(
+                    tp, "it lacks records that were flushed, and is fetched from its leader"
+                )
+
+    def _replicas_of(self, tp: TopicPartition) -> tuple[int, ...]:
+        """Return a partition's replicas; none if it does not exist."""
+        topic = self._log.state.topics.get(tp.topic)
+        return (
+            topic.partitions[tp.partition].replicas if topic and tp.partition < len(topic.partitions) else ()
+        )
+
+    async def _register(
+        self, *, clean: bool, lost: Iterable[tuple[UUID, int]] = (), damaged: Iterable[tuple[UUID, int]] = ()
+    ) -> None:
+        settings = self._settings
+        self._directory.registered(UNKNOWN_EPOCH)  # a stop may come before the outcome is known
+        await self._propose(
+            c.RegisterBroker(
+                settings.node_id,
+                directory=self._directory.identity.directory_id,
+                incarnation=self._incarnation,
+                endpoints=list(self._endpoints),
+                rack=settings.broker_rack,
+                feature_level=features.LEVEL,
+                fenced=True,
+                clean=clean,
+                lost=sorted(lost),
+                damaged=sorted(damaged),
+                min_insync_replicas=settings.static_min_insync_replicas,
+                cordoned=settings.static_cordoned,
+            )
+        )
+        self.epoch()  # raises if another process has registered since
+        self.is_done = True
+
+
+def note_removed_log(directory: LogDirectory) -> None:
+    """Remember until the registration that a member's directory came without the cluster's log."""
+    path = _log_removed_path(directory)
+    directory.disk.open(path, create=True).close()
+    directory.disk.sync_dir(path.rpartition("/")[0])
+
+
+def _log_removed_path(directory: LogDirectory) -> str:
+    return f"{directory.path}/{startup.CLUSTER_FOLDER}/{LOG_REMOVED_FILE}"

@@ -1,0 +1,35 @@
+"""The last step of a restore: each broker takes over its share of the partitions."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from uuid import UUID
+
+from kbroker.cluster import commands as c
+from kbroker.cluster.state import ClusterState
+from kbroker.node import waiting
+from kbroker.seams import Clock
+
+# A restored broker repeats its preferred leader election this long. Afterwards auto.leader.rebalance.enable takes over.
+PREFERRED_SECONDS = 5.0
+ELECT_AGAIN_SECONDS = 0.2
+
+
+async def lead_preferred(
+    state: ClusterState, node_id: int, propose: Callable[[c.Command], Awaitable[object]], clock: Clock
+) -> None:
+    """Elect a broker where it is the preferred replica: the broker that was unfenced first leads all partitions.
+
+    That leader takes fenced followers out of the ISR. An election fails until this broker has joined it again.
+    """
+    end = clock.monotonic() + PREFERRED_SECONDS
+    while (preferred := _led_by_others(state, node_id)) and clock.monotonic() < end:
+        await propose(c.ElectLeaders(preferred))
+        if _led_by_others(state, node_id):
+            await waiting.pause(clock, ELECT_AGAIN_SECONDS)
+
+
+def _led_by_others(state: ClusterState, node_id: int) -> list[tuple[UUID, int]]:
+    return [
+        (topic.id, at) for topic, at, each in state.partitions() if each.replicas[0] == node_id != each.leader
+    ]
