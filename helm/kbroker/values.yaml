@@ -36,7 +36,9 @@ overrideConfiguration: {}
 # -full behind it, or image.digest, which must then name that one. For an identity of the cloud see serviceAccount.annotations.
 bucket:
   url: ""  # such as gs://BUCKET/PREFIX; a prefix that no other cluster has used
-  restoreFrom: ""  # a new release on empty volumes begins with the backup at this URL; it may stay set
+  # A new release on empty volumes begins with the backup at this URL. It may stay set: if all volumes are lost again and
+  # `url` holds points, the pods restore nothing, and their log names the values that restore from there.
+  restoreFrom: ""
   restoreAt: ""  # the newest whole point up to this time, such as "2027-01-15T08:00:00Z"; default: the newest
   existingSecret: ""  # its keys become variables of the brokers: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION...
 

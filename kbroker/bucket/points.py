@@ -43,7 +43,7 @@ class OwnPoints:
         """Find the newest point in the bucket, and adopt it if a former controller could not."""
         yield self._cluster.barrier
         adopted = self._state.backup.newest
-        self.numbers = yield in_thread(self._threads, _point_numbers, self._bucket)
+        self.numbers = yield in_thread(self._threads, stored_numbers, self._bucket)
         number = self.numbers[-1] if self.numbers else 0
         is_known = self.newest is not None and self.newest.summary.number == number == adopted
         if not is_known:
@@ -72,7 +72,7 @@ class OwnPoints:
         """Store a point unless its number is taken, and adopt it (rule B7a)."""
         self._in_doubt = point.summary
         # The first number need not be 1, so another cluster may have taken the empty prefix during a long upload.
-        if not self.numbers and (yield in_thread(self._threads, _point_numbers, self._bucket)):
+        if not self.numbers and (yield in_thread(self._threads, stored_numbers, self._bucket)):
             raise _overtaken()
         if not (yield in_thread(self._threads, _create, self._bucket, point)):
             raise _overtaken()
@@ -116,6 +116,7 @@ class OwnPoints:
         writer = "a copy or an earlier state of this cluster" if is_twin else f"cluster {summary.cluster_id}"
         return ForeignPrefix(
             f"{self._bucket.url} is used by {writer}, which wrote point {summary.number}: "
+            "restore from it on empty directories if it is the backup of your lost cluster, or else "
             "set kbroker.bucket.url to an empty prefix"
         )
 
@@ -129,7 +130,8 @@ def read_point(bucket: Bucket, number: int) -> Point:
         return layout.decode_point(name, bucket.get(name))
 
 
-def _point_numbers(bucket: Bucket) -> list[int]:
+def stored_numbers(bucket: Bucket) -> list[int]:
+    """Return the numbers of all points, the oldest first. Blocks."""
     numbers = (layout.point_number(each.name) for each in bucket.list(layout.POINTS))
     return sorted(each for each in numbers if each is not None)
 

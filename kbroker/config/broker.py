@@ -1031,7 +1031,7 @@ class BrokerOptions:
     kbroker_restore_url: str | None = option(
         "kbroker.restore.url", STRING, None,
         doc="Backup that a new cluster is restored from before it admits clients (--restore). Later starts "
-        "may keep it: a complete restore is not repeated.",
+        "may keep it: a complete restore is not repeated, and none begins while kbroker.bucket.url holds points.",
     )  # fmt: skip
     kbroker_restore_at: str | None = option(
         "kbroker.restore.at", STRING, None,

@@ -11,7 +11,9 @@ from kbroker.bucket.restore import points, reads
 from kbroker.bucket.store import BucketRefused
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
+from kbroker.config.bucket_url import parse_bucket_url
 from kbroker.errors import StartError
+from kbroker.node.restore.own_bucket import objection
 from kbroker.testing import Broker
 from tests.faults.clusters import contents
 from tests.support.memory_bucket import MemoryBucket
@@ -81,6 +83,63 @@ def test_the_same_flag_at_a_later_start_needs_no_backup_any_more(backup, restore
             assert [0, 1] == offsets(broker)
     for other in ({"kbroker_restore_at": "2029-01-01"}, {"kbroker_restore_url": f"{backup.url}2"}):
         assert f"holds point 1 of {backup.url}, of 2027-01-15T08:00:00.000Z" in refusal(restored(**other))
+
+
+def test_flags_that_stayed_set_restore_nothing_older_than_the_own_backup(backup, restored, tmp_path):
+    backup.point(backup.row(batch_at(0)))
+    own = HandMade(tmp_path / "backup-2")
+    own.point(own.row(batch_at(0, 2)))
+
+    said = refusal(restored(kbroker_bucket_url=own.url))
+    shutil.rmtree(backup.folder)
+    assert said == refusal(restored(kbroker_bucket_url=own.url))
+
+    assert f"{own.url} has point 1 of 2027-01-15T08:00:00.000Z" in said
+    source, following = re.search(r"--restore (\S+) --set kbroker.bucket.url=(\S+)", said).groups()
+    with restored(kbroker_restore_url=source, kbroker_bucket_url=following) as broker:
+        assert [0, 1] == offsets(broker)
+
+
+def test_an_own_bucket_with_a_damaged_point_or_out_of_reach_lets_no_restore_begin(backup, restored, tmp_path):
+    backup.point(backup.row(batch_at(0)))
+    own = HandMade(tmp_path / "own")
+    own.bucket.put(layout.point_name(7), b"damaged")
+
+    assert f"{own.url} has point 7, which" in refusal(restored(kbroker_bucket_url=own.url))
+    unmounted = refusal(restored(kbroker_bucket_url=(tmp_path / "unmounted/own").as_uri()))
+    assert re.search("until kbroker.bucket.url is known to hold no later points: .*mount", unmounted)
+
+
+def test_an_interrupted_restore_goes_on_whatever_the_own_bucket_holds(backup, restored, tmp_path):
+    row = backup.row(batch_at(0))
+    backup.point(row)
+    own, name = HandMade(tmp_path / "own"), row.extents[0].name
+    whole = backup.bucket.get(name)
+    backup.bucket.delete([name])
+    assert "is missing" in refusal(restored(kbroker_bucket_url=own.url))
+
+    backup.bucket.put(name, whole)
+    own.point()
+
+    with restored(kbroker_bucket_url=own.url) as broker:
+        assert [0] == offsets(broker)
+
+
+@pytest.mark.parametrize(
+    "own, source, following",
+    [
+        ("s3://backups/prod", "s3://backups/old", "s3://backups/prod-2"),
+        ("s3://backups/9", "s3://backups/8", "s3://backups/10"),
+        ("s3://backups/prod-2", "s3://backups/prod-3", "s3://backups/prod-4"),
+        ("s3://backups-2", "s3://backups-1", "s3://OTHER-BUCKET/PREFIX"),
+    ],
+)
+def test_the_proposed_prefix_lies_beside_both_backups(own, source, following):
+    bucket = MemoryBucket(own, {layout.point_name(1): b""})
+
+    said = objection(bucket, own=parse_bucket_url(own), source=parse_bucket_url(source))
+
+    assert f"--restore {own} --set kbroker.bucket.url={following} " in said
 
 
 def test_a_used_directory_is_refused_and_keeps_its_records(backup, restored):

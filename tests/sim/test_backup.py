@@ -274,6 +274,36 @@ def test_a_broker_that_opens_its_restored_logs_late_still_leads_its_share_at_onc
         assert [0, 1, 2] == [each.leader for each in sim.newest.state.topics["t"].partitions]
 
 
+def test_flags_that_stay_set_let_a_replaced_broker_join_and_restore_no_older_backup_after_a_second_loss():
+    with backed_up() as old:
+        write(old, b"old")
+        saved(old)
+    second, third = f"{URL}-2", f"{URL}-3"
+    with SimCluster(3, options=OPTIONS | {"kbroker.restore.url": URL, "kbroker.bucket.url": second}) as sim:
+        sim.store.objects.update(old.store.objects)
+        sim.start()
+        write(sim, b"new")
+        saved(sim, sim.store.places[second])
+        replaced = next(each for each in sim.brokers if each is not sim.leader_of("t"))
+        replaced.kill()
+        replaced.wipe()
+        sim.start()
+        saved(sim, sim.store.places[second])
+        places = sim.store.places
+
+    with SimCluster(3, options=OPTIONS | {"kbroker.restore.url": URL, "kbroker.bucket.url": second}) as sim:
+        sim.store.places.update(places)
+        for broker in sim.brokers:
+            broker.start()
+        sim.until(lambda: all(each.error for each in sim.brokers))
+        for broker in sim.brokers:
+            assert f"--restore {second} --set kbroker.bucket.url={third}" in str(broker.error)
+            broker.options |= {"kbroker.restore.url": second, "kbroker.bucket.url": third}
+        sim.start()
+
+        assert [b"old", b"new"] == list(sim.wait(sim.client.values("t")))
+
+
 def test_a_log_with_many_indexes_is_restored_although_one_request_in_ten_fails():
     with patch.multiple(rows, CHUNK_BYTES_MAX=80, CHUNK_BYTES_MIN=1, INDEX_EXTENTS=1), backed_up() as sim:
         write(sim, *[b"one"] * 100)

@@ -13,6 +13,7 @@ import msgspec
 
 from kbroker.bucket import layout
 from kbroker.bucket.layout import Point, Summary
+from kbroker.bucket.points import stored_numbers
 from kbroker.bucket.store import Bucket, BucketRefused, ObjectDamaged, ObjectMissing
 from kbroker.cluster import features, snapshot
 from kbroker.cluster.names import check_topic_name
@@ -40,8 +41,7 @@ def time_text(time_ms: int) -> str:
 
 def point_numbers(bucket: Bucket) -> list[int]:
     """Return the numbers of all points, the oldest first. Raise BucketRefused if there is none."""
-    numbers = (layout.point_number(each.name) for each in bucket.list(layout.POINTS))
-    if found := sorted(number for number in numbers if number is not None):
+    if found := stored_numbers(bucket):
         return found
     names = (each.name for each in islice(bucket.list(), SEARCHED_OBJECTS_MAX))
     below = sorted({f"{bucket.url}/{found[1]}" for found in map(_OF_A_BACKUP_BELOW.match, names) if found})

@@ -29,6 +29,7 @@ from kbroker.cooperative import Pace, breathe
 from kbroker.errors import KafkaError, StartError
 from kbroker.model import TopicPartition
 from kbroker.node import startup, waiting
+from kbroker.node.restore import own_bucket
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads
 from kbroker.server.services import Services
@@ -93,6 +94,7 @@ class Restorer:
     ) -> Opened:
         """Return the directory's content once all brokers have filled their logs."""
         state = services.cluster.state
+        await self._check_own_bucket(services)
         try:
             url = self._url if state.restored is None else parse_bucket_url(state.restored.url)
             assert url is not None
@@ -116,6 +118,22 @@ class Restorer:
         return opened._replace(partitions=opened.partitions | folders)
 
     # -- the choice of a point
+
+    async def _check_own_bucket(self, services: Services) -> None:
+        """Raise StartError if this start would begin a restore, and the cluster's own prefix holds points."""
+        state, text = services.cluster.state, self._settings.kbroker_bucket_url
+        if not text or self._url is None or state.restored is not None:
+            return
+        own = parse_bucket_url(text)
+        try:
+            bucket = Source(self._open_bucket(own), clock=self._clock, threads=self._threads)
+            why = await bucket.call(partial(own_bucket.objection, own=own, source=self._url))
+        except BucketError as error:
+            why = f"nothing is restored until kbroker.bucket.url is known to hold no later points: {error}"
+        if (
+            why is not None and services.cluster.state.restored is None
+        ):  # else another broker has begun meanwhile
+            raise StartError(why)
 
     async def _begin(
         self,

@@ -1,0 +1,41 @@
+"""Look at the cluster's own `kbroker.bucket.url` before a restore begins.
+
+The flags of a restore stay set, as in a pod. If the restored cluster loses its disks too, they name the older backup.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+from kbroker.bucket.layout import Summary
+from kbroker.bucket.points import stored_numbers
+from kbroker.bucket.restore import points
+from kbroker.bucket.store import Bucket
+from kbroker.config.bucket_url import BucketUrl
+
+
+def objection(bucket: Bucket, *, own: BucketUrl, source: BucketUrl) -> str | None:
+    """Return why `source` is not restored, with the flags to use; None if `own` has no point. Blocks; BucketError."""
+    numbers = stored_numbers(bucket)
+    if not numbers:
+        return None
+    newest = points.read_summary(bucket, numbers[-1])
+    time = f" of {points.time_text(newest.time_ms)}" if isinstance(newest, Summary) else ""
+    flags = shlex.join(["--restore", str(own), "--set", f"kbroker.bucket.url={_beside(own, source)}"])
+    return (
+        f"nothing is restored, since kbroker.bucket.url holds restore points: {own} has point {numbers[-1]}{time}, "
+        f"which may be later than all of {source}. To restore from there, start every broker without --at and with "
+        f"{flags} (in the Helm chart: bucket.restoreFrom and bucket.url). To restore {source} all the same, set "
+        "kbroker.bucket.url to an empty prefix"
+    )
+
+
+def _beside(own: BucketUrl, source: BucketUrl) -> str:
+    """Propose the next prefix: `prod-3` after `prod-2`, and `prod-2` after `prod`."""
+    if not own.prefix:
+        return f"{own.scheme}://OTHER-BUCKET/PREFIX"
+    numbered = re.fullmatch(r"(.*?)([0-9]{1,9})", str(own))
+    stem, number = (numbered[1], int(numbered[2])) if numbered else (f"{own}-", 1)
+    following = f"{stem}{number + 1}"
+    return f"{stem}{number + 2}" if f"{source}/".startswith(f"{following}/") else following
