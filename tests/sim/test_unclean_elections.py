@@ -30,6 +30,7 @@ def waiting():
         for id in (1, 2):
             sim[id].remove("t-0")
         sim.start(sim[1], sim[2])
+        sim.until(lambda: 3 not in sim.newest.state.unfenced)  # a new controller waits for its session
         sim.run(10)
         yield sim
 
