@@ -63,6 +63,7 @@ nav:
           - Voters: voters.md
           - Upgrade: upgrading.md
           - Back up and restore: backup.md
+          - Recover: recovery.md
           - Change a Helm release: kubernetes-changes.md
   - Reference:
       - Command line: cli.md

@@ -19,6 +19,8 @@ def cluster_metrics(services: Services) -> Iterator[bytes]:
     yield render(m.CONTROLLER, services.cluster.leader) + render(m.TOPICS, len(state.topics))
     yield render(m.CLUSTER_TERM, status.term) + render(m.CLUSTER_INDEX, status.index)
     yield render(m.CLUSTER_REPAIRS, status.repairs)
+    replaced = [each.is_replaced for each in services.sightings()]
+    yield render_labelled(m.OTHER_HISTORY, {"replaced": replaced.count(True), "rival": replaced.count(False)})
     yield from _racks(state, [voter.id for voter in status.voters])
     replicator = services.partitions.replicator
     counters = ReplicationCounters() if replicator is None else replicator.counters

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections import Counter
 from pathlib import Path
 from random import SystemRandom
@@ -77,12 +78,13 @@ def _recover(disk: Disk, path: str, *, dry_run: bool, yes: bool) -> None:
         if not sys.stdin.isatty():
             raise click.ClickException("nothing was changed: add --yes to recover")
         ask("Let the cluster go on from this directory?")
-    recovery.carry_out(disk, folder, found, SystemRandom())
+    recovery.carry_out(disk, folder, found, SystemRandom(), time_ms=time.time_ns() // 1_000_000)
     click.echo(
         f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.\n"
         f"Remove the folder `{CLUSTER_FOLDER}` from every other data directory that is left, and nothing else.\n"
         f"Then start broker {node_id}, and after it all other brokers: those whose disks are gone on empty directories.\n"
         "Each partition goes on from its latest log. Hold no unclean election.\n"
+        "Keep the brokers that were given up switched off: until they reach a recovered broker, they may take writes.\n"
         f"With kbroker.cluster.voter.auto.enable=false, broker {node_id} stays the only voter until you add others."
     )
 
@@ -106,6 +108,10 @@ def _describe(found: recovery.Recovery, node_id: int) -> None:
     _list(
         "Unless another disk has them, the latest records where the replica here was not in sync",
         found.behind,
+    )
+    click.echo(
+        "\nOnce this broker runs, every broker that has the present log stops when they meet, also a whole cluster.\n"
+        "So rehearse on a copy only where it cannot reach the cluster."
     )
 
 

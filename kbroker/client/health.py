@@ -15,6 +15,12 @@ from kbroker.racks import Copies, Risk, rack_risks
 NO_MAJORITY_CURE = (
     "start the missing voters; if their disks are lost, kbroker recover makes a cluster of the rest"
 )
+_FORK_KINDS = {1: "recovery", 2: "restore"}
+_REPLACED = "it holds a log from before `kbroker recover`: stop it, and remove the folder `cluster` from its data directory"
+_RIVAL = (
+    "it holds a second history of this cluster, which may take writes too: choose one, and start the brokers of the other "
+    "on empty data directories"
+)
 
 
 class Condition(StrEnum):
@@ -76,6 +82,24 @@ class BackupHealth(NamedTuple):
     problem: str | None
 
 
+class Ancestry(NamedTuple):
+    """A recovery or a restore that the cluster comes from."""
+
+    kind: str
+    time_ms: int | None
+    from_cluster: str
+
+
+class Outsider(NamedTuple):
+    """A running broker of another history."""
+
+    broker: int
+    cluster_id: str
+    replaced: bool  # by this cluster's history
+    met_by: list[int]
+    reason: str
+
+
 class Health:
     """The judgement of one survey."""
 
@@ -133,6 +157,28 @@ class Health:
             )
         point, time_ms = (found.point, found.point_time_ms) if found.point else (None, None)
         return BackupHealth(found.url or "", point, time_ms, -(-found.unsaved_ms // 1000), problem or None)
+
+    @property
+    def lineage(self) -> list[Ancestry]:
+        """The recoveries and restores that the cluster comes from, the oldest first."""
+        forks = max((each.forks for each in self._survey.histories.values()), key=len, default=[])
+        return [
+            Ancestry(
+                _FORK_KINDS.get(each.kind, "unknown"),
+                None if each.time_ms < 0 else each.time_ms,
+                each.cluster_id,
+            )
+            for each in forks
+        ]
+
+    @property
+    def other_histories(self) -> list[Outsider]:
+        """The brokers of other histories that those of this cluster have met lately."""
+        met_by = defaultdict(list)
+        for id, answer in sorted(self._survey.histories.items()):
+            for each in answer.other_histories:
+                met_by[each.broker_id, each.cluster_id, each.is_replaced].append(id)
+        return [Outsider(*key, ids, _REPLACED if key[2] else _RIVAL) for key, ids in sorted(met_by.items())]
 
     @cached_property
     def rack_risks(self) -> list[Risk] | None:

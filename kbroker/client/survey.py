@@ -30,6 +30,8 @@ from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.protocol.messages.own import (
     DescribeBackupRequest,
     DescribeBackupResponse,
+    DescribeHistoryRequest,
+    DescribeHistoryResponse,
     DescribeMovesRequest,
     DescribeMovesResponse,
     DescribeRefusalsRequest,
@@ -80,10 +82,11 @@ class Survey:
     moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
     plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)  # the controller's
     backups: Sequence[DescribeBackupResponse] = ()  # of the brokers that have a bucket
+    histories: Mapping[int, DescribeHistoryResponse] = field(default_factory=dict)  # by broker
 
 
 async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
-    """Ask all brokers. `with_plan`: also for the backup, and the controller for the moves that it has yet to make."""
+    """Ask all brokers. `with_plan`: also for the backup and the history, and the controller for its next moves."""
     await cluster.metadata([])
     # at the same time, so that a silent broker and a missing controller cost one wait
     quorum, disks = await asyncio.gather(_quorum(cluster), disk_use(cluster, or_nothing=True))
@@ -93,6 +96,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
     }
     refusals = await cluster.ask_each(members, lambda node: _refusals(cluster, node))
     backups = await cluster.ask_each(refusals if with_plan else (), lambda node: _backup(cluster, node))
+    histories = await cluster.ask_each(backups, lambda node: _history(cluster, node))
     can_catch_up = quorum.has_majority and quorum.leader not in cluster.silent
     moves = await _moves(cluster) if can_catch_up else None
     plan = await _plan(cluster, quorum.leader) if with_plan and moves is not None else None
@@ -108,6 +112,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         moves=moves or {},
         plan=plan or DescribeMovesResponse(),
         backups=[each for each in backups.values() if each.url],
+        histories=histories,
     )
 
 
@@ -152,6 +157,14 @@ async def _backup(cluster: Cluster, node: int) -> DescribeBackupResponse:
     if not connection.offers(DescribeBackupRequest):
         return DescribeBackupResponse()
     answer: DescribeBackupResponse = await connection.ask(DescribeBackupRequest())
+    return answer
+
+
+async def _history(cluster: Cluster, node: int) -> DescribeHistoryResponse:
+    connection = await cluster.broker(node)
+    if not connection.offers(DescribeHistoryRequest):
+        return DescribeHistoryResponse()
+    answer: DescribeHistoryResponse = await connection.ask(DescribeHistoryRequest())
     return answer
 
 

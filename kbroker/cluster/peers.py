@@ -10,6 +10,7 @@ from enum import IntEnum
 from typing import Protocol
 from uuid import UUID
 
+from kbroker.cluster.lineage import History
 from kbroker.cluster.voters import Voters
 from kbroker.model import BrokerId
 from kbroker.net.connection import Connection
@@ -101,11 +102,14 @@ class Peers(Protocol):
     def has_searched(self, seconds: float) -> bool:
         """Tell whether this broker has listened for so long, and has asked its seeds and the brokers that it knows."""
 
-    def set_cluster(self, cluster_id: str, founders: tuple[int, ...]) -> None:
-        """Name the cluster that this broker has formed or joined. Peers of another cluster are refused from now on.
+    def set_history(self, history: History, founders: tuple[int, ...]) -> None:
+        """Name the log that this broker has formed or joined. Peers of another cluster or history are refused from now on.
 
-        A broker without a cluster id is accepted by all, and accepts all.
+        A broker without a log is accepted by all, and accepts all.
         """
+
+    def note_log(self, peer: BrokerId, history: History) -> None:
+        """Name the log of a connected peer. Versions before 0.10.0 do not tell it in their handshake."""
 
 
 class PeerConnections(Protocol):

@@ -11,6 +11,7 @@ from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.condition import Condition
 from kbroker.cluster.entities import Broker, Intents, PartitionState
 from kbroker.cluster.features import NETWORK_ACLS
+from kbroker.cluster.lineage import Lineage
 from kbroker.security.acls import Acl
 from kbroker.security.credentials import ScramCredential
 
@@ -49,6 +50,7 @@ class Snapshot(msgspec.Struct, array_like=True):
     crowded: list[tuple[UUID, int]] = []
     backup: BackupProgress = BackupProgress()
     restored: c.Restore | None = None
+    lineage: Lineage = ()
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")

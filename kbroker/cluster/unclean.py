@@ -10,8 +10,8 @@ from kbroker.cluster import features
 from kbroker.cluster.condition import SOUND
 from kbroker.cluster.entities import PartitionState, StateView
 
-# An unclean election and `kbroker recover` skip so many leader epochs. The gap tells a replica that its leader may lack
-# committed records. After a recovery it also keeps the epochs of lost entries from being used again.
+# An unclean election and a restore skip so many leader epochs, and `kbroker recover` more. The gap tells a replica that
+# its leader may lack committed records.
 LEADER_EPOCHS_SKIPPED = 1_000
 
 

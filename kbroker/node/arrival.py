@@ -29,6 +29,9 @@ class Facts(NamedTuple):
     log_removed: bool  # the directory of a member came without the cluster's log
     log_went_back: bool  # the cluster's log was damaged, or older than a peer remembers
     feature_level: int
+    follows_other_history: bool = (
+        False  # its partitions have followed a fork that the cluster's lineage lacks
+    )
 
 
 class Kind(Enum):
@@ -39,6 +42,9 @@ class Kind(Enum):
     OLDER_COPY = "older copy"  # it may lack records that the cluster has seen in it, and gets a new id
     CRASHED = "crashed"
     CLEAN = "clean"
+    OTHER_HISTORY = (
+        "other history"  # its records may have the offsets and epochs of the cluster's, and is refused
+    )
 
 
 class Report(Enum):
@@ -81,6 +87,9 @@ def decide(facts: Facts) -> Arrival:
 
 def _kind(facts: Facts, *, stopped_cleanly: bool) -> Kind:
     former = facts.former
+    # Rule L8. With its own log the directory is of this history, and a version before 0.10.0 has dropped the lineage.
+    if facts.follows_other_history and (facts.log_removed or facts.log_went_back):
+        return Kind.OTHER_HISTORY
     if former is None:
         return Kind.REMOVED if stopped_cleanly and facts.cluster_has_brokers else Kind.NEW
     if not former.same_directory:

@@ -11,10 +11,13 @@ from functools import partial
 from uuid import UUID
 
 from kbroker.cluster import commands as c
+from kbroker.cluster import replaced
 from kbroker.cluster.controller.seat import Seat
 from kbroker.cluster.heartbeats import Heartbeats
 from kbroker.cluster.isolation import Isolation
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
+from kbroker.cluster.lineage import Sighting
+from kbroker.cluster.log import Done
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
@@ -49,6 +52,8 @@ LEASE_SECONDS = 1.0  # longest wait for the first lease, without which groups ar
 LEAVE_SECONDS = 3.0
 # Time that appended records get to be committed before their partitions move: a producer may send them twice otherwise.
 COMMIT_SECONDS = 2.0
+# Longest time that a stopping broker waits until its peers have read that their history was replaced.
+PARTING_SECONDS = 1.0
 # Longest time that the first readiness waits for other brokers to connect. Caches of DNS keep an old address for 30 s.
 REACHED_SECONDS = 40.0
 
@@ -93,6 +98,7 @@ class Membership:
         self._incarnation = UUID(int=random.getrandbits(128))
         self._replicator: Replicator | None = None
         self._isolation: Isolation | None = None
+        self._cut_off: Callable[[bool], None] = lambda _: None
         self._ready = False
         self._closed = False
         # It was in all its in-sync sets once. Until then a rolling restart must not take the next broker away.
@@ -116,11 +122,16 @@ class Membership:
         )
         self.calls = PeerCalls(self.links, session=self._incarnation.bytes, clock=clock)
         self.links.on_rejected(lambda sentence: self._asking.refuse(StartError(sentence)))
+        self.links.on_replaced(self._replaced)
         self.links.on_disconnected(lambda peer: self._asking.wake())
 
     def leased(self) -> bool:
         """Tell whether the controller has heard of this broker within the last session, and the broker follows its log."""
         return self._heartbeats.leased
+
+    def sightings(self) -> list[Sighting]:
+        """Return the brokers of other histories that this one has met lately."""
+        return self.links.sightings()
 
     def why_not_ready(self) -> str | None:
         """Return the reason why the cluster keeps this broker from serving, or None."""
@@ -213,7 +224,7 @@ class Membership:
             clock=self._clock,
             leased=self.leased,
         )
-        await self._asking.insist(self.log.barrier, self.log.waiting_for)
+        await self._ask(self.log.barrier)
         startup.check_level(self.log.state)
         self._restoring.check(services, opened)
         await self._wait_for_recovered_broker()
@@ -272,6 +283,7 @@ class Membership:
 
     def watch_isolation(self, on_change: Callable[[bool], None]) -> None:
         """Call `on_change` when the broker is cut off from the cluster, and when that is over."""
+        self._cut_off = on_change
         self._isolation = Isolation(
             self.links,
             self._clock,
@@ -282,7 +294,17 @@ class Membership:
         )
 
     async def _propose(self, command: c.Command) -> None:
-        await self._asking.insist(partial(self.log.propose, command), self.log.waiting_for)
+        await self._ask(partial(self.log.propose, command))
+
+    async def _ask(self, ask: Callable[[Done], None]) -> None:
+        try:
+            await self._asking.insist(ask, self.log.waiting_for)
+        except StartError:
+            await self._parted()
+            raise
+
+    async def _parted(self) -> None:
+        await waiting.until(self._clock, lambda: not self.links.is_parting, PARTING_SECONDS)
 
     # -- events
 
@@ -309,6 +331,23 @@ class Membership:
         if self._ready:
             self._expel(str(error))
 
+    def _replaced(self) -> None:
+        """Stop at once and for good: the offsets that this broker would give out belong to a later history (rule L4)."""
+        folder = f"{self._settings.log_dir}/{startup.CLUSTER_FOLDER}"
+        try:
+            replaced.mark(self._disk, folder)
+        except OSError as error:
+            logger.error("not noted that the log was replaced", why=str(error), cure="keep this broker off")
+        self._stop_serving(StartError(replaced.sentence(folder)))
+
+    def _stop_serving(self, error: StartError) -> None:
+        """End the start or the broker, without a further response to any client."""
+        if self._isolation is not None:
+            self._isolation.stop()
+        self._cut_off(True)
+        self._log_refused(error)
+        self.log.close()
+
     def _changed(self, change: Change) -> None:
         self._asking.wake()
         for broker in change.brokers_changed:
@@ -331,6 +370,7 @@ class Membership:
 
     async def leave(self, services: Services) -> None:
         """Hand the partitions and the lead of the log to other brokers, as far as a majority agrees. Then close."""
+        await self._parted()
         await waiting.until(self._clock, partial(_all_committed, services.partitions), COMMIT_SECONDS)
         broker = self.registration.entry
         if broker is not None:

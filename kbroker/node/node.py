@@ -434,6 +434,7 @@ class Node:
             authenticator=self._authenticator(storage),
             authorizer=self._authorizer(storage),
             seat=self.membership.seat,
+            sightings=self.membership.sightings,
             backup=backup,
         )
         if services.authenticator and services.authorizer:

@@ -18,7 +18,7 @@ from kbroker.node.arrival import Arrival, Facts, Former, Kind, Report
 from kbroker.observe import logs
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
-from kbroker.storage.identity import UNKNOWN_EPOCH
+from kbroker.storage.identity import HISTORY_ID, META_FILE, UNKNOWN_EPOCH
 
 logger = logs.get_logger("cluster")
 
@@ -92,6 +92,7 @@ class Registration:
         if (before := state.brokers.get(self._settings.node_id)) is not None:
             is_same = before.directory == directory.identity.directory_id
             former = Former(before.epoch, same_directory=is_same, before_recovery=recovery.is_awaited(before))
+        followed = {0, self._log.log_id, *(fork.id for fork in state.parts.ids.lineage)}
         return Facts(
             opened.clean_epoch,
             former,
@@ -99,10 +100,17 @@ class Registration:
             log_removed=directory.disk.exists(_log_removed_path(directory)),
             log_went_back=self._log.went_back,
             feature_level=state.feature_level,
+            follows_other_history=bool(opened.partitions) and directory.identity.history_id not in followed,
         )
 
     def _settle_directory(self, kind: Kind, *, log_removed: bool) -> None:
         directory = self._directory
+        if kind is Kind.OTHER_HISTORY:
+            raise StartError(
+                f"the partitions in {directory.path} have followed a recovery or a restore that this cluster does not "
+                "come from, and would be mixed with its records: start this broker on an empty data directory. If no "
+                f"client has written to that other history, remove the line {HISTORY_ID} from {META_FILE} instead"
+            )
         if kind is Kind.REMOVED:
             logger.warning(
                 "broker was removed from the cluster, and joins it again without its replicas",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kbroker.cluster.journal import RAFT_JOURNAL
+from kbroker.cluster.lineage import Sighting
 from kbroker.cluster.local import LocalLog
 from kbroker.config import Settings
 from kbroker.node import startup, waiting
@@ -39,6 +40,10 @@ class Standalone:
     def leased(self) -> bool:
         """Return True: no other broker can take this one's place."""
         return True
+
+    def sightings(self) -> list[Sighting]:
+        """Return nothing: a single broker meets no other."""
+        return []
 
     def open_log(self, folder: str, opened: Opened) -> LocalLog:
         """Open the cluster's log."""

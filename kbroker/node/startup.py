@@ -10,7 +10,7 @@ from contextlib import closing
 from typing import NamedTuple
 from uuid import UUID
 
-from kbroker.cluster import features
+from kbroker.cluster import features, lineage, replaced
 from kbroker.cluster.commands import EpochFloor, RegisterBroker
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.cluster.state import ClusterState
@@ -85,6 +85,7 @@ async def open_storage(
             check_acls(opened.partitions)  # now, since Kafka refuses this folder
             disk.mkdir(folder)
             disk.sync_dir(settings.log_dir)
+        replaced.check(disk, folder)
         return Storage(directory, open_log(folder, opened), opened)
     except BaseException:
         if directory.unchecked:
@@ -148,6 +149,7 @@ async def checkpointed(directory: LogDirectory, logs: list[PartitionLog]) -> boo
 async def open_partitions(services: Services, folders: dict[TopicPartition, UUID]) -> None:
     """Recover the logs of the cluster's topics. Folders of deleted topics are removed, unknown ones put aside."""
     state, directory, partitions = services.cluster.state, services.directory, services.partitions
+    directory.follow(lineage.id_of(state.parts.ids.lineage))
     progress = Progress(services.clock, services.settings.log_dir, len(folders))
     for number, (tp, topic_id) in enumerate(folders.items()):
         topic = state.topics.get(tp.topic)

@@ -109,6 +109,11 @@ CLUSTER_REPAIRS = _cluster.add(
     Counter, "kbroker_cluster_log_repairs_total",
     help="Times that this broker found its Raft journal damaged, and wrote or copied it anew.",
 )
+OTHER_HISTORY = _cluster.add(
+    Gauge, "kbroker_other_history_brokers", "history",
+    help="Brokers of another history of this cluster that this broker has met in the last 30 s: "
+    "of one that a recovery has replaced, or of a rival.",
+)
 LEADERLESS = _cluster.add(
     Gauge, "kbroker_leaderless_partitions",
     help="Partitions of the whole cluster that have no leader.",

@@ -19,6 +19,7 @@ class Kind(StrEnum):
     CERTIFICATE = "certificate"
     CLOSED = "closed"  # nothing listens at the address
     CLUSTER = "cluster"
+    HISTORY = "history"  # see `Histories`
     ID_LINKED = "id linked"  # a third broker has a link to another process with the id
     ID_TAKEN = "id taken"  # both ends have the same id
     ITSELF = "itself"

@@ -137,7 +137,7 @@ class Dialer:
             timer.cancel()
             if refusal is None:  # a second address that a firewall blocks would delay the news of its end
                 self._book.see(peer, None)
-            elif by != peer:
+            elif by != peer or refusal.kind == Kind.HISTORY:
                 try_seen()
             race.end(refusal, by, explains=True)
 
@@ -168,7 +168,8 @@ class Dialer:
                 done(*min(failures, key=_rank, default=(Refusal(Kind.UNKNOWN, "no address is known"), None)))
 
         def tried(name: Address, ips: list[str], refusal: Refusal | None, by: int | None) -> None:
-            if refusal is None or by == peer:
+            # A broker that was given up may have returned to the address that its id is configured with.
+            if refusal is None or (by == peer and refusal.kind != Kind.HISTORY):
                 return done(refusal and _at(name, refusal), by)
             failures.append((_at(name, refusal), by))
             return try_next(name, ips)

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
+from kbroker.cluster.peers import PAYLOAD_BYTES_MAX
 from kbroker.errors import ProtocolError
 from kbroker.observe import logs
 from kbroker.peers.accepted import Accepted, Step
@@ -56,6 +57,8 @@ class Host(Protocol):
 
     def admit(self, own: Hello, other: Hello, certificate: dict[str, Any] | None) -> Refusal | None: ...
 
+    def hear_refusal(self, refusal: Refusal, certificate: dict[str, Any] | None) -> None: ...
+
     def has_link(self, peer: int) -> bool: ...
 
     def take_link(self, wire: Wire, other: Hello) -> None: ...
@@ -78,12 +81,18 @@ class Handshakes:
         new_wire = partial(Wire, net=net, turn=turn, scratch=memoryview(bytearray(READ_BYTES)))
         self._tools = _Tools(host, tls, net, clock, new_wire)
         self._opened: dict[_Handshake, None] = {}
+        self._parting: dict[_Handshake, None] = {}
         self._accepted = Accepted(clock)
 
     @property
     def has_callers(self) -> bool:
         """Whether a broker that has connected to this one is neither admitted nor refused yet."""
         return len(self._accepted) > 0
+
+    @property
+    def is_parting(self) -> bool:
+        """Whether a former peer may not have read yet why its link has ended."""
+        return bool(self._parting)
 
     def open(self, ip: str, port: int, to: int | None, done: Done, further: Further | None = None) -> None:
         """Connect to a broker: for a link, or with `further` for a further connection."""
@@ -99,9 +108,15 @@ class Handshakes:
         self._accepted.add(ip, handshake)
         handshake.accept(sock, listener, speaks_tls, partial(self._accepted.schedule, ip, handshake))
 
+    def part(self, wire: Wire, refusal: Refusal) -> None:
+        """Take back the wire of a link, and close it once the peer has read why."""
+        handshake = _Handshake(self._tools, lambda ended: self._parting.pop(ended, None), lambda *_: None)
+        self._parting[handshake] = None
+        handshake.part(wire, refusal)
+
     def close(self) -> None:
         """End all handshakes without an outcome."""
-        for handshake in list(self._opened):
+        for handshake in [*self._opened, *self._parting]:
             handshake.close()
         self._accepted.close()
 
@@ -161,6 +176,11 @@ class _Handshake:
         self._wire.pace_handshake(schedule)
         return self._limit(HANDSHAKE_SECONDS) if fits else self._refuse(self._wire, protocol_mismatch())
 
+    def part(self, wire: Wire, refusal: Refusal) -> None:
+        self._wire = wire
+        wire.pass_to(self, frame_bytes_max=PAYLOAD_BYTES_MAX + 1)
+        self._refuse(wire, refusal)
+
     def _own(self) -> Hello:
         ends = None if self._wire is None else self._wire.ends()
         own = replace(self._tools.host.hello(), to=self._to, socket=ends[0] if ends else None)
@@ -173,6 +193,7 @@ class _Handshake:
         message = decode(channel, payload)
         if isinstance(message, Refusal) and (self._attempt or self._admitted):
             self._peer = message.by
+            self._tools.host.hear_refusal(message, wire.certificate())
             self.close()
             self._tell(message)
         elif isinstance(message, Hello) and self._admitted is None:

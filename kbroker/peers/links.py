@@ -12,6 +12,7 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
+from kbroker.cluster.lineage import History, Sighting
 from kbroker.cluster.peers import (
     PAYLOAD_BYTES_MAX,
     SEARCH_SECONDS_MAX,
@@ -35,6 +36,7 @@ from kbroker.peers.connections import FurtherConnections
 from kbroker.peers.dialer import PAUSE_SECONDS_MIN, Dialer
 from kbroker.peers.entrance import Entrance
 from kbroker.peers.handshakes import Further, Handshakes
+from kbroker.peers.histories import Histories
 from kbroker.peers.messages import HEADER, LINK_CHANNEL, Hello, News, Ping, Refusal, decode, frame_of
 from kbroker.peers.refusals import Refusals, sentence_of
 from kbroker.peers.tls import LinkTls
@@ -51,6 +53,9 @@ SILENT_TICKS_MAX = 6
 TICKS_PER_CONNECTION_CHECK = 15
 # Time without a leader after which all known brokers are asked for one. An election takes less, and opens no links.
 SEARCH_AFTER_SECONDS = 0.9
+# A version before 0.10.0 knows no lineage. It keeps its link for so long: it ends by itself if it sees a majority of
+# another log.
+OLDER_VERSION_SECONDS = 2.0
 
 _PING = frame_of(Ping())
 
@@ -72,6 +77,7 @@ class _Link:
         self.peer = BrokerId(hello.node_id)
         self.ticks = 0
         self.silent_ticks = 0
+        self.kept_until = 0.0  # although it leads to another history
         self.on_frame = partial(on_frame, self)
         self.on_end = partial(on_end, self)
 
@@ -119,10 +125,19 @@ class Links:
         self._on_disconnected: list[PeerEvent] = []
         self._on_gone: list[PeerEvent] = []
         self._on_rejected: Callable[[str], None] | None = None
+        self._on_replaced: Callable[[], None] = lambda: None
+        self._untold: dict[int, tuple[UUID, History]] = {}  # the logs of processes whose Hello names none
+        self._is_closed = False
         self._served: dict[int, tuple[OnFrame, OnClose]] = {}  # by purpose
         self._timer: Timer | None = None
         self._book = AddressBook(settings.inter_broker_listener, voters, self._endpoints_of)
         self._refusals = Refusals(self.voters, clock)
+        self._histories = Histories(
+            self.node_id,
+            clock,
+            linked=lambda: filter(None, (link.hello.history for link in self._links.values())),
+            on_replaced=self._replaced,
+        )
         self._entrance = Entrance(net=net, clock=clock)
         self._handshakes = Handshakes(self, tls, net=net, turn=turn, clock=clock)
         self._further = FurtherConnections(net=net, turn=turn, threads=threads)
@@ -157,6 +172,7 @@ class Links:
 
     def close(self) -> None:
         """Close all links and connections. `on_disconnected` is not called. Idempotent."""
+        self._is_closed = True
         if self._timer is not None:
             self._timer.cancel()
         self._dialer.close()
@@ -179,6 +195,19 @@ class Links:
     def on_rejected(self, call: Callable[[str], None]) -> None:
         """Call `call(sentence)` once if the cluster refuses this broker for a reason that waiting does not cure."""
         self._on_rejected = call
+
+    def on_replaced(self, call: Callable[[], None]) -> None:
+        """Call `call` once if this broker learns of a recovery of its history. Every peer is told so, and refused."""
+        self._on_replaced = call
+
+    @property
+    def is_parting(self) -> bool:
+        """Whether a peer may not have read yet that the history of both was replaced."""
+        return self._handshakes.is_parting
+
+    def sightings(self) -> list[Sighting]:
+        """Return the brokers of other histories that this one has met lately."""
+        return self._histories.sightings
 
     # -- Peers
 
@@ -235,12 +264,24 @@ class Links:
         answered = self._dialer.has_asked_all and not self._handshakes.has_callers
         return listened >= seconds and (answered or listened >= SEARCH_SECONDS_MAX)
 
-    def set_cluster(self, cluster_id: str, founders: tuple[int, ...]) -> None:
-        """Name this broker's cluster. A connected peer of another cluster is not listened to any more."""
+    def set_history(self, history: History, founders: tuple[int, ...]) -> None:
+        """Name this broker's log. A connected peer of another cluster or history loses its link."""
+        self._histories.set_own(history)
+        own = self._histories.own
         self._hello = replace(self._hello, voters=founders)  # versions before 0.7.0 admit no other list
-        if cluster_id != self._hello.cluster_id:
-            self._hello = replace(self._hello, cluster_id=cluster_id)
+        if own != self._hello.history:
+            self._hello = replace(self._hello, cluster_id=history.cluster_id, history=own)
             self._send_news()
+            self._review_later(0.0)
+
+    def note_log(self, peer: BrokerId, history: History) -> None:
+        """Take the history of a peer that has not named it."""
+        link = self._links.get(peer)
+        if link is not None and link.hello.history is None:
+            link.hello = replace(link.hello, history=history)
+            link.kept_until = self._clock.monotonic() + OLDER_VERSION_SECONDS
+            self._untold[peer] = link.hello.incarnation, history
+            self._review_later(0.0)
 
     # -- PeerConnections
 
@@ -287,6 +328,9 @@ class Links:
             refusal := check_certificate(certificate, other.node_id, self._certificate_names)
         ):
             return refusal
+        # Before all else: a broker that was given up may meet the one that has its id or its address now.
+        if refusal := self._meet(other):
+            return refusal
         peer = BrokerId(other.node_id)
         if other.link and peer in self._links:
             self._links[peer].wire.send(_PING)  # a machine that has lost the link answers with a reset
@@ -295,6 +339,13 @@ class Links:
         if not other.link and other.purpose not in self._served:
             return Refusal(Kind.BUSY, f"broker {self.node_id} is starting")
         return None
+
+    def hear_refusal(self, refusal: Refusal, certificate: dict[str, Any] | None) -> None:
+        """Note the history that a refusal names, if a broker has sent it."""
+        if refusal.by is None or refusal.history is None:
+            return
+        if certificate is None or not check_certificate(certificate, refusal.by, self._certificate_names):
+            self._histories.meet(refusal.by, refusal.history)
 
     def has_link(self, peer: int) -> bool:
         """Return whether a peer is connected."""
@@ -318,6 +369,8 @@ class Links:
         self._book.see(link.peer, link.seen_at)
         logger.info("broker connected", broker=link.peer, tls=wire.certificate() is not None)
         self._send_news()
+        if self._hello.history is None:
+            self._review_later(0.0)
         for call in list(self._on_connected):
             call(link.peer)
 
@@ -347,16 +400,49 @@ class Links:
     def _endpoints_of(self, broker: BrokerId) -> Sequence[Endpoint]:
         return self._registered(broker) or self.voters.endpoints_of(broker)
 
+    # -- other histories
+
+    def _meet(self, other: Hello) -> Refusal | None:
+        incarnation, untold = self._untold.get(other.node_id, (None, None))
+        history = other.history or (untold if incarnation == other.incarnation else None)
+        return self._histories.meet(other.node_id, history)
+
+    def _replaced(self) -> None:
+        self._on_replaced()
+        self._further.close()
+        self._review()
+
+    def _review_later(self, seconds: float) -> None:
+        self._clock.call_at(self._clock.monotonic() + seconds, self._review)
+
+    def _review(self) -> None:
+        """End the links that lead to another history, and tell their peers why."""
+        for link in () if self._is_closed else list(self._links.values()):
+            refusal = self._meet(link.hello)
+            if refusal is None or self._links.get(link.peer) is not link:
+                continue
+            self._refusals.log(refusal, link.peer)
+            self._further.close_those_of(link.peer)
+            if (seconds := link.kept_until - self._clock.monotonic()) > 0:
+                self._review_later(seconds + PAUSE_SECONDS_MIN)
+            else:
+                self._handshakes.part(link.wire, refusal)
+                self._forget(link, refusal.why)
+
     # -- open links
 
     def _received(self, link: _Link, channel: int, payload: bytes) -> None:
         message = decode(channel, payload) if channel == LINK_CHANNEL else None
         if isinstance(message, News):
-            link.hello = replace(link.hello, cluster_id=message.cluster_id)
+            if message.history not in (None, link.hello.history):
+                self._review_later(0.0)
+            history = message.history or link.hello.history
+            link.hello = replace(link.hello, cluster_id=message.cluster_id, history=history)
         refusal = check_cluster(self._hello, link.peer, link.hello.cluster_id)
         if refusal := refusal or (message if isinstance(message, Refusal) else None):
             self._refusals.log(refusal, link.peer)
             self._drop(link, refusal.why)
+            self._histories.meet(link.peer, refusal.history)
         elif isinstance(message, News):
             self._learn(message)
         elif channel in self._receivers:
@@ -367,7 +453,7 @@ class Links:
             voter: self._links[voter].hello.endpoints for voter in self.voters if voter in self._links
         }
         seen: dict[int, Address] = {peer: link.seen_at for peer, link in self._links.items() if link.seen_at}
-        frame = frame_of(News(self._hello.cluster_id, known, seen))
+        frame = frame_of(News(self._hello.cluster_id, known, seen, self._hello.history))
         for link in self._links.values():
             link.wire.send(frame)
 
@@ -409,8 +495,10 @@ class Links:
 
     def _drop(self, link: _Link, why: str) -> None:
         link.wire.close()
-        if self._links.get(link.peer) is not link:
-            return
+        if self._links.get(link.peer) is link:
+            self._forget(link, why)
+
+    def _forget(self, link: _Link, why: str) -> None:
         del self._links[link.peer]
         self._lost.add(link.peer)
         self._refusals.note(link.peer, Refusal(Kind.NETWORK, why))

@@ -20,6 +20,7 @@ from uuid import UUID
 
 import msgspec
 
+from kbroker.cluster.lineage import History
 from kbroker.errors import ProtocolError
 from kbroker.model import Endpoint
 
@@ -29,7 +30,7 @@ VERSION_MAX = 1
 
 LINK_CHANNEL = 0
 HEADER = Struct(">IB")  # the size counts the channel and the payload
-# Largest frame of a peer that has not been admitted. A Hello takes about 300 bytes.
+# Largest frame of a peer that has not been admitted. A Hello takes about 300 bytes, and 60 more for each fork.
 HELLO_BYTES_MAX = 16 << 10
 
 # The preamble is a Kafka request with an API key that Kafka does not have: any other listener refuses it in a known way.
@@ -61,6 +62,7 @@ class Hello(msgspec.Struct, frozen=True, tag=1):
     socket: tuple[str, int] | None = None  # the sender's end of this connection, as the sender sees it
     listener_host: str = ""  # to which its inter-broker listener is bound
     purpose: int = 0  # of a further connection: one of `cluster.peers.Purpose`, or a later version's
+    history: History | None = None  # None: it has no Raft journal, or is of a version before 0.10.0
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=2):
@@ -70,6 +72,9 @@ class Refusal(msgspec.Struct, frozen=True, tag=2):
     why: Annotated[str, msgspec.Meta(max_length=2000)]
     cure: Annotated[str, msgspec.Meta(max_length=2000)] = ""
     by: _Id | None = None
+    history: History | None = (
+        None  # the one that stands between the two: the sender's, or one that replaces it
+    )
 
 
 class Begin(msgspec.Struct, frozen=True, tag=3):
@@ -81,11 +86,12 @@ class Ping(msgspec.Struct, frozen=True, tag=4):
 
 
 class News(msgspec.Struct, frozen=True, tag=5):
-    """The sender's cluster id, and the addresses of the brokers that it has links to."""
+    """The sender's cluster id and history, and the addresses of the brokers that it has links to."""
 
     cluster_id: _ClusterId | None
     voters: dict[_Id, Sequence[Endpoint]]
     seen_at: dict[_Id, tuple[str, int]] = {}  # see `AddressBook.seen_at`
+    history: History | None = None
 
 
 LinkMessage = Hello | Refusal | Begin | Ping | News

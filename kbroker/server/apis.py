@@ -257,6 +257,7 @@ OWN_APIS: dict[int, Api] = {
     27501: _api("handlers.moves.handle_describe_moves", 0, 0, on_cluster(Op.DESCRIBE)),
     27502: _api("handlers.moves.handle_alter_moves", 0, 0, on_cluster(Op.ALTER, audited=True)),
     27503: _api("handlers.backup.handle_describe_backup", 0, 0, on_cluster(Op.DESCRIBE)),
+    27504: _api("handlers.history.handle_describe_history", 0, 0, NOTHING),
     27510: _api(
         "handlers.dead_letters.handle_describe_dead_letters", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)
     ),

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from kbroker.bucket.backup import Backup
     from kbroker.cluster.controller.seat import Seat
+    from kbroker.cluster.lineage import Sighting
     from kbroker.cluster.log import ReplicatedLog
     from kbroker.config import Settings
     from kbroker.coordination.feature_gate import FeatureGate
@@ -62,3 +63,6 @@ class Services:
     authorizer: Authorizer | None = None  # None: no ACLs and no audit log
     seat: Seat | None = None  # None: the broker runs alone
     backup: Backup | None = None  # None: the broker has no bucket
+    sightings: Callable[[], list[Sighting]] = (
+        list  # the brokers of other histories that this one has met lately
+    )

@@ -277,6 +277,11 @@ class LogDirectory:
         if cluster_id != self.identity.cluster_id:
             self._identify(lambda old: old._replace(cluster_id=cluster_id))
 
+    def follow(self, history_id: int) -> None:
+        """Write down the history that the partitions follow from now on."""
+        if history_id != self.identity.history_id:
+            self._identify(lambda old: old._replace(history_id=history_id))
+
     def renew_id(self) -> None:
         """Give the directory a new id: it may lack records that the cluster has seen in it."""
         self._identify(lambda old: old._replace(directory_id=new_uuid(self.random)))

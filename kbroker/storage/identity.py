@@ -22,6 +22,7 @@ UNKNOWN_EPOCH = -1
 # The version of meta.properties while the directory has a journal. Apache Kafka and releases without a journal refuse it.
 JOURNAL_META_VERSION = "2"
 _JOURNAL_ID = "kbroker.journal.id"
+HISTORY_ID = "kbroker.history.id"
 
 
 class Identity(NamedTuple):
@@ -31,6 +32,7 @@ class Identity(NamedTuple):
     node_id: int
     directory_id: UUID  # of this directory: one that was wiped is another
     journal_id: int = 0  # of the journal, which a start must replay; 0: there is none
+    history_id: int = 0  # of the last recovery or restore that the partitions have followed; 0: none
 
 
 def claim(
@@ -64,6 +66,7 @@ def claim(
         journal_id = int(values.get(_JOURNAL_ID, "0"))
         if not 0 <= journal_id < 1 << 64:
             raise ValueError(f"its {_JOURNAL_ID} is out of range")
+        history_id = int(values.get(HISTORY_ID, "0"))
     except ValueError as error:
         raise StartError(
             f"{meta} cannot be read ({error}): restore it, or start with an empty data directory"
@@ -94,6 +97,7 @@ def claim(
         node_id,
         directory_id or new_uuid(random),
         journal_id,
+        history_id,
     )
     if directory_id is None or not found_cluster:
         write_identity(disk, path, identity, fsync=fsync)
@@ -113,6 +117,7 @@ def write_identity(disk: Disk, path: str, identity: Identity, *, fsync: bool) ->
         "node.id": str(identity.node_id),
         "directory.id": uuid_text(identity.directory_id),
         _JOURNAL_ID: str(identity.journal_id or ""),
+        HISTORY_ID: str(identity.history_id or ""),
     }
     known = {name: value for name, value in values.items() if value}
     write_properties(disk, f"{path}/{META_FILE}", known, fsync=fsync)

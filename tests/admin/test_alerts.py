@@ -14,8 +14,10 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import Producer
 
+from kbroker.cli import main
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.cluster import ElectLeadersRequest
 from kbroker.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol
@@ -314,6 +316,23 @@ def test_a_broker_that_stays_reports_the_loss_of_another_and_then_of_the_majorit
     eventually(lambda: prometheus.is_quiet("KbrokerNoController"), "two brokers have a controller")
     cluster.kill(1)
     assert "majority" in prometheus.fired("KbrokerNoController")
+
+
+def test_two_recovered_directories_report_each_other(watched_cluster):
+    cluster, _, targets = watched_cluster
+    cluster.kill(0, 1, 2)
+    for id in 0, 1:
+        recovered = CliRunner().invoke(main, ["recover", "--data-dir", str(cluster[id].data_dir), "--yes"])
+        assert 0 == recovered.exit_code, recovered.output
+
+    cluster.start(0, 1, wait=False)
+
+    for id in 0, 1:
+        assert "meets 1 of the brokers of another history" in targets[id].fired("KbrokerOtherHistory")
+        status = ["cluster", "status", "-b", f"127.0.0.1:{cluster[id].port()}"]
+        rows = [line.split("\t") for line in CliRunner().invoke(main, status).stdout.splitlines()]
+        assert ["recovery"] == [row[1] for row in rows if row[0] == "lineage"]
+        assert [(f"{1 - id}", f"{id}")] == [(row[1], row[4]) for row in rows if row[0] == "other-history"]
 
 
 def test_records_that_an_unclean_leader_lacks_are_put_aside(watched_cluster):

@@ -6,6 +6,7 @@ import uuid
 
 import pytest
 
+from kbroker.cluster.lineage import History
 from kbroker.cluster.peers import PAYLOAD_BYTES_MAX, Channel
 from kbroker.cluster.voters import VoterSet
 from kbroker.errors import ProtocolError
@@ -210,8 +211,8 @@ def test_one_stranger_does_not_reject_a_broker_that_waits_for_its_cluster(stage)
 def test_linked_brokers_that_join_different_clusters_hear_nothing_more_of_each_other(stage):
     a, b = stage.linked(stage.start(0), stage.start(1))
 
-    a.links.set_cluster("ours", (0, 1, 2))
-    b.links.set_cluster("theirs", (0, 1, 2))
+    a.links.set_history(History("ours", 1), (0, 1, 2))
+    b.links.set_history(History("theirs", 2), (0, 1, 2))
     b.links.send(0, Channel.RAFT, b"of theirs")
     stage.until(lambda: not a.connected and not b.connected)
 

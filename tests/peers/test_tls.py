@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from kbroker.cluster.lineage import RECOVERY, Fork, History
 from kbroker.cluster.peers import Channel
 from kbroker.config import Settings
 from kbroker.errors import StartError
@@ -64,6 +65,21 @@ def test_a_wrong_certificate_is_refused_in_one_line(
     assert logged in line
     assert "cure=" in line
     assert ([], [None]) == (a.events, opened)
+
+
+@pytest.mark.parametrize("certified_id, stops", [(0, True), (2, False)])
+def test_only_a_refusal_under_the_right_certificate_tells_of_a_recovery(
+    stage, certificates, certified_id, stops
+):
+    recovered = stage.start(0, certificates.of_broker(certified_id), protocol="SSL")
+    recovered.links.set_history(History("c", 2, (Fork(RECOVERY, 2, "c", 1, 0),)), (0, 1, 2))
+    member, told = stage.start(3, certificates.of_broker(3), protocol="SSL"), []
+    member.links.set_history(History("c", 1), (0, 1, 2))
+    member.links.on_replaced(lambda: told.append(True))
+
+    stage.until(lambda: "has replaced" in member.links.why_missing(0))
+
+    assert [True] * stops == told
 
 
 def test_the_opener_checks_the_certificate_too(stage, certificates):

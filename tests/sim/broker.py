@@ -9,6 +9,7 @@ from fnmatch import fnmatchcase
 from functools import partial
 from random import Random
 
+from kbroker.cluster.raft import recovery
 from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.errors import StartError
@@ -194,6 +195,14 @@ class SimBroker:
         self._note("disk restored from a copy")
         self.lost_disks.append(self.disk)
         self.disk = self._copy_of(backup)
+
+    def recover(self) -> None:
+        """Run `kbroker recover` on the data directory."""
+        assert not self.running
+        self._note("kbroker recover")
+        folder = f"{DATA_DIR}/cluster"
+        found = recovery.plan(self.disk, folder, int(self.options["node.id"]))
+        recovery.carry_out(self.disk, folder, found, self._random)
 
     def move_directory(self) -> None:
         """Replace the data directory by a copy of which nothing is synced, as a move to another volume does."""

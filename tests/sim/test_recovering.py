@@ -2,18 +2,10 @@
 
 import pytest
 
-from kbroker.cluster.raft import recovery
-from kbroker.errors import StartError
-from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 
-FOLDER = f"{DATA_DIR}/cluster"
 # Replicas of the topic `t`: beside the lost brokers 1 and 2, on them and one survivor, and on survivors only.
 REPLICAS = [[0, 1, 2], [1, 2, 3], [1, 3, 4], [2, 4, 0], [3, 4, 0]]
-
-
-def recover(sim, id):
-    recovery.carry_out(sim[id].disk, FOLDER, recovery.plan(sim[id].disk, FOLDER, id), sim.random)
 
 
 @pytest.fixture
@@ -27,7 +19,7 @@ def recovered(sim):
         broker.kill()
     sim[0].wipe()
     sim[1].wipe()
-    recover(sim, 2)
+    sim[2].recover()
     return sim
 
 
@@ -98,7 +90,7 @@ def test_a_recovered_broker_that_starts_alone_serves_its_replicas(recovered):
 def test_survivors_keep_all_records_without_an_unclean_election(five, chosen, end):
     sim = five
     lose_disks(sim, 1, 2, end=end)
-    recover(sim, chosen)
+    sim[chosen].recover()
     for id in {0, 3, 4} - {chosen}:
         sim[id].remove("cluster")
 
@@ -114,7 +106,7 @@ def test_survivors_keep_all_records_without_an_unclean_election(five, chosen, en
 def test_survivors_whose_old_log_was_left_end_and_lose_nothing(five):
     sim = five
     lose_disks(sim, 1, 2)
-    recover(sim, 0)
+    sim[0].recover()
 
     for broker in sim.brokers:
         broker.start()
@@ -132,7 +124,7 @@ def test_a_recovered_replica_that_was_behind_gives_way_to_a_longer_log(five):
     sim.stop(sim[3])
     sim.wait(sim.client.produce("t", 4, b"b"))
     lose_disks(sim, 1, 2, end="stop")
-    recover(sim, 3)  # not the most recent directory
+    sim[3].recover()  # not the most recent directory
     sim[0].remove("cluster")
     sim[4].remove("cluster")
 
@@ -151,7 +143,7 @@ def test_a_deposed_leaders_longer_log_gives_way_to_committed_records(five):
     sim.heal()
     sim.wait(sim.client.produce("t", 4, b"b"))
     lose_disks(sim, 0, 2)
-    recover(sim, 3)  # it does not know that it was deposed
+    sim[3].recover()  # it does not know that it was deposed
     sim[1].remove("cluster")
     sim[4].remove("cluster")
 
@@ -169,36 +161,12 @@ def test_older_copies_are_not_compared_without_the_recovered_directory(sim):
     for broker, copy in zip(sim.brokers, copies, strict=False):
         broker.restore(copy)
         broker.remove("cluster")
-    recover(sim, 2)
+    sim[2].recover()
     sim[2].disk_seconds = 0.3
 
     sim.start()
 
     assert [b"a", b"b"] == sim.wait(sim.client.values("t"))
-
-
-def test_of_two_recovered_directories_one_ends_before_it_leads(five):
-    sim = five
-    lose_disks(sim, 1, 2)
-    recover(sim, 0)
-    recover(sim, 3)
-
-    with pytest.raises(StartError, match="another log"):
-        sim.start(sim[0], sim[3])
-
-    assert not sim[0].lines("has a leader leader=0")[1:] + sim[3].lines("has a leader leader=3")
-
-
-def test_a_recovery_beside_a_cluster_that_has_a_controller_ends_only_that_broker(five):
-    sim = five
-    sim.stop(sim[4])
-    recover(sim, 4)
-
-    with pytest.raises(StartError, match="which can elect a controller: remove that folder"):
-        sim.start(sim[4])
-
-    assert [[b"a"]] * 5 == values(sim)
-    assert all(broker.serving for broker in sim.brokers[:4])
 
 
 @pytest.mark.parametrize(

@@ -110,7 +110,10 @@ class Process:
     def on_disconnected(self, call):
         self.tell_disconnected = call
 
-    def set_cluster(self, cluster_id, founders):
+    def set_history(self, history, founders):
+        pass
+
+    def note_log(self, peer, history):
         pass
 
     def has_searched(self, seconds):

@@ -91,6 +91,19 @@ groups:
             Start the voters that are missing, or repair the network between them. Until then no topic can be changed and
             no leader moves.
 
+      - alert: KbrokerOtherHistory
+        expr: sum without (history) (kbroker_other_history_brokers) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: A second history of the cluster is running
+          description: >-
+            {{ $labels.instance }} meets {{ $value }} of the brokers of another history, which may take writes too.
+          runbook: >-
+            `kbroker cluster status` names its brokers. Choose one history, stop the brokers of the other, and follow
+            docs/recovery.md.
+
       - alert: KbrokerBrokersFenced
         expr: kbroker_fenced_brokers > 0
         for: 10m

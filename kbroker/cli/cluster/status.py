@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -20,7 +21,7 @@ ROWS_MAX = 20  # of partitions and of moves, on a terminal
 @click.command()
 @remote
 async def status(session: Session) -> None:
-    """Show brokers, their disks, unhealthy partitions, racks that must not fail, moves, and the backup.
+    """Show brokers, their disks, unhealthy partitions, racks that must not fail, moves, the backup, and other histories.
 
     Changes nothing. The exit code is 1 if a partition refuses reads or writes, or if there is no controller.
     """
@@ -45,6 +46,8 @@ async def status(session: Session) -> None:
         "survives_rack_loss": None if health.rack_risks is None else not health.rack_risks,
         "rack_risks": [each._asdict() for each in health.rack_risks or ()],
         "backup": None if health.backup is None else health.backup._asdict(),
+        "lineage": [each._asdict() for each in health.lineage],
+        "other_histories": [each._asdict() for each in health.other_histories],
     }
     if session.json:
         session.document(document)
@@ -120,6 +123,16 @@ def _show(document: dict[str, Any], brokers: Sequence[BrokerHealth]) -> None:
     if backup := document["backup"]:
         row = (backup["url"], backup["point"], backup["unsaved_seconds"], backup["problem"])
         _section("backup", ["backup", ">whole point", ">unsaved seconds", "reason"], [row])
+    _section(
+        "lineage",
+        ["continued by", "time", "from cluster"],
+        [(each["kind"], _time_text(each["time_ms"]), each["from_cluster"]) for each in document["lineage"]],
+    )
+    _section(
+        "other-history",
+        [">broker of another history", "cluster", "replaced", "met by", "reason"],
+        [tuple(each.values()) for each in document["other_histories"]],
+    )
 
 
 def _section(
@@ -133,6 +146,10 @@ def _section(
         if rows_max is not None and len(rows) > rows_max:
             heading(f"and {len(rows) - rows_max} more; a pipe or -o json gets all")
         click.echo()
+
+
+def _time_text(time_ms: int | None) -> str | None:
+    return None if time_ms is None else f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def _share_used(broker: BrokerHealth) -> str | None:

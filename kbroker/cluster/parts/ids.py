@@ -1,9 +1,10 @@
-"""`Ids`: the cluster's id, and the ids that the cluster gives out."""
+"""`Ids`: the cluster's id and lineage, and the ids that the cluster gives out."""
 
 from __future__ import annotations
 
 from kbroker.cluster import commands as c
 from kbroker.cluster.entities import Change
+from kbroker.cluster.lineage import Fork, Lineage, extended
 from kbroker.cluster.parts.part import Handlers
 from kbroker.cluster.snapshot import Snapshot
 
@@ -14,6 +15,7 @@ class Ids:
     def __init__(self) -> None:
         self.cluster_id = ""
         self.next_producer_id = 0
+        self.lineage: Lineage = ()
         self.handlers: Handlers = {
             c.FormCluster: self._form_cluster,
             c.AllocateProducerIds: self._allocate_producer_ids,
@@ -22,10 +24,16 @@ class Ids:
     def write_to(self, saved: Snapshot) -> None:
         """Set the ids of a new snapshot."""
         saved.cluster_id, saved.next_producer_id = self.cluster_id, self.next_producer_id
+        saved.lineage = self.lineage
 
     def install(self, saved: Snapshot, change: Change) -> None:
         """Take the ids of a snapshot."""
         self.cluster_id, self.next_producer_id = saved.cluster_id, saved.next_producer_id
+        self.lineage = saved.lineage
+
+    def fork(self, fork: Fork) -> None:
+        """Begin a history. No other broker has this state yet."""
+        self.lineage = extended(self.lineage, fork)
 
     def _form_cluster(self, command: c.FormCluster, change: Change) -> str:
         if not self.cluster_id:

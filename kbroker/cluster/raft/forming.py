@@ -51,8 +51,8 @@ def refusal(node_id: int, voters: Voters, standings: Standings, folder: str) -> 
     """Return why this broker cannot be part of the cluster, with the cure; None if it can."""
     own = standings[node_id]
     others = {id: each for id, each in standings.items() if id != node_id}
-    if own.origin:
-        return _refusal_of_other_log(node_id, voters, standings, folder)
+    if own.origin:  # the links keep brokers of other logs away, and `cluster.lineage` says which side stops
+        return None
     if own.ran_alone:
         return _refusal_of_single(node_id, voters, others, folder)
     for id, each in others.items():
@@ -95,37 +95,6 @@ def _refusal_of_single(node_id: int, founders: Voters, others: Standings, folder
     return None
 
 
-def _refusal_of_other_log(node_id: int, voters: Voters, standings: Standings, folder: str) -> str | None:
-    """Choose which of two logs of one cluster gives way. A lone voter never ends a cluster that can elect a leader."""
-    own = standings[node_id]
-    same = {id: each for id, each in standings.items() if each.origin == own.origin}
-    foreign = {id: each for id, each in standings.items() if each.origin not in (None, own.origin)}
-    if not foreign:
-        return None
-    other_log = f"{folder} holds another log than that of {brokers(foreign)}"
-    if voters.ids == (node_id,):
-        can_lead = (
-            (each.elected or not own.elected) and _voters_of(each).is_majority(foreign)
-            for each in foreign.values()
-        )
-        if any(each.leads for each in foreign.values()) or (not own.leads and any(can_lead)):
-            return (
-                f"{other_log}, which can elect a controller: remove that folder, and this broker joins them; "
-                "to go on from this directory after `kbroker recover`, remove the folder `cluster` on those instead"
-            )
-        return None
-    can_elect = voters.is_majority(same) or any(each.leads for each in same.values())
-    if voters.is_majority(foreign) or any(
-        each.leads and (not can_elect or (id in voters and len(_voters_of(each)) > 1))
-        for id, each in foreign.items()
-    ):
-        return (
-            f"{other_log}, as after `kbroker recover`: remove that folder, and this broker joins them; "
-            "if they run on restored copies by mistake, stop them instead"
-        )
-    return None
-
-
 def present_voters(voters: Voters, node_id: int, standings: Standings) -> Voters:
     """Return the voters of this broker's journal, else those of a peer's, else the founders."""
     holders = (each for each in (standings[node_id], *standings.values()) if each.origin)
@@ -140,8 +109,6 @@ def obstacle(voters: Voters, standings: Standings) -> str:
     """Return what a cluster without a leader waits for. `voters` are the `present_voters`."""
     answered = {id: standings[id] for id in voters if id in standings}
     holders = [id for id, each in standings.items() if each.origin]
-    if len({standings[id].origin for id in holders}) > 1:
-        return "the brokers hold different logs, as after `kbroker recover`: remove the folder `cluster` of the older"
     if not voters:
         return "joining needs a member: check that --seed names the inter-broker listener of one that runs"
     if not holders and (kept := [id for id, each in standings.items() if not each.may_form]):

@@ -13,6 +13,7 @@ from math import inf
 from kbroker.cluster import commands
 from kbroker.cluster.commands import Command
 from kbroker.cluster.journal import is_local_file
+from kbroker.cluster.lineage import History, Lineage
 from kbroker.cluster.local import LocalLog
 from kbroker.cluster.log import Done, LogStatus, MemberStatus, Terms
 from kbroker.cluster.peers import Channel, Peers
@@ -99,6 +100,7 @@ class RaftLog:
         # Snapshots and entries (term, data) to apply, each after the journal's version that must be synced first.
         self._committed: deque[tuple[int, Snapshot | tuple[int, bytes]]] = deque()
         self._core: Core | None = None  # None until there is a journal
+        self._named_lineage: Lineage = ()  # to the peers
 
         self._store = Store(
             folder,
@@ -178,6 +180,11 @@ class RaftLog:
     def founders(self) -> tuple[int, ...]:
         """The voters with which the cluster was formed; none before this broker has a journal."""
         return () if self._journal.origin is None else tuple(self._journal.origin.voters)
+
+    @property
+    def log_id(self) -> int:
+        """The id of the log; 0 before this broker has a journal."""
+        return 0 if self._journal.origin is None else self._journal.origin.log_id
 
     @property
     def applied_index(self) -> int:
@@ -314,6 +321,8 @@ class RaftLog:
         self._wake()
         match message := m.decode(payload):
             case m.Hello():
+                if origin := message.standing.origin:
+                    self._peers.note_log(BrokerId(sender), History(origin.cluster_id, origin.log_id))
                 self._enrollment.hear(sender, message)
                 self._meet_members()
             case m.FetchSnapshot():
@@ -339,9 +348,14 @@ class RaftLog:
         self._committed.append((self._journal.version, self._journal.snapshot))
         self._start_core()
 
+    def _name_history(self) -> None:
+        origin = self._journal.origin
+        assert origin is not None
+        self._named_lineage = self.state.parts.ids.lineage
+        self._peers.set_history(History(origin.cluster_id, origin.log_id, self._named_lineage), origin.voters)
+
     def _start_core(self) -> None:
-        assert self._journal.origin is not None
-        self._peers.set_cluster(self._journal.origin.cluster_id, self._journal.origin.voters)
+        self._name_history()
         self._core = Core(
             self._peers.node_id,
             self._peers.voters,
@@ -481,6 +495,8 @@ class RaftLog:
                 )
             )
             return
+        if self.state.parts.ids.lineage != self._named_lineage:
+            self._name_history()
         if self._on_joined is not None and self._machine.index:
             joined, self._on_joined = self._on_joined, None
             call_back(joined, self.state.cluster_id)

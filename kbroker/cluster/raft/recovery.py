@@ -11,7 +11,7 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from kbroker.cluster import commands, features, journal, local
+from kbroker.cluster import commands, features, journal, lineage, local, replaced
 from kbroker.cluster.condition import SOUND, Condition, Stage
 from kbroker.cluster.raft import format
 from kbroker.cluster.raft.format import Ballot, Head, Origin, Write
@@ -19,7 +19,6 @@ from kbroker.cluster.raft.machine import StateMachine, first_snapshot
 from kbroker.cluster.raft.mark import SyncMark
 from kbroker.cluster.raft.store import remove_local_log, write_whole
 from kbroker.cluster.state import Broker, ClusterState, PartitionState
-from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.cluster.voters import VoterSet
 from kbroker.errors import StartError
 from kbroker.model import NO_BROKER, TopicPartition
@@ -29,6 +28,9 @@ KEPT_JOURNAL = f"{journal.RAFT_JOURNAL}.before-recovery"
 # The lost entries may have given out producer ids and broker epochs, which clients and directories still hold.
 PRODUCER_IDS_SKIPPED = 1_000_000
 BROKER_EPOCHS_SKIPPED = 1_000
+# Brokers that return with the old log go on counting leader epochs, by a thousand in each unclean election. Their records
+# must not have an epoch of the new history: a follower tells diverged records by their epoch alone.
+LEADER_EPOCHS_SKIPPED = 100_000
 # A later recovery chooses by the term, and must not prefer a directory from before this one.
 TERMS_SKIPPED = 1_000
 # The incarnation in the registration of each broker that has not started since a recovery.
@@ -56,6 +58,7 @@ def is_awaited(broker: Broker | None) -> bool:
 
 def plan(disk: Disk, folder: str, node_id: int) -> Recovery:
     """Read the journal, and change no file. All its entries count: any of them may have been acknowledged."""
+    replaced.check(disk, folder)
     stored, machine = _load(disk, folder)
     state = machine.state
     if _is_just_recovered(stored, state, node_id):
@@ -92,10 +95,13 @@ def _await_logs(partition: PartitionState, node_id: int) -> None:
     partition.condition = Condition(repairs=dict.fromkeys(damaged, Stage.DAMAGED)) if damaged else None
 
 
-def carry_out(disk: Disk, folder: str, recovery: Recovery, random: Random) -> None:
-    """Replace the journal. Until its rename, a crash leaves the broker in its old cluster."""
+def carry_out(disk: Disk, folder: str, recovery: Recovery, random: Random, *, time_ms: int = -1) -> None:
+    """Begin the journal of a new history (rule L1). Until its rename, a crash leaves the broker in the old one."""
     path, index = f"{folder}/{journal.RAFT_JOURNAL}", recovery.index
-    origin = replace(recovery.origin, log_id=random.getrandbits(62), founder=recovery.node_id)
+    former = recovery.origin
+    fork = lineage.Fork(lineage.RECOVERY, lineage.new_id(random), former.cluster_id, former.log_id, time_ms)
+    origin = replace(former, log_id=fork.id, founder=recovery.node_id)
+    recovery.state.parts.ids.fork(fork)
     recovery.state.apply(commands.UseLevel(features.VOTER_CHANGES))
     term = recovery.term + TERMS_SKIPPED
     snapshot = first_snapshot(recovery.state, index, term, VoterSet((recovery.node_id,)))

@@ -11,6 +11,8 @@ from contextlib import aclosing
 from functools import partial
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from kbroker.bucket import opening
 from kbroker.bucket.layout import Point, Row
 from kbroker.bucket.points import read_point
@@ -21,7 +23,7 @@ from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectD
 from kbroker.client import position_text
 from kbroker.client.sizes import size_text
 from kbroker.cluster import commands as c
-from kbroker.cluster import features, restored_state, snapshot
+from kbroker.cluster import features, lineage, restored_state, snapshot
 from kbroker.cluster.entities import Broker
 from kbroker.config import ResourceType, Settings
 from kbroker.config.bucket_url import BucketUrl, parse_bucket_url
@@ -160,7 +162,11 @@ class Restorer:
             first_producer_id=fitted.state.next_producer_id,
             awaited=dict.fromkeys(brokers, c.NOT_RESTORED),
         )
-        command = c.BeginRestore(restore, snapshot.encode(fitted.state))
+        fork = lineage.Fork(
+            lineage.RESTORE, lineage.new_id(services.random), saved.cluster_id, 0, self._clock.wall_ms()
+        )
+        forked = replace(fitted.state, lineage=lineage.extended(saved.lineage, fork))
+        command = c.BeginRestore(restore, snapshot.encode(forked))
         if settings.cluster is not None and len(command.state) > STATE_BYTES_MAX:
             raise StartError(
                 f"the topics, users and ACLs of point {summary.number} take more than {STATE_BYTES_MAX >> 20} MiB: "

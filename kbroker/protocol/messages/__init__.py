@@ -88,6 +88,7 @@ APIS: dict[int, tuple[str, str]] = {
     27501: ("own", "DescribeMoves"),
     27502: ("own", "AlterMoves"),
     27503: ("own", "DescribeBackup"),
+    27504: ("own", "DescribeHistory"),
     27510: ("own", "DescribeDeadLetters"),
     27511: ("own", "DescribeRetries"),
 }

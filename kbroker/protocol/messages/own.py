@@ -2,7 +2,19 @@
 
 from __future__ import annotations
 
-from kbroker.protocol.wire import INT32, STRING, Message, Struct, array, boolean, int16, int32, int64, string
+from kbroker.protocol.wire import (
+    INT32,
+    STRING,
+    Message,
+    Struct,
+    array,
+    boolean,
+    int8,
+    int16,
+    int32,
+    int64,
+    string,
+)
 
 
 class DescribeRefusalsRequest(Message, key=27500, valid="0", flexible=0):
@@ -102,6 +114,32 @@ class DescribeBackupResponse(Message, key=27503, valid="0", flexible=0):
     unsaved_ms: int = int64()
     problem: str = string()
     sweep_problem: str = string()
+
+
+class DescribeHistoryRequest(Message, key=27504, valid="0", flexible=0):
+    """The lineage of the cluster, and the other histories that this broker has met lately."""
+
+
+class HistoryFork(Struct):
+    kind: int = int8()  # 1: a recovery; 2: a restore
+    history_id: int = int64()  # of the history that began there
+    cluster_id: str = string()  # of the history that it follows
+    time_ms: int = int64()
+
+
+class OtherHistory(Struct):
+    broker_id: int = int32()
+    cluster_id: str = string()
+    is_replaced: bool = boolean()  # by this cluster's history; else neither replaces the other
+
+
+class DescribeHistoryResponse(Message, key=27504, valid="0", flexible=0):
+    """The forks, of which the oldest comes first, and each broker of another history."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    forks: list[HistoryFork] = array(HistoryFork)
+    other_histories: list[OtherHistory] = array(OtherHistory)
 
 
 class DescribeDeadLettersRequest(Message, key=27510, valid="0", flexible=0):

@@ -259,7 +259,7 @@ def test_a_journal_beside_empty_disks_waits_until_it_is_recovered(group):
     assert recovery.LEADER_EPOCHS_SKIPPED == group[0].state.topics["t"].partitions[0].leader_epoch
 
 
-def test_a_disk_from_before_a_recovery_is_refused(group):
+def test_a_disk_from_before_a_recovery_has_no_part_in_the_new_log(group):
     for _ in range(3):
         group.crash(leader := group.leader)
         group.start(leader).converge()
@@ -274,7 +274,7 @@ def test_a_disk_from_before_a_recovery_is_refused(group):
 
     group.start(0).run(5)
 
-    assert "remove that folder, and this broker joins them" in group.processes[0].refused
+    assert "new" not in group[0].state.topics
     assert (2, term) == (group.leader, group[2].status.term)
 
 

@@ -1,0 +1,33 @@
+"""The file that keeps a broker stopped once it has met a recovery of its history (rule L4).
+
+The file lies beside the Raft journal, so the cure removes it too. Its name alone counts: an empty file needs no free block.
+"""
+
+from __future__ import annotations
+
+from kbroker.errors import StartError
+from kbroker.seams import Disk
+
+REPLACED_FILE = "replaced"
+
+
+def mark(disk: Disk, folder: str) -> None:
+    """Note durably that the log in `folder` was replaced. OSError."""
+    if not disk.exists(f"{folder}/{REPLACED_FILE}"):
+        disk.open(f"{folder}/{REPLACED_FILE}", create=True).close()
+    disk.sync_dir(folder)
+
+
+def check(disk: Disk, folder: str) -> None:
+    """Raise StartError if the log in `folder` was replaced."""
+    if disk.exists(f"{folder}/{REPLACED_FILE}"):
+        raise StartError(sentence(folder))
+
+
+def sentence(folder: str) -> str:
+    """Say why a broker does not serve, and how it does again."""
+    return (
+        f"{folder} holds a log that `kbroker recover` has replaced: remove that folder, and this broker joins the "
+        "recovered cluster with its partitions. If the recovery was a mistake, delete nothing, and undo it as "
+        "docs/recovery.md says"
+    )

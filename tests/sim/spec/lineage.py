@@ -1,0 +1,56 @@
+"""The rules by which one history of a cluster wins over another. The broker's code names them by number.
+
+A history is one Raft log with the records that were written under it. `test_lineage.py` checks L1 to L3 on every
+family of histories up to a size. `../runs/histories.py` and `../test_histories.py` check all rules on real brokers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import product
+from typing import NamedTuple
+
+from kbroker.cluster import lineage
+from kbroker.cluster.lineage import Fork, History
+
+RULES = {
+    "L1": "A recovery replaces the log that it was made from, and all logs that this one has replaced.",
+    "L2": "A founding and a restore replace nothing, and a later recovery does not reach back beyond a restore.",
+    "L3": "Two brokers compare their lineages first. Majorities, terms, clocks and the order of starts do not count.",
+    "L4": "A broker that learns of a history that replaces its own answers no client from then on, also after a restart.",
+    "L5": "That broker tells each peer of the later history before it ends.",
+    "L6": "A broker without a log tells a peer whose history another of its peers replaces, and does not join it.",
+    "L7": "Brokers of two histories of which neither replaces the other have no link, go on, and report each other.",
+    "L8": "Partitions that have followed a fork join no cluster whose lineage lacks it.",
+    "L9": "A recovery skips more leader epochs than the replaced history can use by itself.",
+}
+WAYS = ("recovery", "restore", "restore under the same cluster id")
+
+
+class Member(NamedTuple):
+    """A history in a family, with what the rules say of it."""
+
+    history: History
+    replaced: frozenset[int]  # the numbers of other members
+
+
+def families(size: int) -> Iterator[list[Member]]:
+    """Yield each family of `size` histories: two are founded under one cluster id, and the others follow any."""
+    founded = [Member(History("first", log_id), frozenset()) for log_id in (100, 101)]
+    choices = (product(range(number), WAYS) for number in range(len(founded), size))
+    for steps in product(*choices):
+        family = list(founded)
+        for parent, way in steps:
+            family.append(_following(family, parent, way))
+        yield family
+
+
+def _following(family: list[Member], parent: int, way: str) -> Member:
+    former, id = family[parent].history, 100 + len(family)
+    if way == "recovery":
+        fork = Fork(lineage.RECOVERY, id, former.cluster_id, former.log_id, 0)
+        history = History(former.cluster_id, id, lineage.extended(former.lineage, fork))
+        return Member(history, family[parent].replaced | {parent})
+    fork = Fork(lineage.RESTORE, id + 100, former.cluster_id, 0, 0)
+    cluster_id = f"cluster {id}" if way == "restore" else former.cluster_id
+    return Member(History(cluster_id, id, lineage.extended(former.lineage, fork)), frozenset())
