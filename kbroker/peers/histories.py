@@ -72,7 +72,7 @@ class Histories:
             case Relation.EARLIER:
                 return _replaced(peer, self.own)
             case Relation.RIVAL:  # rule L7
-                why = f"brokers {peer} and {self._node_id} hold two histories of one cluster, and neither replaces the other"
+                why = f"brokers {peer} and {self._node_id} hold two histories of a cluster, and neither replaces the other"
                 return Refusal(Kind.HISTORY, why, _RIVAL_CURE, history=self.own)
         return None
 

@@ -14,7 +14,7 @@ from functools import partial
 
 from tests.sim.faults.damage import FILE_WEIGHTS, MOMENTS
 from tests.sim.faults.kinds import ALL, BUCKET, GROUPS, KINDS, STAYING, kinds_named
-from tests.sim.runs import backup
+from tests.sim.runs import backup, histories
 from tests.sim.runs.run import FAULT_SECONDS, STAYING_SHARE, WORK, Outcome, run_seed
 
 # Fewer seeds may miss a kind of fault or work by chance.
@@ -32,6 +32,8 @@ def main() -> int:
     run = partial(
         run_seed, kinds=kinds, fault_seconds=seconds, staying_share=staying, with_backup=given.backup
     )
+    if given.histories:
+        run, kinds = histories.run_seed, ()
     outcomes = []
     if given.seed is not None:
         outcomes.append(run(given.seed, show_log=True))
@@ -46,12 +48,16 @@ def main() -> int:
                     print(f"seed {outcome.seed}: {outcome.failure}", flush=True)
                 if not len(outcomes) % PROGRESS_SEEDS:
                     print(f"{len(outcomes):,} of {given.seeds:,} seeds run", flush=True)
-    passed = report(outcomes, tuple(dict.fromkeys(kinds)), staying=staying > 0)
+    passed = report(
+        outcomes, tuple(dict.fromkeys(kinds)), staying=staying > 0, more=histories.WORK * given.histories
+    )
     print(f"{'passed' if passed else 'FAILED'} in {time.monotonic() - began:.0f} s")
     return 0 if passed else 1
 
 
-def report(outcomes: Sequence[Outcome], kinds: Sequence[str], *, staying: bool = True) -> bool:
+def report(
+    outcomes: Sequence[Outcome], kinds: Sequence[str], *, staying: bool = True, more: Sequence[str] = ()
+) -> bool:
     """Print the sums of all runs. Return whether none has failed, and no kind of fault or work is missing."""
     counts = sum((each.counts for each in outcomes), Counter())
     stayed = [f"staying {kind}" for kind in kinds if staying and kind in STAYING]
@@ -65,6 +71,7 @@ def report(outcomes: Sequence[Outcome], kinds: Sequence[str], *, staying: bool =
         ("Damage, by the broker's state and by file", damaged, DETAILED_SEEDS_MIN),
         ("Work done", WORK if tuple(kinds) == ALL else (), COVERING_SEEDS_MIN),
         ("Work of the backup", backup.WORK if BUCKET.keys() <= set(kinds) else (), COVERING_SEEDS_MIN),
+        ("Recoveries, restores and old disks", more, COVERING_SEEDS_MIN),
     ):
         missing += [name for name in names if not counts[name] and len(outcomes) >= seeds_min]
         _print_counts(title, {name: counts.pop(name, 0) for name in names})
@@ -99,6 +106,11 @@ def _arguments() -> argparse.Namespace:
         help="share of the runs of three brokers that check liveness (default: %(default)s)",
     )
     add("--backup", action="store_true", help="add a faulty bucket, and end each run with a restore")
+    add(
+        "--histories",
+        action="store_true",
+        help="recover or restore the cluster, and bring the old disks back",
+    )
     add("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
     given = parser.parse_args()
     if min(given.seeds, given.jobs) < 1:

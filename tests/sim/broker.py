@@ -14,6 +14,7 @@ from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.node.node import Node
+from kbroker.protocol.records import decode_records, split_batches
 from kbroker.turn import Turn
 from tests.sim.world.bucket import SimStore
 from tests.sim.world.disk import SimDisk
@@ -77,6 +78,11 @@ class SimBroker:
 
     def __repr__(self) -> str:
         return self.name
+
+    @property
+    def node_id(self) -> int:
+        """The broker's id: that of its machine, unless its options name another."""
+        return int(self.options.get("node.id", 0))
 
     @property
     def state(self) -> ClusterState:
@@ -201,7 +207,7 @@ class SimBroker:
         assert not self.running
         self._note("kbroker recover")
         folder = f"{DATA_DIR}/cluster"
-        found = recovery.plan(self.disk, folder, int(self.options["node.id"]))
+        found = recovery.plan(self.disk, folder, self.node_id)
         recovery.carry_out(self.disk, folder, found, self._random)
 
     def move_directory(self) -> None:
@@ -219,6 +225,12 @@ class SimBroker:
 
     def read(self, name: str) -> bytes:
         return self.disk.read(f"{DATA_DIR}/{name}")
+
+    def records(self, topic: str, partition: int) -> dict[int, bytes | None]:
+        """Return the values in a replica's segments, by offset."""
+        data = b"".join(map(self.read, self.files(f"{topic}-{partition}/*.log")))
+        batches = split_batches(memoryview(data)) if data else []
+        return {each.offset: each.value for batch in batches for each in decode_records(batch)}
 
     def flip_bit(self, name: str, at: int, bit: int = 0) -> None:
         """Flip a bit of the byte `at`, which counts from the end if it is negative."""

@@ -18,10 +18,11 @@ from kbroker.bucket import pieces, rows
 from kbroker.bucket.leader import Leader
 from kbroker.bucket.marked import MarkedLogs
 from kbroker.bucket.methods import Released
-from kbroker.cluster import condition
+from kbroker.cluster import condition, replaced
 from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.commands import RegisterBroker
 from kbroker.cluster.leadership import Leadership
+from kbroker.cluster.lineage import History
 from kbroker.cluster.raft import messages
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
@@ -29,6 +30,7 @@ from kbroker.errors import ErrorCode
 from kbroker.groups.share.listing import Listing
 from kbroker.node import inspection, startup
 from kbroker.node.node import Node
+from kbroker.node.restore.restorer import Restorer
 from kbroker.replication.follower.fetcher import Fetcher
 from kbroker.replication.follower.role import Following
 from kbroker.replication.leader import session
@@ -314,6 +316,24 @@ def _overlook_other_epochs(kept, row, mark, local, **named):
     return kept(row, mark, local._replace(last_epoch=row.last_epoch), **named)
 
 
+@_wraps("L2", History, "replaces")
+def _replace_the_source_of_a_restore(replaces, own, other):
+    is_source = not other.lineage and any(fork.cluster_id == other.cluster_id for fork in own.lineage)
+    return is_source or replaces(own, other)
+
+
+@_wraps("L3", History, "replaces")
+def _let_the_side_with_the_old_voters_win(replaces, own, other):
+    return replaces(other, own)
+
+
+@_wraps("restore-ignores-its-own-bucket", Restorer, "_check_own_bucket")
+async def _restore_what_the_flags_name(*_):
+    return None
+
+
+_returns("L1", History, "replaces", False)
+_returns("L4", replaced, "mark", None)
 _returns("B2a", Partition, "hold", None)
 _returns("B6a", BackupProgress, "is_own", True)
 _returns("4a", ClusterState, "in_sync_floor", 1)
