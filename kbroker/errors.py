@@ -223,5 +223,9 @@ class Expelled(DiskFailed):
     """The broker has lost its place in the cluster. It may write no more, and ends as after a failed disk."""
 
 
+class GaveWay(Expelled):
+    """The broker has given up the empty cluster that it had founded. A new start joins the cluster that knows its id."""
+
+
 class StartError(Exception):
     """The broker cannot start as asked. Its text is one sentence that names the cure."""

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from random import SystemRandom
 
 from kbroker.config import Settings
+from kbroker.errors import GaveWay
 from kbroker.model import Endpoint, host_port
 from kbroker.net.buffers import own_limit
 from kbroker.net.loop import LoopClock, new_loop
@@ -50,8 +51,24 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
     loop, net = new_loop(turn)
 
     async def serve() -> None:
-        stopping = asyncio.Event()
-        threads = LoopThreads(net)
+        signalled, stopping = asyncio.Event(), asyncio.Event()
+
+        def stop() -> None:
+            signalled.set()
+            stopping.set()
+
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # as Java's Kafka
+            loop.add_signal_handler(number, stop)
+        while not signalled.is_set():
+            stopping.clear()
+            threads = LoopThreads(net)
+            try:
+                return await serve_once(threads, stopping)
+            except GaveWay:  # the next node joins the cluster that has called for this broker
+                threads.stop()
+        return None
+
+    async def serve_once(threads: LoopThreads, stopping: asyncio.Event) -> None:
         disk = RealDisk(open_files_max=open_files)
         node = Node(
             settings,
@@ -66,8 +83,6 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
             compact_in_process=True,
             on_failure=stopping.set,
         )
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # as Java's Kafka
-            loop.add_signal_handler(number, stopping.set)
         if settings.ignored:
             logger.info("options without effect here", options=",".join(settings.ignored))
         if not await _start(node, stopping):

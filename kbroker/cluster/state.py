@@ -194,7 +194,12 @@ class ClusterState:
     @property
     def is_used(self) -> bool:
         """Whether a broker serves, or the state holds anything that users have made."""
-        return any((self.unfenced, self.topics, self.configs, self.quotas, self.scram_users, self.acls))
+        return bool(self.unfenced) or self.has_content
+
+    @property
+    def has_content(self) -> bool:
+        """Whether the state holds anything that users have made."""
+        return any((self.topics, self.configs, self.quotas, self.scram_users, self.acls))
 
     @property
     def is_restoring(self) -> bool:

@@ -11,7 +11,6 @@ from functools import partial
 from uuid import UUID
 
 from kbroker.cluster import commands as c
-from kbroker.cluster import replaced
 from kbroker.cluster.controller.seat import Seat
 from kbroker.cluster.heartbeats import Heartbeats
 from kbroker.cluster.isolation import Isolation
@@ -23,11 +22,12 @@ from kbroker.cluster.raft.forming import brokers
 from kbroker.cluster.raft.log import RaftLog
 from kbroker.cluster.state import Change
 from kbroker.config import Settings
-from kbroker.errors import KafkaError, StartError
+from kbroker.errors import Expelled, GaveWay, KafkaError, StartError
 from kbroker.model import NO_BROKER, Endpoint
-from kbroker.node import startup, waiting
+from kbroker.node import lone_founder, startup, waiting
 from kbroker.node.asking import Asking
 from kbroker.node.changes import Changes
+from kbroker.node.precedence import Precedence
 from kbroker.node.registration import Registration, note_removed_log
 from kbroker.node.restore.restoring import Restoring
 from kbroker.node.usage import measure_usage
@@ -80,7 +80,7 @@ class Membership:
         threads: Threads,
         disk: Disk,
         random: Random,
-        on_expelled: Callable[[str], None],  # the broker has lost its place in the cluster, and must stop
+        on_expelled: Callable[[Expelled], None],  # the broker has lost its place, and must stop
     ) -> None:
         assert settings.cluster is not None
         self._settings = settings
@@ -122,7 +122,6 @@ class Membership:
         )
         self.calls = PeerCalls(self.links, session=self._incarnation.bytes, clock=clock)
         self.links.on_rejected(lambda sentence: self._asking.refuse(StartError(sentence)))
-        self.links.on_replaced(self._replaced)
         self.links.on_disconnected(lambda peer: self._asking.wake())
 
     def leased(self) -> bool:
@@ -169,8 +168,15 @@ class Membership:
 
     def open_log(self, folder: str, opened: Opened) -> RaftLog:
         """Open the Raft log, which forms or joins the cluster once the links run."""
+        lone_founder.forget_cluster(
+            self._directory,
+            folder,
+            has_partitions=bool(opened.partitions),
+            cluster_id=self._settings.kbroker_cluster_id or "",
+        )
+        cluster_id = self._directory.identity.cluster_id
         has_log = any(name == RAFT_JOURNAL or is_local_file(name) for name in self._disk.list(folder))
-        if opened.identity.cluster_id and not has_log:  # restored or recovered as the manual says
+        if cluster_id and not has_log:  # restored or recovered as the manual says
             note_removed_log(self._directory)
         self.log = RaftLog(
             folder,
@@ -179,7 +185,7 @@ class Membership:
             threads=self._threads,
             clock=self._clock,
             random=self._random,
-            cluster_id=opened.identity.cluster_id or None,
+            cluster_id=cluster_id or None,
             may_form=has_log or not opened.partitions,
             witnesses=range(self._settings.kbroker_cluster_founding_brokers),
             on_joined=self._joined,
@@ -193,6 +199,13 @@ class Membership:
             incarnation=self._incarnation,
             endpoints=self._endpoints,
             propose=self._propose,
+        )
+        Precedence(
+            self._directory,
+            self.log,
+            self.links,
+            has_partitions=bool(opened.partitions),
+            stop_serving=self._stop_serving,
         )
         self.seat = Seat(self.log, self.links, settings=self._settings, clock=self._clock)
         self._heartbeats = Heartbeats(
@@ -325,22 +338,13 @@ class Membership:
         except OSError as error:
             self._asking.refuse(error)
 
-    def _log_refused(self, error: StartError) -> None:
+    def _log_refused(self, error: StartError | GaveWay) -> None:
         """End the start or the broker: with a closed log it would serve an old state for ever."""
         self._asking.refuse(error)
         if self._ready:
-            self._expel(str(error))
+            self._expel(error if isinstance(error, GaveWay) else Expelled(str(error)))
 
-    def _replaced(self) -> None:
-        """Stop at once and for good: the offsets that this broker would give out belong to a later history (rule L4)."""
-        folder = f"{self._settings.log_dir}/{startup.CLUSTER_FOLDER}"
-        try:
-            replaced.mark(self._disk, folder)
-        except OSError as error:
-            logger.error("not noted that the log was replaced", why=str(error), cure="keep this broker off")
-        self._stop_serving(StartError(replaced.sentence(folder)))
-
-    def _stop_serving(self, error: StartError) -> None:
+    def _stop_serving(self, error: StartError | GaveWay) -> None:
         """End the start or the broker, without a further response to any client."""
         if self._isolation is not None:
             self._isolation.stop()
@@ -358,9 +362,9 @@ class Membership:
         if (entry := self.registration.entry) is not None:
             self._heartbeats.registered(entry.epoch, ready=self._ready)
         elif self.registration.is_done:
-            self._expel(self.registration.why_lost())
+            self._expel(Expelled(self.registration.why_lost()))
 
-    def _expel(self, why: str) -> None:
+    def _expel(self, why: Expelled) -> None:
         self.registration.end()
         if self._replicator is not None:
             self._replicator.stop()

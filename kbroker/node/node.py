@@ -18,7 +18,7 @@ from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.coordination.calls import Calls
 from kbroker.coordination.feature_gate import FeatureGate
-from kbroker.errors import DiskFailed, ErrorCode, Expelled, KafkaError, StartError
+from kbroker.errors import DiskFailed, ErrorCode, Expelled, GaveWay, KafkaError, StartError
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
 from kbroker.net.buffers import OWN_LIMIT_MIN, Budget, Buffers
@@ -278,7 +278,7 @@ class Node:
         await self._wait_for_coordinators()
         await self.membership.end_transactions(services)
         if self.failure is not None:
-            raise StartError(str(self.failure))
+            raise self.failure if isinstance(self.failure, GaveWay) else StartError(str(self.failure))
 
     def _serve(self, parts: _Parts) -> None:
         """Start the background work, and accept clients."""
@@ -318,7 +318,7 @@ class Node:
             threads=self._threads,
             disk=self._disk,
             random=self._random,
-            on_expelled=lambda why: self._failed(Expelled(why)),
+            on_expelled=self._failed,
         )
 
     def _build(self, storage: Storage, bucket: Bucket | None) -> _Parts:

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from kbroker.cluster.lineage import History, Sighting
+from kbroker.cluster.lineage import History, Lineage, Sighting
 from kbroker.cluster.peers import (
     PAYLOAD_BYTES_MAX,
     SEARCH_SECONDS_MAX,
@@ -58,6 +58,9 @@ SEARCH_AFTER_SECONDS = 0.9
 OLDER_VERSION_SECONDS = 2.0
 
 _PING = frame_of(Ping())
+
+# Gets a broker of another cluster or history, its cluster id and its lineage. Returns whether this broker gives way.
+Claim = Callable[[int, str, Lineage], bool]
 
 
 class _Link:
@@ -126,6 +129,7 @@ class Links:
         self._on_gone: list[PeerEvent] = []
         self._on_rejected: Callable[[str], None] | None = None
         self._on_replaced: Callable[[], None] = lambda: None
+        self._on_claimed: Claim = lambda *_: False
         self._untold: dict[int, tuple[UUID, History]] = {}  # the logs of processes whose Hello names none
         self._is_closed = False
         self._served: dict[int, tuple[OnFrame, OnClose]] = {}  # by purpose
@@ -199,6 +203,10 @@ class Links:
     def on_replaced(self, call: Callable[[], None]) -> None:
         """Call `call` once if this broker learns of a recovery of its history. Every peer is told so, and refused."""
         self._on_replaced = call
+
+    def on_claimed(self, call: Claim) -> None:
+        """Call `call` whenever a broker of another cluster or history looks for this broker's id at its address."""
+        self._on_claimed = call
 
     @property
     def is_parting(self) -> bool:
@@ -405,7 +413,12 @@ class Links:
     def _meet(self, other: Hello) -> Refusal | None:
         incarnation, untold = self._untold.get(other.node_id, (None, None))
         history = other.history or (untold if incarnation == other.incarnation else None)
-        return self._histories.meet(other.node_id, history)
+        refusal = self._histories.meet(other.node_id, history)
+        is_foreign = refusal or check_cluster(self._hello, other.node_id, other.cluster_id)
+        claimant = other.cluster_id if is_foreign and other.to == self.node_id else None
+        if claimant and self._on_claimed(other.node_id, claimant, history.lineage if history else ()):
+            return Refusal(Kind.BUSY, f"broker {self.node_id} gives up the cluster that it has founded")
+        return refusal
 
     def _replaced(self) -> None:
         self._on_replaced()

@@ -12,7 +12,7 @@ from random import Random
 from kbroker.cluster.raft import recovery
 from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
-from kbroker.errors import StartError
+from kbroker.errors import GaveWay, StartError
 from kbroker.node.node import Node
 from kbroker.protocol.records import decode_records, split_batches
 from kbroker.turn import Turn
@@ -296,6 +296,14 @@ class SimBroker:
         self._scheduler.after(self._random.random() * TURN_SECONDS_MAX, turn.run, process)
 
     async def _serve(self) -> Exception | None:
+        while isinstance(error := await self._serve_once(), GaveWay):
+            if self._asked_to_stop:
+                return None
+            self._stopping.clear()
+            self.node = self._build()
+        return error
+
+    async def _serve_once(self) -> Exception | None:
         node = self.node
         start, asked = asyncio.create_task(node.start()), asyncio.create_task(self._stopping.wait())
         await asyncio.wait([start, asked], return_when=asyncio.FIRST_COMPLETED)
@@ -304,7 +312,7 @@ class SimBroker:
             await start
         except asyncio.CancelledError:
             return node.failure
-        except StartError as error:
+        except (StartError, GaveWay) as error:
             return error
         self._note("serves")
         self.serving = True

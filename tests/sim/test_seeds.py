@@ -1,5 +1,7 @@
 """Brokers that join by a seed, one broker that grows to three, and directories that return at the wrong time."""
 
+import itertools
+
 import pytest
 
 from kbroker.cluster import commands as c
@@ -7,6 +9,7 @@ from kbroker.errors import StartError
 from kbroker.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 from tests.sim.broker import PORT
 from tests.sim.cluster import SimCluster
+from tests.sim.world.bucket import URL
 
 OPEN = {"kbroker.cluster.open": "true"}
 
@@ -245,6 +248,96 @@ def test_an_open_broker_that_returns_empty_joins_its_cluster(single):
     sim.start()
 
     assert ["t"] == list(sim[0].state.topics)
+
+
+def found_anew(sim):
+    """Grow to three, stop all, and let the open broker start first on an empty disk."""
+    open_up(sim)
+    grow(sim)
+    for broker in sim.brokers:
+        broker.kill()
+    sim[0].wipe()
+    sim.start(sim[0])
+
+
+@pytest.mark.parametrize("same_id", [False, True], ids=["a new cluster id", "a configured one"])
+def test_an_open_broker_that_has_founded_an_empty_cluster_gives_way_to_its_members(single, same_id):
+    sim, cluster_id = single, single[0].state.cluster_id
+    if same_id:
+        sim[0].options["kbroker.cluster.id"] = cluster_id
+    found_anew(sim)
+    process = sim[0].process
+
+    sim.start()
+    sim.until(lambda: sim[0].serving and "t" in sim[0].state.topics, 10)
+
+    assert (process, cluster_id) == (sim[0].process, sim[0].state.cluster_id)
+    assert [] == sim[1].lines("link between brokers refused")
+
+
+def test_a_power_cut_at_any_step_of_giving_way_leaves_a_broker_that_joins(single):
+    sim = single
+    found_anew(sim)
+    sim[0].kill()
+    founded = sim[0].copy_disk()
+    sim.start(sim[1], sim[2])
+
+    for step in itertools.count():
+        sim[0].restore(founded)
+        steps = itertools.count()
+        sim[0].power_cut_at(
+            lambda _, path, steps=steps, step=step: (
+                (bool(sim[0].files("cluster/gave.way")) or path.endswith("gave.way")) and next(steps) == step
+            )
+        )
+        sim[0].start()
+        sim.until(lambda: not sim[0].running or (sim[0].serving and "t" in sim[0].state.topics))
+        if sim[0].running:
+            break
+        sim[0].start()
+        sim.until(lambda: sim[0].serving and "t" in sim[0].state.topics)
+        sim[0].kill()
+
+    assert step > 5
+
+
+def test_an_open_broker_that_has_stored_records_meanwhile_stops_and_keeps_them(single):
+    sim = single
+    found_anew(sim)
+    sim.wait(sim.client.create_topic("t", replicas=[[0]], at=sim[0]))
+    sim.wait(sim.client.produce("t", 0, b"astray", at=sim[0]))
+
+    sim[1].start()
+    sim[2].start()
+    sim.until(lambda: not sim[0].running, 5)
+
+    assert "start it on an empty data directory, and it joins" in str(sim[0].error)
+    with pytest.raises(StartError, match="has stored data in it"):
+        sim.start(sim[0])
+    sim.move(sim[0], port=PORT + 1)
+    sim.start(sim[0])
+    assert {0: b"astray"} == sim[0].records("t", 0)
+
+
+def test_a_restored_open_broker_and_the_members_of_its_source_do_not_stop_each_other():
+    with SimCluster(3, options={"kbroker.bucket.url": URL, "kbroker.bucket.interval.ms": "500"}) as sim:
+        sim.start()
+        sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 2]]))
+        sim.run(2)
+        for broker in sim.brokers:
+            broker.kill()
+        sim[0].wipe()
+        sim[0].options |= OPEN | {
+            "kbroker.cluster.voters": "",
+            "kbroker.restore.url": URL,
+            "kbroker.bucket.url": "",
+        }
+        sim.start(sim[0])
+
+        sim.start()
+        sim.run(5)
+
+        assert [True] * 3 == [each.serving for each in sim.brokers]
 
 
 def test_a_broker_that_knows_only_former_voters_finds_the_cluster(sim):

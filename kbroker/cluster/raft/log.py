@@ -192,6 +192,11 @@ class RaftLog:
         return self._machine.index
 
     @property
+    def has_applied_all(self) -> bool:
+        """Whether the state has every entry of this broker's journal."""
+        return self._machine.index == self._journal.last_index
+
+    @property
     def confirmed_at(self) -> float:
         """The monotonic time up to which this broker is known to have been the only leader."""
         return -inf if self._core is None else self._core.confirmed_at
