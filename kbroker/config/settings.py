@@ -147,6 +147,11 @@ class Settings(BrokerOptions):
         """Whether the broker was started with a `cordoned.log.dirs` that names its log directory."""
         return any(map(self.names_log_dir, self.static.get("cordoned.log.dirs", "").split(",")))
 
+    @property
+    def joins_with_default_id(self) -> bool:
+        """Whether the broker has a seed and no `node.id`, which may have been forgotten."""
+        return bool(self.kbroker_cluster_seed) and "node.id" not in self.static
+
     def names_log_dir(self, entry: str) -> bool:
         """Tell whether an entry of `cordoned.log.dirs` stands for the log directory."""
         entry = entry.strip()

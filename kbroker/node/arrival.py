@@ -32,6 +32,7 @@ class Facts(NamedTuple):
     follows_other_history: bool = (
         False  # its partitions have followed a fork that the cluster's lineage lacks
     )
+    has_default_id: bool = False  # it has a seed and no node.id
 
 
 class Kind(Enum):
@@ -42,6 +43,7 @@ class Kind(Enum):
     OLDER_COPY = "older copy"  # it may lack records that the cluster has seen in it, and gets a new id
     CRASHED = "crashed"
     CLEAN = "clean"
+    DISPLACING = "displacing"  # its node.id may have been forgotten, and it is refused
     OTHER_HISTORY = (
         "other history"  # its records may have the offsets and epochs of the cluster's, and is refused
     )
@@ -93,7 +95,7 @@ def _kind(facts: Facts, *, stopped_cleanly: bool) -> Kind:
     if former is None:
         return Kind.REMOVED if stopped_cleanly and facts.cluster_has_brokers else Kind.NEW
     if not former.same_directory:
-        return Kind.NEW
+        return Kind.DISPLACING if facts.has_default_id else Kind.NEW
     if former.before_recovery:  # its last registration may have been among the lost entries
         is_copy = stopped_cleanly and facts.clean_epoch < former.epoch
     else:

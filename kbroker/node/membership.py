@@ -114,6 +114,7 @@ class Membership:
             endpoints=self._endpoints,
             registered=self._endpoints_of,
             members=lambda: self.log.state.brokers.keys(),
+            directory_of=self._directory_of,
             listening_since=listeners.bound_at,
             net=net,
             turn=turn,
@@ -192,6 +193,8 @@ class Membership:
             on_refused=self._log_refused,
             on_failure=self._directory.health.fail,
         )
+        if self._settings.joins_with_default_id and not self.log.founders:
+            self.links.join_unnamed(self._directory.identity.directory_id)
         self.registration = Registration(
             self._settings,
             self._directory,
@@ -324,6 +327,10 @@ class Membership:
     def _endpoints_of(self, broker_id: int) -> Sequence[Endpoint]:
         broker = self.log.state.brokers.get(broker_id)
         return () if broker is None else broker.endpoints
+
+    def _directory_of(self, broker_id: int) -> UUID | None:
+        broker = self.log.state.brokers.get(broker_id)
+        return None if broker is None else broker.directory
 
     def _is_writable(self) -> bool:
         try:

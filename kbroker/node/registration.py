@@ -16,6 +16,8 @@ from kbroker.model import Endpoint, TopicPartition
 from kbroker.node import arrival, inspection, startup
 from kbroker.node.arrival import Arrival, Facts, Former, Kind, Report
 from kbroker.observe import logs
+from kbroker.peers.admission import displacing
+from kbroker.peers.refusals import sentence_of
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
 from kbroker.storage.identity import HISTORY_ID, META_FILE, UNKNOWN_EPOCH
@@ -101,10 +103,13 @@ class Registration:
             log_went_back=self._log.went_back,
             feature_level=state.feature_level,
             follows_other_history=bool(opened.partitions) and directory.identity.history_id not in followed,
+            has_default_id=self._settings.joins_with_default_id,
         )
 
     def _settle_directory(self, kind: Kind, *, log_removed: bool) -> None:
         directory = self._directory
+        if kind is Kind.DISPLACING:  # the members refuse it earlier, unless their version is older
+            raise StartError(sentence_of(displacing(self._settings.node_id)))
         if kind is Kind.OTHER_HISTORY:
             raise StartError(
                 f"the partitions in {directory.path} have followed a recovery or a restore that this cluster does not "

@@ -20,6 +20,7 @@ class Kind(StrEnum):
     CLOSED = "closed"  # nothing listens at the address
     CLUSTER = "cluster"
     HISTORY = "history"  # see `Histories`
+    ID_DEFAULT = "id default"  # a broker without a node.id would displace broker 0
     ID_LINKED = "id linked"  # a third broker has a link to another process with the id
     ID_TAKEN = "id taken"  # both ends have the same id
     ITSELF = "itself"
@@ -81,6 +82,15 @@ def check_cluster(own: Hello, peer: int, cluster_id: str | None) -> Refusal | No
         f"broker {peer} belongs to cluster {cluster_id}, and broker {own.node_id} to cluster {own.cluster_id}",
         "correct --seed or the addresses of the voters; only a broker with an empty log.dirs joins another cluster. "
         "If the voters have lost their disks, delete nothing: run `kbroker recover` on a directory that is left",
+    )
+
+
+def displacing(node_id: int) -> Refusal:
+    """Return the refusal of a broker whose default id is registered with another directory."""
+    return Refusal(
+        Kind.ID_DEFAULT,
+        f"a broker with --seed and without node.id would take the place of broker {node_id}, which has another directory",
+        f"give it an id of its own (--set node.id=N), or --set node.id={node_id} if it replaces that broker",
     )
 
 

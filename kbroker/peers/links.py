@@ -31,7 +31,7 @@ from kbroker.model import NO_BROKER, BrokerId, Endpoint
 from kbroker.net.connection import Connection
 from kbroker.observe import logs
 from kbroker.peers.addresses import Address, AddressBook
-from kbroker.peers.admission import Kind, check_certificate, check_cluster, check_hello
+from kbroker.peers.admission import Kind, check_certificate, check_cluster, check_hello, displacing
 from kbroker.peers.connections import FurtherConnections
 from kbroker.peers.dialer import PAUSE_SECONDS_MIN, Dialer
 from kbroker.peers.entrance import Entrance
@@ -99,6 +99,7 @@ class Links:
         endpoints: Sequence[Endpoint],  # as advertised, with real ports
         registered: Callable[[BrokerId], Sequence[Endpoint]],
         members: Callable[[], Collection[int]],  # the registered brokers
+        directory_of: Callable[[int], UUID | None] = lambda _: None,  # of a registered broker
         listening_since: float,  # calls of other brokers have been queued from this monotonic time on
         net: Net,
         turn: Turn,
@@ -117,6 +118,7 @@ class Links:
         self._founders = self.voters.ids
         self._registered = registered
         self._members = members
+        self._directory_of = directory_of
         self._listening_since = listening_since
         self._leaderless_since = clock.monotonic()
         self._leader = NO_BROKER
@@ -163,6 +165,10 @@ class Links:
         """Connect to the voters, and stay connected."""
         self._tick(0)
         self._dialer.start(self._members() if self._is_on_its_own() else ())
+
+    def join_unnamed(self, directory: UUID) -> None:
+        """Tell peers, until this broker has a log, that its id is only the default. Call it before `start`."""
+        self._hello = replace(self._hello, unnamed_directory=directory)
 
     def voters_changed(self) -> None:
         """Connect to the new voters, and tell the peers."""
@@ -278,7 +284,9 @@ class Links:
         own = self._histories.own
         self._hello = replace(self._hello, voters=founders)  # versions before 0.7.0 admit no other list
         if own != self._hello.history:
-            self._hello = replace(self._hello, cluster_id=history.cluster_id, history=own)
+            self._hello = replace(
+                self._hello, cluster_id=history.cluster_id, history=own, unnamed_directory=None
+            )
             self._send_news()
             self._review_later(0.0)
 
@@ -340,6 +348,8 @@ class Links:
         if refusal := self._meet(other):
             return refusal
         peer = BrokerId(other.node_id)
+        if other.unnamed_directory and self._directory_of(peer) not in (None, other.unnamed_directory):
+            return displacing(peer)
         if other.link and peer in self._links:
             self._links[peer].wire.send(_PING)  # a machine that has lost the link answers with a reset
         if refusal := check_hello(own, other, self.incarnation_of(peer)):
@@ -534,7 +544,11 @@ class Links:
         )
         # The address of a broker without a vote may be another cluster's by now.
         counts = not self._links and (wanted is None or wanted in self.voters)
-        if gives_way or (counts and self._refusals.is_rejected(refusal, by)):
+        if (
+            gives_way
+            or refusal.kind == Kind.ID_DEFAULT
+            or (counts and self._refusals.is_rejected(refusal, by))
+        ):
             rejected, self._on_rejected = self._on_rejected, None
             if rejected is not None:
                 rejected(sentence_of(refusal))

@@ -6,6 +6,7 @@ import pytest
 
 from kbroker.cluster import commands as c
 from kbroker.errors import StartError
+from kbroker.peers.links import Links
 from kbroker.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 from tests.sim.broker import PORT
 from tests.sim.cluster import SimCluster
@@ -338,6 +339,43 @@ def test_a_restored_open_broker_and_the_members_of_its_source_do_not_stop_each_o
         sim.run(5)
 
         assert [True] * 3 == [each.serving for each in sim.brokers]
+
+
+@pytest.mark.parametrize(
+    "zero", ["runs", "is stopped", "is stopped, and the members are of an older version"]
+)
+def test_a_broker_without_an_id_takes_the_place_of_broker_0_only_when_it_is_told_to(sim, zero, monkeypatch):
+    registered = sim[1].state.brokers[0].directory
+    if zero != "runs":
+        sim.stop(sim[0])
+    if "older" in zero:
+        monkeypatch.setattr(Links, "join_unnamed", lambda *_: None)
+    newcomer = sim.add_broker(seed_of(sim[1]))
+    del newcomer.options["node.id"]
+
+    with pytest.raises(StartError, match=r"--set node\.id=0 if it replaces that broker"):
+        sim.start(newcomer)
+
+    assert registered == sim[1].state.brokers[0].directory
+    sim[0].kill()
+    newcomer.options["node.id"] = "0"
+    sim.start(newcomer)
+
+
+def test_broker_0_needs_no_id_on_its_own_directory_or_where_the_id_is_free():
+    with SimCluster(2, voters=0) as sim:
+        sim[1].options |= OPEN
+        sim[0].options |= seed_of(sim[1])
+        del sim[0].options["node.id"]
+        sim.start()
+
+        sim.stop(sim[0])
+        sim.start()
+        sim.stop(sim[0])
+        sim[0].remove("cluster")
+        sim.start()
+
+        assert [0, 1] == list(sim[0].state.unfenced)
 
 
 def test_a_broker_that_knows_only_former_voters_finds_the_cluster(sim):
