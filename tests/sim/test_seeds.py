@@ -390,6 +390,38 @@ def test_a_broker_that_knows_only_former_voters_finds_the_cluster(sim):
     assert (4, 5, 6) == voters(sleeper)
 
 
+@pytest.mark.parametrize("elections", [0, 3], ids=["", "the cluster has held elections since"])
+def test_an_old_copy_and_a_former_voter_that_have_elected_a_controller_both_end_and_name_the_cure(
+    sim, elections
+):
+    sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 2]]))
+    write(sim, b"a")
+    sim.stop(sim[0])
+    copy = sim[0].copy_disk()
+    sim[1].kill()
+    sim.start(sim[0])
+    cluster = [sim[2], join(sim, sim[2]), join(sim, sim[2])]
+    sim.until(lambda: 1 not in voters(sim[2]) and len(voters(sim[2])) == 3, 200)
+    for _ in range(elections):
+        sim.stop(controller := sim.controller())
+        sim.start(controller)
+    sim[0].kill()
+    sim[0].restore(copy)
+    sim.isolate(sim[0], sim[1])
+    sim.start(sim[0], sim[1])
+    sim.run(10)
+
+    sim.heal()
+    sim.until(lambda: not sim[0].running and not sim[1].running, 30)
+
+    assert [None] * 3 == [each.error for each in cluster]
+    for broker in sim[0], sim[1]:
+        assert "remove that folder, and this broker joins them" in str(broker.error)
+        broker.remove("cluster")
+    sim.start()
+    assert [b"a"] == sim.wait(sim.client.values("t"))
+
+
 def test_a_removed_founder_that_returns_with_its_directory_has_no_vote_and_says_so(sim):
     join(sim, sim[0])
     remove(sim, sim[0])

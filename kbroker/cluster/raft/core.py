@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection
 from math import inf
 
 from kbroker.cluster.raft import messages as m
+from kbroker.cluster.raft.divergence import Conflict
 from kbroker.cluster.raft.elections import Elections
 from kbroker.cluster.raft.engine import Engine, Send
 from kbroker.cluster.raft.followers import Followers
@@ -203,7 +204,7 @@ class Core:
         self._elections.leader_heard()
         self._note_progress(message.members, message.settled_index, message.commit_index)
         if previous >= journal.base_index and journal.term_at(previous) != message.previous_term:
-            self._check_uncommitted(leader, previous)
+            self._check_uncommitted(leader, previous, message)
             if previous <= message.base_index:
                 self._fetch_snapshot(leader)
             # Committed entries are equal everywhere, so that a conflict of any length costs one round trip.
@@ -224,16 +225,13 @@ class Core:
         for index, (term, data) in enumerate(message.entries, message.previous_index + 1):
             if index > journal.base_index and journal.term_at(index) != term:
                 if index <= journal.last_index:
-                    self._check_uncommitted(leader, index)
+                    self._check_uncommitted(leader, index, message)
                     journal.truncate_from(index)
                 journal.add(data, index, term)
 
-    def _check_uncommitted(self, leader: int, index: int) -> None:
+    def _check_uncommitted(self, leader: int, index: int, message: m.Append) -> None:
         if index <= self._journal.commit_index:
-            raise ProtocolError(
-                f"the log of broker {leader} differs from this broker's at the committed entry {index}: voters were "
-                "restored from old copies; remove the folder `cluster` from this broker's data directory to follow them"
-            )
+            raise Conflict(leader, index, (member for member, held, *_ in message.members if held >= index))
 
     def _acknowledge(self) -> None:
         term, index = self._verified

@@ -14,6 +14,7 @@ from kbroker.cluster.commands import FormCluster
 from kbroker.cluster.local import LocalLog
 from kbroker.cluster.peers import CALL_SECONDS, FOUNDER_CALL_SECONDS, SEARCH_SECONDS_MAX, Peers
 from kbroker.cluster.raft import forming
+from kbroker.cluster.raft.divergence import Conflict, Divergence
 from kbroker.cluster.raft.engine import Send
 from kbroker.cluster.raft.format import FIRST_TERM, Origin, Snapshot, Start
 from kbroker.cluster.raft.journal import Journal
@@ -67,6 +68,8 @@ class Enrollment:
         self._leads = False
         # The peer that has shown a lone voter's journal to be an old copy.
         self._outdated_by: int | None = None
+        self.divergence = Divergence()
+        self._has_diverged = False  # for good
         if journal.origin is not None:
             self._check(journal.origin)
             self._count_start()
@@ -178,6 +181,11 @@ class Enrollment:
         own = self._journal.start_of(self._peers.node_id)
         return hello.your_start.number >= own.number and hello.your_start.id != own.id
 
+    def note_conflict(self, conflict: Conflict, now: float) -> None:
+        """Note that a leader lacks an entry which this broker has committed."""
+        learners = (id for id, each in self._standings().items() if each.learning)
+        self._has_diverged |= self.divergence.note(conflict, learners, self._peers.voters, now)
+
     def refusal(self) -> StartError | None:
         """Return why this broker cannot be part of the cluster."""
         node_id, voters, standings = self._peers.node_id, self._peers.voters, self._standings()
@@ -186,6 +194,13 @@ class Enrollment:
                 f"{self._folder} is an old copy from when this broker was the only voter, and broker {self._outdated_by} "
                 "has a later log: remove that folder, and this broker joins the others; if they have no other voter, "
                 "also run `kbroker recover` on the most recent of their directories"
+            )
+        if self._has_diverged:
+            return StartError(
+                f"{self._folder} holds committed entries that the log of {forming.brokers(self.divergence.holders)} lacks, "
+                "since voters ran on old copies: remove that folder, and this broker joins them; if clients have written "
+                "to it meanwhile, start it on an empty data directory instead. If this broker has the log to keep, stop "
+                "all and run `kbroker recover` on its directory"
             )
         no_log = not self._may_form and forming.has_no_log(node_id, voters, standings)
         if no_log and self._has_heard_all(ALONE_LISTEN_SECONDS):

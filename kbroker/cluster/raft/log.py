@@ -21,6 +21,7 @@ from kbroker.cluster.raft import machine
 from kbroker.cluster.raft import messages as m
 from kbroker.cluster.raft.changes import VoterChanges
 from kbroker.cluster.raft.core import Core
+from kbroker.cluster.raft.divergence import Conflict
 from kbroker.cluster.raft.enrollment import Enrollment
 from kbroker.cluster.raft.format import Snapshot
 from kbroker.cluster.raft.machine import StateMachine, Unreadable
@@ -339,7 +340,11 @@ class RaftLog:
             case _ if self._core is not None and sender in self._core.connected:
                 if isinstance(message, m.Forward):
                     _check_forwarded(sender, message)
-                self._core.receive(sender, message)
+                try:
+                    self._core.receive(sender, message)
+                except Conflict as conflict:
+                    self._enrollment.note_conflict(conflict, self._clock.monotonic())
+                    raise
 
     def _take_snapshot(self, sender: int, snapshot: Snapshot) -> None:
         if self._core is None:
@@ -506,6 +511,7 @@ class RaftLog:
             joined, self._on_joined = self._on_joined, None
             call_back(joined, self.state.cluster_id)
         if self._machine.index > before:
+            self._enrollment.divergence.clear()
             core.applied(self._machine.index)
             for call in self._applied_listeners:
                 call_back(call)
