@@ -18,10 +18,10 @@ from kbroker.bucket.restore import points
 from kbroker.bucket.store import BucketRefused
 from kbroker.config.bucket_url import parse_bucket_url
 from kbroker.errors import StartError
-from kbroker.testing import Broker
 from tests.faults.clusters import WAIT_SECONDS, eventually, metadata, partition_of, values
 from tests.faults.stock_copier import GROUP, INPUT, OUTPUT, PARTITIONS, Copier, Source
 from tests.support.bucket_contract import check_contract
+from tests.support.inside import Broker
 from tests.support.points import HandMade, batch_at
 from tests.support.s3_server import BUCKET, s3_server
 
