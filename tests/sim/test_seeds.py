@@ -390,7 +390,9 @@ def test_a_broker_that_knows_only_former_voters_finds_the_cluster(sim):
     assert (4, 5, 6) == voters(sleeper)
 
 
-@pytest.mark.parametrize("elections", [0, 3], ids=["", "the cluster has held elections since"])
+@pytest.mark.parametrize(
+    "elections", [0, 1, 3], ids=["in a later term", "in the same term", "in an earlier term"]
+)
 def test_an_old_copy_and_a_former_voter_that_have_elected_a_controller_both_end_and_name_the_cure(
     sim, elections
 ):

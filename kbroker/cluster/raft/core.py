@@ -15,7 +15,7 @@ from kbroker.cluster.raft.elections import Elections
 from kbroker.cluster.raft.engine import Engine, Send
 from kbroker.cluster.raft.followers import Followers
 from kbroker.cluster.raft.format import Snapshot, with_voters
-from kbroker.cluster.raft.journal import Journal
+from kbroker.cluster.raft.journal import Journal, digest_of
 from kbroker.cluster.raft.timing import QUORUM_SECONDS, RaftTime
 from kbroker.cluster.voters import Voters, VoterSet
 from kbroker.errors import ProtocolError
@@ -57,6 +57,7 @@ class Core:
         self._successors: Collection[int] | None = None  # while this broker hands the lead over
         self._applied_index = journal.commit_index
         self._verified = (0, 0)  # a term, and the index up to which the journal equals that of its leader
+        self._term_leader = (0, int(NO_BROKER))  # the last term in which this broker has followed, and whom
         self._append_sent_at: float | None = None  # of that leader's last Append
         self._voter_set: VoterSet | None = None
         self._follow_voters()
@@ -198,12 +199,17 @@ class Core:
 
     def _append(self, leader: int, message: m.Append) -> None:
         journal, previous = self._journal, message.previous_index
-        if self.engine.leads:  # the sender need not be among the voters: this broker may lack its promotion
-            raise ProtocolError(f"broker {leader} sends entries, and does not lead term {message.term}")
+        # The sender need not be among the voters: this broker may lack its promotion.
+        if self.engine.leads or self._has_other_leader(message.term, leader):
+            raise _conflict(
+                f"broker {leader} sends entries, and does not lead term {message.term}", leader, message
+            )
         self.engine.follow(message.term, leader)
         self._elections.leader_heard()
         self._note_progress(message.members, message.settled_index, message.commit_index)
-        if previous >= journal.base_index and journal.term_at(previous) != message.previous_term:
+        if previous >= journal.base_index and not journal.holds(
+            previous, message.previous_term, message.previous_digest
+        ):
             self._check_uncommitted(leader, previous, message)
             if previous <= message.base_index:
                 self._fetch_snapshot(leader)
@@ -220,10 +226,16 @@ class Core:
         self.engine.commit_to(min(message.commit_index, self._verified[1]))
         self._acknowledge()
 
+    def _has_other_leader(self, term: int, leader: int) -> bool:
+        """Note the leader of a term. Old copies can elect a second one, for whom `_verified` does not hold."""
+        if self._term_leader[0] != term:
+            self._term_leader = term, leader
+        return self._term_leader[1] != leader
+
     def _take_entries(self, leader: int, message: m.Append) -> None:
         journal = self._journal
         for index, (term, data) in enumerate(message.entries, message.previous_index + 1):
-            if index > journal.base_index and journal.term_at(index) != term:
+            if index > journal.base_index and not journal.holds(index, term, digest_of(data)):
                 if index <= journal.last_index:
                     self._check_uncommitted(leader, index, message)
                     journal.truncate_from(index)
@@ -231,7 +243,8 @@ class Core:
 
     def _check_uncommitted(self, leader: int, index: int, message: m.Append) -> None:
         if index <= self._journal.commit_index:
-            raise Conflict(leader, index, (member for member, held, *_ in message.members if held >= index))
+            why = f"the log of broker {leader} differs from this broker's at the committed entry {index}"
+            raise _conflict(why, leader, message)
 
     def _acknowledge(self) -> None:
         term, index = self._verified
@@ -247,3 +260,8 @@ class Core:
         self.settled_index = max(self.settled_index, settled_index)
         for member, index, _, _ in members:
             self.acknowledged[member] = max(self.acknowledged.get(member, 0), min(index, commit_index))
+
+
+def _conflict(why: str, leader: int, message: m.Append) -> Conflict:
+    followers = (member for member, index, *_ in message.members if index >= message.commit_index)
+    return Conflict(why, (leader, *followers))

@@ -17,14 +17,11 @@ LASTING_SECONDS = 3.0
 
 
 class Conflict(ProtocolError):
-    """A leader has another entry than the one that this broker has committed. `holders` have the leader's."""
+    """A leader's log cannot be that of this broker. `holders` have the leader's."""
 
-    def __init__(self, leader: int, index: int, holders: Iterable[int]) -> None:
-        super().__init__(
-            f"the log of broker {leader} differs from this broker's at the committed entry {index}: voters were "
-            "restored from old copies; remove the folder `cluster` from this broker's data directory to follow them"
-        )
-        self.holders = {leader, *holders}
+    def __init__(self, why: str, holders: Iterable[int]) -> None:
+        super().__init__(f"{why}: voters were restored from old copies")
+        self.holders = frozenset(holders)
 
 
 class Divergence:

@@ -118,6 +118,7 @@ class Followers:
             self.settled_index,
             self.members(now),
             self._real_time(),
+            journal.digest_at(previous),
         )
 
     def _settle(self, now: float, applied_index: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from zlib import crc32
 
 from msgspec.structs import replace
 
@@ -20,6 +21,13 @@ from kbroker.cluster.raft.format import (
 from kbroker.cluster.voters import VoterSet
 
 Entry = tuple[bytes, int, int]  # data, index, term: PySyncObj's order
+# An entry begins with the process that has proposed it and its number there, so its first bytes tell it from all others.
+DIGESTED_BYTES = 128
+
+
+def digest_of(data: bytes) -> int:
+    """Return a checksum that tells two entries apart."""
+    return crc32(data[:DIGESTED_BYTES])
 
 
 class Journal:
@@ -76,6 +84,19 @@ class Journal:
         if self.base_index <= index <= self.last_index:
             return self._entries[index - self.base_index][2]
         return None
+
+    def digest_at(self, index: int) -> int | None:
+        """Return the `digest_of` an entry; None unless it is behind `base_index`.
+
+        Index and term name an entry only while no voter has lost its votes: old copies can elect a second leader of a term.
+        """
+        if self.base_index < index <= self.last_index:
+            return digest_of(self._entries[index - self.base_index][0])
+        return None
+
+    def holds(self, index: int, term: int, digest: int | None) -> bool:
+        """Tell whether the entry at `index` has this term, and this digest as far as both are known."""
+        return self.term_at(index) == term and (digest is None or self.digest_at(index) in (None, digest))
 
     def after(self, index: int, bytes_max: float = float("inf")) -> list[tuple[int, bytes]]:
         """Return term and data of the entries after `index`. The first one may be larger than `bytes_max`."""

@@ -111,6 +111,7 @@ class Append(_Message, frozen=True, tag=9):
     settled_index: Count = 0  # all responsive brokers have applied up to here
     members: list[tuple[int, int, int, int]] = []  # the fields of each MemberStatus
     sent_at: _Seconds | None = None  # by the leader's real clock
+    previous_digest: Count | None = None  # see `Journal.digest_at`. Versions before 0.10.0 name none
 
 
 class Appended(_Message, frozen=True, tag=10):
