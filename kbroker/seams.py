@@ -47,6 +47,10 @@ class NotOpened(OSError):
     """A file or folder could not be opened. Nothing was done to it, and nothing is lost."""
 
 
+class FolderSyncFailed(OSError):
+    """The fsync of a folder has failed. Its names may be lost, whatever the error is and whatever a later sync says."""
+
+
 class File(Protocol):
     """One data file, named by its path, with one writer. A descriptor is open only while the file is used.
 
@@ -135,7 +139,8 @@ class Disk(Protocol):
     def remove(self, path: str) -> None:
         """Remove a file, or an empty folder."""
 
-    def sync_dir(self, folder: str) -> None: ...
+    def sync_dir(self, folder: str) -> None:
+        """Put the names in a folder on the disk. NotOpened or FileNotFoundError before the fsync; else FolderSyncFailed."""
 
     def sync_path(self, path: str) -> None:
         """Sync a file or folder that another process has written. Needs only the right to read it."""

@@ -21,10 +21,10 @@ from kbroker.errors import ErrorCode, KafkaError, StartError
 from kbroker.model import NO_BROKER, NO_EPOCH, Endpoint, TopicPartition
 from kbroker.node import waiting
 from kbroker.observe import logs
-from kbroker.seams import Clock, Disk
+from kbroker.seams import Clock, Disk, FolderSyncFailed
 from kbroker.server.services import Services
 from kbroker.storage.directory import LogDirectory, Opened
-from kbroker.storage.files.failures import OF_DAMAGE, FoldersNotSynced, cure_of, passes
+from kbroker.storage.files.failures import OF_DAMAGE, cure_of, passes
 from kbroker.storage.files.text_files import EPOCHS_FILE, read_epochs
 from kbroker.storage.identity import UNKNOWN_EPOCH
 from kbroker.storage.log import PartitionLog
@@ -128,7 +128,7 @@ def disk_refusal(error: BaseException, log_dir: str) -> str:
     why = error.message if isinstance(error, KafkaError) else getattr(error, "strerror", None)
     cause = error.__cause__ if isinstance(error, KafkaError) else error
     of_volume = isinstance(cause, OSError) and (
-        passes(cause) or cause.errno in OF_DAMAGE or isinstance(cause, FoldersNotSynced)
+        passes(cause) or cause.errno in OF_DAMAGE or isinstance(cause, FolderSyncFailed)
     )
     cure = cure_of(cause) if of_volume else "make it and let this user write to it"
     return (

@@ -169,6 +169,7 @@ class Repairs:
         try:
             finding = self._next_step(case)
         except (KafkaError, OSError) as error:
+            self._directory.health.check_sync(error)
             self._tell(case, "repair waits", str(error))
             return None
         if finding is None:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from kbroker.errors import DiskFailed, ErrorCode, KafkaError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
-from kbroker.seams import Clock, Disk, NotOpened
+from kbroker.seams import Clock, Disk, FolderSyncFailed, NotOpened
 from kbroker.storage.files.failures import OF_DAMAGE, SCARCE, cure_of, passes
 from kbroker.storage.files.reserve import Reserve
 
@@ -129,6 +129,7 @@ class DirectoryHealth:
     def write_failed(self, tp: TopicPartition, error: OSError) -> KafkaError:
         """Take note that a write of one of the logs failed. Returns the error for the client."""
         if not passes(error):
+            self.check_sync(error)
             self.fail(f"a write of {tp} failed: {error}", error)
             return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(self.failed))
         is_shortage = error.errno in SCARCE
@@ -179,6 +180,11 @@ class DirectoryHealth:
     def fsync_failed(self, error: BaseException) -> None:
         """Fail: an fsync failed, of any file. It is never repeated."""
         self.fail(f"an fsync failed: {error}", error)
+
+    def check_sync(self, error: BaseException | None) -> None:
+        """Fail if `error` is that of a folder's fsync. For work that is repeated or given up after any other error."""
+        if isinstance(error, FolderSyncFailed):
+            self.fsync_failed(error)
 
     def fail(self, why: str, error: BaseException | None = None, *, tell: bool = True) -> None:
         """Refuse all writes until the next start. `tell`: call who asked for it by `when_failed`."""

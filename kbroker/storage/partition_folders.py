@@ -226,6 +226,7 @@ class PartitionFolders:
                 self._move(f"{self._path}/{old}", f"{self._path}/{name}")
                 self._disk.sync_dir(self._path)  # without its files, no start could tell whose folder it is
             except OSError as error:
+                self._context.health.check_sync(error)
                 logger.warning("not removed; the next start tries again", what=old, error=str(error))
                 continue
             if keep:

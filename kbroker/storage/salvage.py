@@ -31,7 +31,12 @@ def salvage(log: PartitionLog, offset: int, done: Callable[[str | None, BaseExce
     except OSError as error:
         return done(None, error)
     folder = f"{context.path}/{name_beside(log.tp, STRAY, context.random)}"
-    context.threads.run(partial(_copy, context.disk, spans, folder), done)
+
+    def copied(folder: str | None, error: BaseException | None) -> None:
+        log.health.check_sync(error)
+        done(folder, error)
+
+    context.threads.run(partial(_copy, context.disk, spans, folder), copied)
 
 
 def _copy(disk: Disk, spans: list[_Span], folder: str) -> str:

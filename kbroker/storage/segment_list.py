@@ -100,10 +100,19 @@ class Segments:
         """End in segment `last`, at offset `end` and file position `position`. With `sync`, durably."""
         self.remove_from(folder, self.all.index(last) + 1)
         if position < last.size:
-            # synced: new bytes behind an old length would show, after a crash, as a longer old log
-            last.truncate(position, fsync=sync and self._context.fsync)
+            last.truncate(position, fsync=False)
+            if sync and self._context.fsync:
+                self._sync_truncated(last)
             last.cut(end)
         self._context.indexes.forget(last)  # it takes batches again
+
+    def _sync_truncated(self, last: Segment) -> None:
+        """Sync now: new bytes behind an old length would show, after a crash, as a longer old log."""
+        try:
+            last.file.sync()
+        except OSError as error:
+            self._context.health.fsync_failed(error)
+            raise
 
     def remove_from(self, folder: str, number: int) -> None:
         """Remove the segments from `number` on, the last one first. On the disk when this returns."""

@@ -44,10 +44,13 @@ class Follower:
         if not self.stand.broker.threads.step():
             self.stand.clock.advance(0)
 
-    def until_cut(self, logs: int = 1) -> None:
+    def until_ended(self, logs: int = 1) -> None:
         for _ in range(20 * logs):
             if len(self.ended) < logs:
                 self.step()
+
+    def until_cut(self, logs: int = 1) -> None:
+        self.until_ended(logs)
         assert [None] * logs == self.ended
 
 
@@ -110,6 +113,22 @@ def test_a_restart_that_failed_on_a_full_disk_claims_nothing_and_can_be_repeated
     follower.truncate(20, restart=True)
     follower.until_cut()
     assert 20 == follower.log.append(batch(b"new"), 2)
+
+
+@pytest.mark.parametrize("offset, restart", [(4, False), (20, True)], ids=["truncation", "restart"])
+def test_every_failed_sync_of_a_folder_fails_the_directory_even_on_a_full_disk(offset, restart):
+    for number in count(1):
+        follower = Follower(segment_bytes=250)
+        syncs = count(1)
+        follower.disk.fail = lambda what, _, syncs=syncs, number=number: (
+            errno.ENOSPC if what == "sync_dir" and next(syncs) == number else None
+        )
+        follower.truncate(offset, restart=restart)
+        follower.until_ended()
+        if follower.ended == [None]:
+            break
+        assert "an fsync failed" in str(follower.log.health.failed), number
+    assert number > 3
 
 
 def test_an_append_before_the_flush_of_a_cut_syncs_the_cut_first():

@@ -14,7 +14,7 @@ import random
 import sys
 from collections.abc import Callable, Sequence
 
-from kbroker.seams import Buffer, NotOpened
+from kbroker.seams import Buffer, FolderSyncFailed, NotOpened
 
 PAGE = 4096
 
@@ -352,9 +352,17 @@ class MemoryDisk:
         self.touch(folder)
 
     def sync_dir(self, folder: str) -> None:
-        node = self._folder(folder)
+        self._folder(folder)
         self.descriptor(folder)
-        self.operation("sync_dir", folder)
+        self.sync_names(folder)
+
+    def sync_names(self, folder: str) -> None:
+        """Sync a folder that is open."""
+        node = self._folder(folder)
+        try:
+            self.operation("sync_dir", folder)
+        except OSError as error:
+            raise FolderSyncFailed(error.errno, error.strerror, folder) from error
         node.stable = dict(node.names)
 
     def write_back(self, path: str) -> None:

@@ -16,7 +16,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from kbroker.seams import Buffer, File, NotOpened
+from kbroker.seams import Buffer, File, FolderSyncFailed, NotOpened
 from kbroker.storage.files import page_cache
 from kbroker.storage.files.failures import FoldersNotSynced
 from kbroker.storage.files.locks import RealLock
@@ -63,6 +63,15 @@ def _sync(fd: int, *, data_only: bool) -> None:
         os.fdatasync(fd)
     else:
         os.fsync(fd)
+
+
+def _sync_folder(fd: int, folder: str) -> None:
+    try:
+        _sync(fd, data_only=False)
+    except OSError as error:
+        if error.errno in _UNSUPPORTED:
+            raise FoldersNotSynced(error.errno, "its file system cannot sync a folder", folder) from error
+        raise FolderSyncFailed(error.errno, error.strerror, folder) from error
 
 
 class RealFile:
@@ -446,11 +455,7 @@ class RealDisk:
     def sync_dir(self, folder: str) -> None:
         fd = _open_to_read(folder, os.O_DIRECTORY)
         try:
-            _sync(fd, data_only=False)
-        except OSError as error:
-            if error.errno in _UNSUPPORTED:
-                raise FoldersNotSynced(error.errno, "its file system cannot sync a folder", folder) from error
-            raise
+            _sync_folder(fd, folder)
         finally:
             os.close(fd)
 

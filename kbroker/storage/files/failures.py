@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import errno
 
+from kbroker.seams import FolderSyncFailed
+
 # Of the process or the system, not of the disk: it passes, and says nothing of what was written.
 SCARCE = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
@@ -13,13 +15,15 @@ _GONE = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
 _FORBIDDEN = frozenset({errno.EACCES, errno.EPERM})
 
 
-class FoldersNotSynced(OSError):
+class FoldersNotSynced(FolderSyncFailed):
     """The file system has no fsync for folders, so no new file is known to survive a power cut."""
 
 
 def passes(error: BaseException) -> bool:
     """Whether what failed may be tried again later in the same process. Never an fsync, whatever its error is."""
-    return isinstance(error, OSError) and (error.errno in SCARCE or error.errno in FULL)
+    if not isinstance(error, OSError) or isinstance(error, FolderSyncFailed):
+        return False
+    return error.errno in SCARCE or error.errno in FULL
 
 
 def cure_of(error: BaseException | None) -> str:

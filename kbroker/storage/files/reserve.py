@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from typing import TypeVar
 
 from kbroker.seams import Disk
-from kbroker.storage.files.failures import FULL
+from kbroker.storage.files.failures import FULL, passes
 
 T = TypeVar("T")
 
@@ -77,7 +77,7 @@ class Reserve:
             failure = error
         portion = PORTION_BYTES
         with self._mutex:
-            while failure.errno in FULL and self._shrink(portion, int(keep * self._size)):
+            while failure.errno in FULL and passes(failure) and self._shrink(portion, int(keep * self._size)):
                 try:
                     return write()
                 except after as error:
