@@ -106,6 +106,15 @@ class File(Protocol):
         """Follow the file to its new name."""
 
 
+class HeldFolder(Protocol):
+    """A folder that stays open until `close`. One thread uses it."""
+
+    def sync(self) -> None:
+        """Do what `Disk.sync_dir` does. Never raises NotOpened."""
+
+    def close(self) -> None: ...
+
+
 class Disk(Protocol):
     """A file system. Paths are absolute. `File.sync` makes data durable, `sync_dir` the names in a folder."""
 
@@ -141,6 +150,9 @@ class Disk(Protocol):
 
     def sync_dir(self, folder: str) -> None:
         """Put the names in a folder on the disk. NotOpened or FileNotFoundError before the fsync; else FolderSyncFailed."""
+
+    def hold(self, folder: str, file: File | None = None) -> HeldFolder:
+        """Open a folder, and keep `file` open as long. A change of several steps then lacks no descriptor half-way."""
 
     def sync_path(self, path: str) -> None:
         """Sync a file or folder that another process has written. Needs only the right to read it."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 from uuid import UUID
@@ -550,8 +551,8 @@ class PartitionLog:
             self._write(active)
         except (OSError, scan.Damaged) as error:  # nothing is cut yet: it can be tried again
             raise self._take_back(error) from error
+        self._end_installation_for_cut()
         try:
-            self.end_installation()
             last = next(each for each in reversed(self.segments) if each.base <= offset)
             end, position = last.boundary_of(offset)
             if end < self.start:  # it starts in the middle of the batch that goes
@@ -561,7 +562,7 @@ class PartitionLog:
         except scan.Damaged as error:
             raise self.damaged(error) from error
         except OSError as error:
-            raise self.stop(error) from error
+            raise self.write_failed(error) from error
         self.observer.log_moved()
         return self.end
 
@@ -576,13 +577,31 @@ class PartitionLog:
     def _cut(
         self, last: Segment, end: int, position: int, producers: ProducerStates | None, *, sync: bool
     ) -> None:
-        """Truncate the log to offset `end`, which is at file position `position` of segment `last`."""
+        """Truncate the log to offset `end`, which is at file position `position` of segment `last`.
+
+        All files are opened and read first. After an OSError the log has all its records, and the cut can be tried again.
+        """
         self._prepare_cut(end)
-        self.derived.prepare_truncation(end)
-        self._segments.truncate(self.folder, last, end, position, sync=sync)
+        producers = self.derived.prepare_truncation(end, producers)
+        is_one_step, size = last is self.segments[-1], last.size
+        with closing(self.context.disk.hold(self.folder, last.file)) as folder:
+            try:
+                self._segments.truncate(folder, last, end, position, sync=sync)
+            except OSError as error:
+                if is_one_step and last.size == size:
+                    raise
+                raise self.stop(error) from error
         self._active = last
         self._end_at(end)
         self.derived.truncate_to(end, producers)
+
+    def _end_installation_for_cut(self) -> None:
+        try:
+            self.end_installation()
+        except NotOpened as error:  # it goes on by itself
+            raise self.write_failed(error) from error
+        except OSError as error:
+            raise self.stop(error) from error
 
     def _prepare_cut(self, offset: int) -> None:
         """Make recovery look at the log from `offset` on, and replay nothing, before records are taken out. KafkaError."""
@@ -604,15 +623,11 @@ class PartitionLog:
     def restart_at(self, offset: int) -> None:
         """Remove all records and begin anew at `offset`, as a follower does when the leader's log starts beyond its own."""
         self._prepare_cut(min(offset, self.saved_start))
+        self._end_installation_for_cut()
         try:
-            self.end_installation()
-            self._drop_unwritten()
-            self.derived.prepare_truncation(-1)
-            if self.segments and offset > self.end:
-                self._segments.create_ahead(self.folder, offset, self.config)
-            self._segments.remove_from(self.folder, 0)
+            self._remove_all(offset)
         except OSError as error:
-            raise self.stop(error) from error
+            raise self.write_failed(error) from error
         self.derived.reset()
         self._active = None
         try:
@@ -623,6 +638,21 @@ class PartitionLog:
             raise self.write_failed(error) from error
         self._empty_at(offset)
         self._save_start()
+
+    def _remove_all(self, next_base: int) -> None:
+        """Remove all snapshots and segments. After an OSError the log has its records and producers, as in `_cut`."""
+        snapshots = self.derived.snapshots()
+        if not self.segments:
+            return snapshots.truncate_to(-1)
+        with closing(self.context.disk.hold(self.folder)) as folder:
+            if next_base > self.end:
+                self._segments.create_ahead(self.folder, next_base, self.config)
+            self._drop_unwritten()
+            try:
+                snapshots.remove_all(folder)
+                self._segments.remove_from(folder, 0)
+            except OSError as error:
+                raise self.stop(error) from error
 
     def _empty_at(self, offset: int) -> None:
         self._end_at(offset)
@@ -692,6 +722,7 @@ class PartitionLog:
         if not count or self.installation is not None:
             return
         try:
+            self.derived.epochs()  # read while a failure can still be left to the next look of retention
             self._segments.remove_first(count, self.config.file_delete_delay_ms)
         except OSError as error:
             logger.warning("segments not deleted", partition=str(self.tp), error=str(error))

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from kbroker.observe import logs
+from kbroker.storage.files.failures import SCARCE
 from kbroker.storage.segments.segment import INT32_MAX, Segment
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
-    from kbroker.seams import Clock, Random
+    from kbroker.seams import Clock, HeldFolder, Random
     from kbroker.storage.context import LogContext
     from kbroker.storage.flushing.unsynced import Unsynced
 
@@ -78,9 +78,13 @@ class Segments:
         """Make the empty file of a segment beyond the log's end, before all others are removed.
 
         Recovery reports a log without segments as lost. It drops this file if the others are still there.
+        OSError for lack of descriptors or memory.
         """
-        with suppress(OSError):  # a full disk may have room once they are gone
+        try:
             self.create(folder, base, config, is_first=False).release()
+        except OSError as error:
+            if error.errno in SCARCE:  # a full disk may have room once the others are gone
+                raise
 
     def append(self, segment: Segment) -> None:
         """Close the last segment and go on in a new one. An empty last one goes: its name says the wrong base."""
@@ -96,8 +100,11 @@ class Segments:
 
     # -- shrinking
 
-    def truncate(self, folder: str, last: Segment, end: int, position: int, *, sync: bool) -> None:
-        """End in segment `last`, at offset `end` and file position `position`. With `sync`, durably."""
+    def truncate(self, folder: HeldFolder, last: Segment, end: int, position: int, *, sync: bool) -> None:
+        """End in segment `last`, at offset `end` and file position `position`. With `sync`, durably.
+
+        `folder` holds the file of `last`.
+        """
         self.remove_from(folder, self.all.index(last) + 1)
         if position < last.size:
             last.truncate(position, fsync=False)
@@ -114,14 +121,14 @@ class Segments:
             self._context.health.fsync_failed(error)
             raise
 
-    def remove_from(self, folder: str, number: int) -> None:
+    def remove_from(self, folder: HeldFolder, number: int) -> None:
         """Remove the segments from `number` on, the last one first. On the disk when this returns."""
         gone = self.all[number:]
         for segment in reversed(gone):
-            segment.remove()
+            self._context.health.reserve.spend(segment.remove)  # a copy-on-write file system needs space
         self._take_out(number, len(self.all))
         if gone and self._context.fsync:
-            self._context.disk.sync_dir(folder)
+            folder.sync()
 
     def remove_first(self, count: int, delay_ms: int) -> None:
         """Remove the oldest segments; their files go after `delay_ms`, since some may still be read."""

@@ -124,6 +124,27 @@ def test_idle_files_are_closed_when_the_process_runs_out_of_descriptors(
     assert first in disk._open
 
 
+def test_a_held_folder_and_its_file_need_no_further_descriptor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    disk = RealDisk(open_files_max=1)
+    file = disk.open(str(tmp_path / "a"), create=True)
+    file.append([b"12"])
+    held = disk.hold(str(tmp_path), file)
+    disk.open(str(tmp_path / "b"), create=True)
+
+    def scarce(*what: Any) -> int:
+        raise OSError(errno.EMFILE, "too many open files")
+
+    monkeypatch.setattr(disk_module.os, "open", scarce)
+    file.truncate(1)
+    held.sync()
+    held.close()
+    file.close()
+
+    assert (b"1", False) == ((tmp_path / "a").read_bytes(), file in disk._open)
+
+
 def test_a_file_that_could_not_be_opened_for_a_write_is_closed_like_any_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

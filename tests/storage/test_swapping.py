@@ -5,9 +5,11 @@ from __future__ import annotations
 import errno
 import itertools
 from collections.abc import Callable
+from contextlib import suppress
 
 import pytest
 
+from kbroker.errors import KafkaError
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.seams import NotOpened
 from kbroker.storage.compaction import install
@@ -16,7 +18,7 @@ from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments import scan
 from tests.support.compacting import batches, compact, job, made, no_pace, records
 from tests.support.long import long_except
-from tests.support.memory_disk import Crashed, MemoryDisk
+from tests.support.memory_disk import Crashed, MemoryDisk, ScarceDisk
 from tests.support.storage import TOPIC_ID, TP, Broker, config, region_bytes
 
 CONFIG = config(
@@ -483,6 +485,35 @@ def test_a_folder_that_cannot_be_opened_now_is_synced_later(broker):
     broker.settle()
 
     assert [True] == swap.answers
+
+
+@pytest.mark.parametrize("meanwhile", ["truncation", "restart", "deletion", "outdated"])
+@pytest.mark.parametrize("steps", [0, 1, 2])
+def test_no_lack_of_a_descriptor_around_a_swap_stops_the_log(steps, meanwhile):
+    for number in itertools.count():
+        broker = opened(ScarceDisk())
+        log = filled(broker)
+        swap = Steps(broker, log)
+        swap.take(steps)
+
+        broker.disk.lack(range(number, number + 1))
+        with suppress(KafkaError):
+            if meanwhile == "truncation":
+                log.truncate_to(2)
+            elif meanwhile == "restart":
+                log.restart_at(1000)
+            elif meanwhile == "deletion":
+                log.delete_before(log.segments[-1].base, lambda error: None)
+            else:
+                log.truncations += 1
+        for _ in range(3):
+            broker.settle()
+            broker.clock.advance(int(install.AGAIN_SECONDS * 1000))
+
+        assert (None, None, 1) == (log.broken, log.health.failed, len(swap.answers)), number
+        if not broker.disk.refused:
+            break
+    assert number > 0
 
 
 def after_a_kill(broker: Broker) -> Broker:

@@ -11,7 +11,7 @@ from kbroker.cooperative import RoundRobin
 from kbroker.model import TopicPartition
 from kbroker.storage.checkpoints.offset_checkpoints import RECOVERY_FILE
 from kbroker.storage.truncation import Truncation
-from tests.support.memory_disk import Crashed, MemoryDisk
+from tests.support.memory_disk import Crashed, ScarceDisk
 from tests.support.partitions import Stand
 from tests.support.storage import TOPIC_ID, batch, config
 
@@ -23,7 +23,7 @@ class Follower:
 
     def __init__(self, seed: int = 0, segment_bytes: int = 1 << 20) -> None:
         topic = config(segment_bytes=segment_bytes)
-        before = Stand(MemoryDisk(seed=seed), topic=topic)
+        before = Stand(ScarceDisk(seed=seed), topic=topic)
         for sequence, value in enumerate(OLD):
             before.log.append(numbered(value, sequence), 1)
         before.settle()
@@ -129,6 +129,49 @@ def test_every_failed_sync_of_a_folder_fails_the_directory_even_on_a_full_disk(o
             break
         assert "an fsync failed" in str(follower.log.health.failed), number
     assert number > 3
+
+
+@pytest.mark.parametrize("lasts", [1, 1000], ids=["once", "from then on"])
+@pytest.mark.parametrize("offset, restart", [(4, False), (4, True), (20, True)])
+def test_a_cut_that_lacked_a_descriptor_at_any_step_can_be_repeated(offset, restart, lasts):
+    for number in count():
+        follower = Follower(number, segment_bytes=250)
+        log = follower.log
+        follower.disk.lack(range(number, number + lasts))
+        follower.truncate(offset, restart=restart)
+        follower.until_ended()
+        if not follower.disk.refused:
+            break
+        follower.disk.lack(range(0))
+        follower.stand.clock.advance(60_000)
+        follower.stand.settle()
+        assert (None, None) == (log.broken, log.health.failed), number
+        assert follower.stand.values() in (OLD, OLD[:4] if not restart else []), number
+
+        follower.ended.clear()
+        follower.truncate(offset, restart=restart)
+        follower.until_cut()
+        assert None is log.check_sequence(numbered(b"new", 0 if restart else 4)), number
+        assert offset == log.append(numbered(b"new", 0 if restart else 4), 1), number
+        follower.stand.settle()
+        after = follower.stand.crash("none")
+        assert ([*([] if restart else OLD[:4]), b"new"], False) == (after.values(), after.log.lost), number
+    assert number > 5
+
+
+def test_a_cut_that_a_full_disk_refuses_can_be_repeated():
+    follower = Follower()
+    follower.disk.fail = lambda what, path: errno.ENOSPC if what == "truncate" and ".log" in path else None
+    follower.truncate(4)
+    follower.until_ended()
+    assert "full disk" in str(follower.ended.pop())
+
+    follower.disk.fail = None
+    follower.stand.clock.advance(60_000)
+    follower.truncate(4)
+    follower.until_cut()
+
+    assert 4 == follower.log.append(numbered(b"new", 4), 1)
 
 
 def test_an_append_before_the_flush_of_a_cut_syncs_the_cut_first():

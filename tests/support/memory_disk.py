@@ -117,6 +117,7 @@ class MemoryFile:
         self.path = path
         self.size = size
         self._inode: _Inode | None = None
+        self.is_held = False  # it keeps its descriptor while the process has none left
 
     def append(self, parts: Sequence[Buffer]) -> None:
         raw = b"".join(parts)
@@ -201,13 +202,28 @@ class MemoryFile:
         self._inode = None
 
     def _open(self) -> _Inode:
-        if self._inode is None or self._disk.no_descriptors:
+        if self._inode is None or (self._disk.no_descriptors and not self.is_held):
             self._disk.descriptor(self.path)
             node = self._disk.find(self.path)
             if not isinstance(node, _Inode):
                 raise IsADirectoryError(errno.EISDIR, "is a directory", self.path)
             self._inode = node
         return self._inode
+
+
+class MemoryHeldFolder:
+    def __init__(self, disk: MemoryDisk, path: str, file: MemoryFile | None) -> None:
+        self._disk, self._path, self._file = disk, path, file
+        if file is not None:
+            file._open()
+            file.is_held = True
+
+    def sync(self) -> None:
+        self._disk.sync_names(self._path)
+
+    def close(self) -> None:
+        if self._file is not None:
+            self._file.is_held = False
 
 
 class MemoryLock:
@@ -352,9 +368,12 @@ class MemoryDisk:
         self.touch(folder)
 
     def sync_dir(self, folder: str) -> None:
+        self.hold(folder).sync()
+
+    def hold(self, folder: str, file: MemoryFile | None = None) -> MemoryHeldFolder:
         self._folder(folder)
         self.descriptor(folder)
-        self.sync_names(folder)
+        return MemoryHeldFolder(self, folder, file)
 
     def sync_names(self, folder: str) -> None:
         """Sync a folder that is open."""
@@ -509,6 +528,34 @@ class MemoryDisk:
         folder, _, name = path.rpartition("/")
         parent = self._folder(folder)
         return parent, self._spelling(parent, name) if self.ignores_case else name
+
+
+class ScarceDisk(MemoryDisk):
+    """A disk whose process lacks a descriptor for some of its next openings. Only a held file stays open."""
+
+    def __init__(self, *, seed: int = 0) -> None:
+        super().__init__(seed=seed)
+        self.refused = 0
+        self._openings, self._lacking = 0, range(0)
+
+    def lack(self, openings: range) -> None:
+        """Refuse these of the openings to come, counted from 0."""
+        self._openings, self._lacking = 0, openings
+        self.no_descriptors = errno.EMFILE if openings else None
+
+    def descriptor(self, path: str) -> None:
+        self._openings += 1
+        if self._openings - 1 in self._lacking:
+            self.refused += 1
+            super().descriptor(path)
+
+    def list(self, folder: str) -> list[str]:
+        self.descriptor(folder)
+        return super().list(folder)
+
+    def read(self, path: str) -> bytes:
+        self.descriptor(path)
+        return super().read(path)
 
 
 def _used(folder: _Folder) -> int:

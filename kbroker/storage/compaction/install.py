@@ -11,6 +11,7 @@ new one, or a `.log.swap` that says what to complete (`recovery`):
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
@@ -91,18 +92,19 @@ class Installation:
         return True
 
     def finish_now(self) -> None:
-        """End now, on the disk: the log is about to be cut or closed. OSError."""
-        self._job.cancel()
-        self._log.installation_ended()
-        disk, folder, path = self._folder.context.disk, self._folder.path, self._path
-        if self._fresh is None:
-            disk.remove(path + SWAP)
-        else:
-            disk.sync_dir(folder)
-            if self._fresh.file.path != path:
-                disk.rename(path + SWAP, path)
-                self._fresh.renamed(path)
-        disk.sync_dir(folder)
+        """End now, on the disk: the log is about to be cut or closed. OSError; after NotOpened it goes on as before."""
+        disk, path = self._folder.context.disk, self._path
+        with closing(disk.hold(self._folder.path)) as folder:
+            self._job.cancel()
+            self._log.installation_ended()
+            if self._fresh is None:
+                disk.remove(path + SWAP)
+            else:
+                folder.sync()
+                if self._fresh.file.path != path:
+                    disk.rename(path + SWAP, path)
+                    self._fresh.renamed(path)
+            folder.sync()
         self._remove_old()
         self._done(self._fresh is not None)
 
@@ -138,7 +140,7 @@ class Installation:
             if not (yield from self._sync()) or context.health.failed is not None:
                 return self._end(installed=False)
             if not (old := self._find()):
-                return self.finish_now()
+                return (yield from self._give_up())
             fresh = self._replace(old)
             if not (yield from self._sync()):
                 return self._end(installed=False)
@@ -151,6 +153,15 @@ class Installation:
             )
             self._log.stop(error)
             self._end(installed=False)
+
+    def _give_up(self) -> Steps[None]:
+        """Take step 1 back, as soon as the folder can be opened."""
+        while not self._folder.deleted:
+            try:
+                return self.finish_now()
+            except NotOpened:
+                yield self._pause
+        self._end(installed=False)
 
     def _sync(self) -> Steps[bool]:
         """Sync the folder. False: the installation cannot go on."""

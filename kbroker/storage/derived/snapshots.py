@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from kbroker.protocol.records import RecordBatch
-    from kbroker.seams import File
+    from kbroker.seams import File, HeldFolder
     from kbroker.storage.log_folder import LogFolder
     from kbroker.storage.segments.segment import Segment
 
@@ -151,6 +151,13 @@ class Snapshots:
         self.remove_beyond(end)
         if self._went and self._fsync:
             self._disk.sync_dir(self._folder)
+            self.removals_synced()
+
+    def remove_all(self, folder: HeldFolder) -> None:
+        """Remove all snapshots, as `truncate_to` does, and need no descriptor for it."""
+        self.remove_beyond(-1)
+        if self._went and self._fsync:
+            folder.sync()
             self.removals_synced()
 
     def remove_beyond(self, end: int) -> None:

@@ -162,20 +162,25 @@ class DerivedState:
         self._roll_back(end)
         self._producers = None
 
-    def prepare_truncation(self, end: int) -> None:
-        """Remove the snapshots beyond `end`, durably, before the log is truncated there. -1 removes all."""
-        self.snapshots().truncate_to(end)
+    def prepare_truncation(self, end: int, known: ProducerStates | None) -> ProducerStates:
+        """Remove the snapshots beyond `end`, durably, and read all that `truncate_to` needs. The log is still whole.
 
-    def truncate_to(self, end: int, producers: ProducerStates | None) -> None:
-        """Roll back to the end of a truncated log. `producers`: their state there, if the caller has it."""
-        self.epochs()  # their file may name epochs that are gone
+        Return the state of the producers at `end`, which the caller may have `known`.
+        """
+        self.snapshots().truncate_to(end)
+        self.epochs()  # their file may name epochs that will be gone
+        if known is not None:
+            return known
+        if self._producers is not None and not self._producers.producers:
+            return self._producers
+        return run_now(self.snapshots().load(self._segments.all, end))
+
+    def truncate_to(self, end: int, producers: ProducerStates) -> None:
+        """Roll back to the end of a truncated log, with the result of `prepare_truncation`. Reads no file."""
         self._roll_back(end)
-        if producers is not None:  # rule 19a
-            self._producers = producers
-        elif self._producers is not None and self._producers.producers:
-            self._producers = run_now(self.snapshots().load(self._segments.all, end))
+        self._producers = producers  # rule 19a
         if self.transactions is not None:
-            self.transactions.reopen(self.producers(end).begun())
+            self.transactions.reopen(producers.begun())
 
     def _roll_back(self, end: int) -> None:
         if self._epochs is not None:

@@ -65,15 +65,6 @@ def _sync(fd: int, *, data_only: bool) -> None:
         os.fsync(fd)
 
 
-def _sync_folder(fd: int, folder: str) -> None:
-    try:
-        _sync(fd, data_only=False)
-    except OSError as error:
-        if error.errno in _UNSUPPORTED:
-            raise FoldersNotSynced(error.errno, "its file system cannot sync a folder", folder) from error
-        raise FolderSyncFailed(error.errno, error.strerror, folder) from error
-
-
 class RealFile:
     """One data file, open only while used."""
 
@@ -389,6 +380,37 @@ def _call_on(path: str, call: Callable[[int], T]) -> T:
         os.close(fd)
 
 
+class RealHeldFolder:
+    """The descriptor of a folder, and a file whose descriptor is not closed meanwhile."""
+
+    def __init__(self, path: str, file: RealFile | None) -> None:
+        self._path = path
+        self._file = file
+        self._fd = _open_to_read(path, os.O_DIRECTORY)
+        try:
+            if file is not None:
+                file._pin()
+        except OSError:
+            os.close(self._fd)
+            raise
+
+    def sync(self) -> None:
+        """Put the names in the folder on the disk."""
+        try:
+            _sync(self._fd, data_only=False)
+        except OSError as error:
+            if error.errno in _UNSUPPORTED:
+                why = "its file system cannot sync a folder"
+                raise FoldersNotSynced(error.errno, why, self._path) from error
+            raise FolderSyncFailed(error.errno, error.strerror, self._path) from error
+
+    def close(self) -> None:
+        """Close the folder, and let the file's descriptor be closed again."""
+        if self._file is not None:
+            self._file._unpin()
+        os.close(self._fd)
+
+
 def open_files_of(descriptors: int) -> int:
     """Return the number of data files to keep open in a process that may have `descriptors` descriptors."""
     return max(1, min(OPEN_FILES_MAX, descriptors // OPEN_FILES_SHARE))
@@ -453,11 +475,16 @@ class RealDisk:
             os.rmdir(path)
 
     def sync_dir(self, folder: str) -> None:
-        fd = _open_to_read(folder, os.O_DIRECTORY)
+        held = RealHeldFolder(folder, None)
         try:
-            _sync_folder(fd, folder)
+            held.sync()
         finally:
-            os.close(fd)
+            held.close()
+
+    def hold(self, folder: str, file: File | None = None) -> RealHeldFolder:
+        """Open a folder, and keep `file` open as long. See `seams.Disk`."""
+        assert file is None or isinstance(file, RealFile)
+        return RealHeldFolder(folder, file)
 
     def sync_path(self, path: str) -> None:
         """Sync a file or a folder. See `seams.Disk`."""
