@@ -106,6 +106,9 @@ class Health:
     def __init__(self, survey: Survey) -> None:
         self._survey = survey
         self._up = {id for id, each in survey.members.items() if not each.fenced} - survey.silent
+        # A voter without a registration is down. Kafka's voters may be no brokers, and are never known to be.
+        voting_brokers = (survey.quorum.voters or ()) if survey.quorum.are_brokers else ()
+        self._down = {*survey.members, *voting_brokers} - self._up
         self.partitions = [
             self._partition(topic.name or "", each)
             for topic in survey.topics
@@ -192,7 +195,7 @@ class Health:
         work = rack_risks(
             {id: each.rack for id, each in members.items()},
             voters=self._survey.quorum.voters or (),
-            down=members.keys() - self._up,
+            down=self._down,
             partitions=(
                 Copies(
                     each.topic, each.partition, tuple(each.replicas), tuple(each.in_sync), each.min_in_sync
@@ -248,7 +251,7 @@ class Health:
         led = Counter(each.leader for each in self.partitions)
         needed_by = self._needed_by()
         brokers = []
-        for id in sorted({*survey.members, *held}):
+        for id in sorted({*survey.members, *self._down, *held}):
             member, disk = survey.members.get(id), survey.disks.get(id)
             obstacle = self._obstacle_to_stop(id, needed_by[id])
             brokers.append(
@@ -282,8 +285,7 @@ class Health:
         if id not in self._up:
             return None
         voters = self._survey.quorum.voters or frozenset()
-        # Kafka's voters may be no brokers, and so are never known to be down.
-        running = len(voters - (self._survey.members.keys() - self._up))
+        running = len(voters - self._down)
         if id in voters and running - 1 <= len(voters) // 2:
             return "the voters would have no majority"
         if partitions:

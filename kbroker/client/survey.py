@@ -58,6 +58,7 @@ class Quorum(NamedTuple):
     has_majority: bool = True
     leader: int | None = None
     voters: frozenset[int] | None = None
+    are_brokers: bool = False  # as in kbroker. Kafka's voters may be controllers without a broker.
 
 
 class MinInSync(NamedTuple):
@@ -129,7 +130,10 @@ async def _quorum(cluster: Cluster) -> Quorum:
         if part is None or part.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
             return Quorum()
         if not part.error_code:
-            return Quorum(True, part.leader_id, frozenset(each.replica_id for each in part.current_voters))
+            voters = frozenset(each.replica_id for each in part.current_voters)
+            return Quorum(
+                True, part.leader_id, voters, are_brokers=connection.offers(DescribeRefusalsRequest)
+            )
     return Quorum(False, None, frozenset(each.node_id for each in answer.nodes) or None)
 
 

@@ -13,11 +13,11 @@ from kbroker.protocol.messages.own import Refusal
 MAJORITY, ALL_THREE = MinInSync(2), MinInSync(3, is_set=True)
 
 
-def health(replicas, isr, *, least=MAJORITY, down=(), voters=(0, 1, 2), **facts):
+def health(replicas, isr, *, least=MAJORITY, down=(), voters=(0, 1, 2), are_brokers=True, **facts):
     """Brokers 0 to 3, and one partition that the first member of `isr` leads."""
     part = MetadataResponsePartition(leader_id=isr[0] if isr else -1, replica_nodes=replicas, isr_nodes=isr)
     members = {id: Member(Address("host", id), None, id in down) for id in range(4)}
-    quorum = Quorum(True, 0, frozenset(voters))
+    quorum = Quorum(True, 0, frozenset(voters), are_brokers)
     topics = [MetadataResponseTopic(name="t", partitions=[part])]
     return Health(Survey(members, topics, quorum, min_in_sync={"t": least}, **facts))
 
@@ -49,7 +49,8 @@ def test_a_partition_has_its_condition_and_the_reason(judged, condition, reason,
         (health([0, 1, 2], [0, 1, 2]), [0, 1, 2, 3]),
         (health([0, 1, 3], [0, 1, 3], down=[2]), [2, 3]),  # the other voters are the majority
         (health([1, 2, 3], [1, 2], down=[3]), [0, 3]),  # the partition has no replica to spare
-        (health([1, 2, 3], [1, 2, 3], voters=(7, 8, 9)), [0, 1, 2, 3]),  # Kafka's controllers
+        (health([1, 2, 3], [1, 2, 3], voters=(7, 8, 9), are_brokers=False), [0, 1, 2, 3]),  # Kafka's
+        (health([0, 1, 2], [0, 1, 2], voters=(0, 1, 9)), [2, 3, 9]),  # an unregistered voter is down
     ],
 )
 def test_a_broker_may_stop_if_voters_and_partitions_can_spare_it(judged, may_stop):
