@@ -48,6 +48,12 @@ def check_removal(
         check_majority(state, voters, brokers, is_automatic=is_automatic)
 
 
+def awaits_successor(state: ClusterState, voters: Collection[int], former_count: int) -> bool:
+    """Tell whether a vote was taken away that a running broker is about to get. An odd number of voters is complete."""
+    spare = state.unfenced.keys() - {*voters, *state.intents.leaving, *state.intents.never_voters}
+    return len(voters) < former_count and len(voters) % 2 == 0 and bool(spare)
+
+
 def check_majority(
     state: ClusterState, voters: Collection[int], brokers: Collection[int], *, is_automatic: bool
 ) -> None:

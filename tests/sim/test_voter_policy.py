@@ -208,12 +208,43 @@ def test_no_voter_is_removed_while_another_broker_has_an_older_version(four):
     four.until(lambda: [0, 1, 3] == voters(four))
 
 
-def test_an_unregistered_voter_loses_its_vote(four):
+def unregister(sim, broker, at):
+    return sim.client.ask(sim[at], UnregisterBrokerRequest(broker_id=broker))
+
+
+@pytest.mark.parametrize("at", [0, 3])
+def test_a_voter_is_unregistered_only_when_the_loss_of_another_can_be_survived(four, at):
     lose(four, four[2])
 
-    assert 0 == four.wait(four.client.ask(four[0], UnregisterBrokerRequest(broker_id=2))).error_code
+    assert 0 == four.wait(unregister(four, 2, at), 3).error_code
 
-    four.until(lambda: [0, 1, 3] == voters(four), 20)
+    assert (0, 1, 3) == four[at].node.cluster.committed_voters
+    lose(four, four[0])
+    configure(four, "log.retention.ms", "5")
+
+
+@pytest.mark.parametrize("racks, count", [("---", 3), ("-----", 5)])
+def test_unregistering_a_voter_awaits_no_successor_where_all_brokers_vote(racks, count):
+    with started(racks, count) as sim:
+        lose(sim, sim[2])
+
+        assert 0 == sim.wait(unregister(sim, 2, 0), 3).error_code
+
+        assert 2 not in sim[0].node.cluster.committed_voters
+
+
+def test_a_vote_that_does_not_move_in_time_is_told_and_a_repeated_request_waits_again(four, monkeypatch):
+    monkeypatch.setattr("kbroker.server.handlers.quorum.WAIT_SECONDS_MAX", 2)
+    lose(four, four[2])
+
+    with monkeypatch.context() as patch:
+        patch.setattr("kbroker.cluster.controller.voter_keeper.next_step", lambda *_, **__: None)
+        late = four.wait(unregister(four, 2, 0))
+    again = four.wait(unregister(four, 2, 0))
+
+    assert (ErrorCode.REQUEST_TIMED_OUT, 0) == (late.error_code, again.error_code)
+    assert "still has its vote" in late.error_message
+    assert (0, 1, 3) == four[0].node.cluster.committed_voters
 
 
 def test_without_the_policy_only_kafkas_requests_change_the_voters():

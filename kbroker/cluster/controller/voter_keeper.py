@@ -36,6 +36,7 @@ class VoterKeeper:
         self._settings = settings
         self._clock = clock
         self._absences = Absences(log.state)
+        self._unregistered: set[int] = set()  # during this term
         self._is_busy = False
         self._is_stopped = False
         self._hand_over_at = -inf  # no earlier
@@ -56,9 +57,10 @@ class VoterKeeper:
         self._is_stopped = True
 
     def state_changed(self, change: Change) -> None:
-        """End the absence of a broker that serves again."""
+        """End the absence of a broker that serves again, and note one that is unregistered."""
         if change.brokers_changed:
             self._absences.forget_returned()
+            self._unregistered = {*self._unregistered, *change.brokers_changed} - self._state.brokers.keys()
 
     def look(self) -> None:
         """Begin the change that is due, unless one is under way."""
@@ -100,10 +102,11 @@ class VoterKeeper:
             else:
                 presence = Presence.READY if id in ready else Presence.BEHIND
             members[id] = Member(presence, broker.rack, id in intents.leaving, intents.wish_for(id))
-        # A voter without a registration was unregistered, or is a founder that is about to register.
+        # A voter that has had no registration in this term may be a founder that is about to register.
         silent = self._absences.longer_than(self._settings.broker_session_timeout_ms / 1000, now)
+        gone = self._unregistered | silent
         for id in self._peers.voters.without(*state.brokers):
-            is_gone = id in silent and id not in self._peers.connected
+            is_gone = id in gone and id not in self._peers.connected
             members[id] = Member(Presence.FENCED, None, is_gone, intents.wish_for(id))
         return members
 

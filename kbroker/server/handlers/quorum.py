@@ -23,6 +23,7 @@ from kbroker.protocol.wire import ZERO_UUID
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import catch_up, outcome_of
 from kbroker.server.handlers.shared import MESSAGES_MAX, reason
+from kbroker.server.handlers.voters import WAIT_SECONDS_MAX, await_voters
 from kbroker.server.services import Services
 
 
@@ -127,15 +128,38 @@ def handle_unregister_broker(
 ) -> Work[UnregisterBrokerResponse]:
     """UnregisterBroker: v0.
 
-    Forgets a broker that has stopped. Its replicas stay assigned to its id, and its vote passes to another broker.
+    Forgets a broker that has stopped. Its replicas stay assigned to its id. For a voter it answers once the vote has
+    passed to another broker; after REQUEST_TIMED_OUT the broker is forgotten, and a repeated request waits again.
     INVALID_REQUEST for a broker that runs, and for one with a partition's only in-sync replica.
     """
-    broker = request.broker_id
+    broker, until = request.broker_id, services.clock.monotonic() + WAIT_SECONDS_MAX
     error = (yield from catch_up(services)) or _why_needed(services, broker)
-    error = error or (yield from outcome_of(services, UnregisterBroker(broker)))
+    voters = () if services.seat is None else services.seat.committed_voters
+    loses_vote = broker in voters and services.settings.kbroker_cluster_voter_auto_enable
+    if broker in services.cluster.state.brokers or not loses_vote:
+        error = error or (yield from outcome_of(services, UnregisterBroker(broker)))
+    if error is None and loses_vote:
+        error = yield from _await_vote(services, broker, len(voters), until)
     if error is not None:
         return UnregisterBrokerResponse(error_code=error.code, error_message=reason(error))
     return UnregisterBrokerResponse(error_message=None)
+
+
+def _await_vote(services: Services, broker: int, count: int, until: float) -> Work[KafkaError | None]:
+    """Wait until the vote of an unregistered broker, one of `count`, has moved, or the broker has registered again."""
+    state = services.cluster.state
+    if not (
+        yield from await_voters(services, lambda now: broker not in now or broker in state.brokers, until)
+    ):
+        return KafkaError(
+            ErrorCode.REQUEST_TIMED_OUT,
+            f"Broker {broker} is unregistered, but still has its vote: stop no other voter until kbroker cluster "
+            "status allows it.",
+        )
+    yield from await_voters(
+        services, lambda now: not unregistering.awaits_successor(state, now, count), until
+    )
+    return None
 
 
 def _why_needed(services: Services, broker: int) -> KafkaError | None:

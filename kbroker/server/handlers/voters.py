@@ -5,6 +5,7 @@ Any broker answers. The wish stays until the opposite request, or until the brok
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from uuid import UUID
 
@@ -116,17 +117,25 @@ def _check_voter(services: Services, id: int, directory: UUID) -> None:
 
 def _carry_out(services: Services, wish: WishVote, seconds: float) -> Work[None]:
     """Store a wish, and wait until the committed voters agree with it."""
-    seat, clock = services.seat, services.clock
-    assert seat is not None  # a single broker has no candidate, and no voter to spare
-    until = clock.monotonic() + seconds
+    until = services.clock.monotonic() + seconds
     if error := (yield from outcome_of(services, wish)):
         raise error
-    while (wish.broker in seat.committed_voters) != wish.votes:
+    if not (yield from await_voters(services, lambda voters: (wish.broker in voters) == wish.votes, until)):
+        raise KafkaError(
+            ErrorCode.REQUEST_TIMED_OUT, "The voters have not changed yet, and the controller keeps trying."
+        )
+
+
+def await_voters(
+    services: Services, are_right: Callable[[tuple[int, ...]], bool], until: float
+) -> Work[bool]:
+    """Wait until the committed voters `are_right`, or for the monotonic time `until`. Return whether they are."""
+    seat, clock = services.seat, services.clock
+    assert seat is not None  # a single broker has no candidate, and no voter to spare
+    while not are_right(seat.committed_voters):
         if clock.monotonic() >= until:
-            raise KafkaError(
-                ErrorCode.REQUEST_TIMED_OUT,
-                "The voters have not changed yet, and the controller keeps trying.",
-            )
+            return False
         pause: Awaited[None] = Awaited()
         clock.call_at(clock.monotonic() + POLL_SECONDS, partial(pause, None))
         yield from pause
+    return True
