@@ -38,6 +38,8 @@ HIGHEST_ID = Key(NOOP, "kbroker.highest.id")
 # The record that covers a loss: no id above its `id` was given out before it. Without an `id` it says that nobody knows.
 # Retention and DeleteRecords remove the oldest records first, so it is true for as long as it is in the topic.
 ID_FLOOR = Key(NOOP, "kbroker.id.floor")
+# The record whose `history` names the cluster's last restore or recovery for which ids were skipped.
+HISTORY = Key(NOOP, "kbroker.history")
 
 
 class Record(NamedTuple):
@@ -138,6 +140,6 @@ def of_version(version: Version) -> Record:
 
 
 def of_document(key: Key, fields: Document) -> Record:
-    """Return the record of a config, a mode, a subject's deletion, the highest id or the floor."""
+    """Return the record of a config, a mode, a subject's deletion, or of one of our own NOOP keys."""
     subject = {} if key.subject is None else {"subject": key.subject}
     return Record(key.encode(), msgspec.json.encode(subject | fields))

@@ -6,6 +6,7 @@ on. `register` then turns the verdict into a record, provided that the state sti
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from kbroker.registry import records
@@ -28,6 +29,8 @@ INCOMPATIBLE = (
     "Schema being registered is incompatible with an earlier schema"  # clients look for these words
 )
 FLOOR_COMMAND = "kbroker schema id-floor NUMBER_ABOVE_ALL_IDS_IN_USE"
+# Ids left out for each restore or recovery: the lost cluster may have given them out, and copied records may carry them.
+IDS_SKIPPED = 100_000
 
 
 class Submission(NamedTuple):
@@ -139,13 +142,19 @@ def properties_of(content: Content) -> Document:
     return properties if isinstance(properties, dict) else {}
 
 
-def register(state: State, subject: str, submission: Submission, verdict: Verdict) -> Change[Version]:
-    """Decide a registration whose case is still the one that was judged."""
+def register(
+    state: State, subject: str, submission: Submission, verdict: Verdict, histories: Sequence[str] = ()
+) -> Change[Version]:
+    """Decide a registration whose case is still the one that was judged.
+
+    `histories` names the cluster's restores and recoveries, the oldest first.
+    """
     if verdict.equal is not None and submission.id in (0, verdict.equal.id):
         return Change([], verdict.equal)
     check_writable(state, subject)
     content = verdict.contents[0]
     following = max((version.number for version in state.versions(subject, deleted=True)), default=0) + 1
+    skips: Sequence[str] = ()
     if state.mode(subject) == IMPORT:
         _check_import(state, subject, submission, verdict)
         schema_id, holders = submission.id, state.with_id(submission.id)
@@ -153,13 +162,21 @@ def register(state: State, subject: str, submission: Submission, verdict: Verdic
     else:
         _check_new(state, subject, submission, verdict, following)
         known = [(found, form) for form in verdict.contents if (found := state.id_of(form)) is not None]
-        schema_id, content = known[0] if known else (_next_id(state), content)
+        skips = () if known else _not_skipped_for(state, histories)
+        schema_id, content = known[0] if known else (_next_id(state) + len(skips) * IDS_SKIPPED, content)
     number = submission.number or following
     if max(schema_id, number) > NUMBER_MAX:
         raise Refusal(Code.NOT_PERMITTED, f"No id or version above {NUMBER_MAX} fits into a record")
     guids = (each.guid for each in state.with_id(schema_id) if each.content == content)  # an id has one GUID
     version = Version(subject, number, schema_id, next(guids, None) or content.guid(), content)
-    return Change([records.of_version(version)], version)
+    noted = [records.of_document(records.HISTORY, {"history": skips[-1]})] if skips else []
+    return Change([records.of_version(version), *noted], version)
+
+
+def _not_skipped_for(state: State, histories: Sequence[str]) -> Sequence[str]:
+    """Return the restores and recoveries since the last new id that the topic knows of."""
+    last = (state.document(records.HISTORY) or {}).get("history")
+    return histories[histories.index(last) + 1 :] if last in histories else histories
 
 
 def _next_id(state: State) -> int:

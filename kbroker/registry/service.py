@@ -86,7 +86,8 @@ class Registry:
                 if verdict.equal is None and case.mode != IMPORT:
                     reasons = await self._compare(case, registration.predecessors(case), deadline)
                     verdict = verdict._replace(reasons=tuple(reasons))
-                if version := await self.store.write(partial(_decide, subject, submission, case, verdict)):
+                decide = partial(_decide, subject, submission, case, verdict, await self.store.histories())
+                if version := await self.store.write(decide):
                     return version
 
     async def look_up(self, subject: str, submission: Submission, *, deleted: bool) -> Version:
@@ -150,11 +151,11 @@ class Registry:
 
 
 def _decide(
-    subject: str, submission: Submission, case: Case, verdict: Verdict, state: State
+    subject: str, submission: Submission, case: Case, verdict: Verdict, histories: Sequence[str], state: State
 ) -> Change[Version | None]:
     if registration.case_of(state, subject, submission) != case:
         return Change([], None)
-    change = registration.register(state, subject, submission, verdict)
+    change = registration.register(state, subject, submission, verdict, histories)
     return Change(change.records, change.result)
 
 

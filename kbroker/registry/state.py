@@ -23,6 +23,7 @@ from kbroker.registry.records import (
     CONFIG,
     DELETE_SUBJECT,
     HIGHEST_ID,
+    HISTORY,
     ID_FLOOR,
     MODE,
     SCHEMA,
@@ -61,7 +62,11 @@ class State:
             return
         elif key.kind == SCHEMA:
             self._put(records.decode_version(key, record.value))
-        elif key.kind in (CONFIG, MODE, DELETE_SUBJECT, CLEAR_SUBJECT) or key in (HIGHEST_ID, ID_FLOOR):
+        elif key.kind in (CONFIG, MODE, DELETE_SUBJECT, CLEAR_SUBJECT) or key in (
+            HIGHEST_ID,
+            ID_FLOOR,
+            HISTORY,
+        ):
             self._apply_document(key, records.decode_document(record.value))
         else:
             return

@@ -84,6 +84,11 @@ class Store:
             await self._repair()
         return self.state
 
+    async def histories(self) -> list[str]:
+        """Return the restores and recoveries of the topic's cluster, the oldest first."""
+        async with self._for_a_request():
+            return await self.topic.histories()
+
     async def follow(self) -> None:
         """Read the changes of other instances, repair the topic and check its configs, until cancelled."""
         was_failing = False

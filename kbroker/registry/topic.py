@@ -22,6 +22,7 @@ from kbroker.observe.logs import get_logger
 from kbroker.protocol import compression
 from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from kbroker.protocol.messages.own import DescribeHistoryRequest
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.records import Record as BatchRecord
 from kbroker.protocol.records import RecordBatch, split_batches
@@ -182,6 +183,19 @@ class SchemaTopic:
             if part.error_code:
                 raise error_about(f"the topic {self.name}", part.error_code)
             return int(part.offset)
+
+        return await self._retry(ask)
+
+    async def histories(self) -> list[str]:
+        """Return the ids of the cluster's restores and recoveries, the oldest first. Other brokers than ours name none."""
+
+        async def ask() -> list[str]:
+            leader = await self._cluster.leader(self.name, 0)
+            if not leader.offers(DescribeHistoryRequest):
+                return []
+            answer = await leader.ask(DescribeHistoryRequest())
+            raise_error(answer)
+            return [f"{fork.history_id:x}" for fork in answer.forks]
 
         return await self._retry(ask)
 
