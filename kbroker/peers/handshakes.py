@@ -53,7 +53,7 @@ class Further(NamedTuple):
 class Host(Protocol):
     """The broker on whose behalf hands are shaken."""
 
-    def hello(self) -> Hello: ...
+    def hello(self, to: int | None) -> Hello: ...
 
     def admit(self, own: Hello, other: Hello, certificate: dict[str, Any] | None) -> Refusal | None: ...
 
@@ -183,7 +183,7 @@ class _Handshake:
 
     def _own(self) -> Hello:
         ends = None if self._wire is None else self._wire.ends()
-        own = replace(self._tools.host.hello(), to=self._to, socket=ends[0] if ends else None)
+        own = replace(self._tools.host.hello(self._to), socket=ends[0] if ends else None)
         return own if self._further is None else replace(own, link=False, purpose=self._further.purpose)
 
     def on_frame(self, channel: int, payload: bytes) -> None:

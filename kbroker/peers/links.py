@@ -211,7 +211,7 @@ class Links:
         self._on_replaced = call
 
     def on_claimed(self, call: Claim) -> None:
-        """Call `call` whenever a broker of another cluster or history looks for this broker's id at its address."""
+        """Call `call` whenever a broker of another cluster or history looks for this broker's id and address."""
         self._on_claimed = call
 
     @property
@@ -334,9 +334,11 @@ class Links:
 
     # -- handshakes.Host
 
-    def hello(self) -> Hello:
-        """Return this broker's introduction."""
-        return self._hello
+    def hello(self, to: int | None = None) -> Hello:
+        """Return this broker's introduction, for the broker that it looks for."""
+        if to is None:
+            return self._hello
+        return replace(self._hello, to=to, to_addresses=self._book.of(BrokerId(to)))
 
     def admit(self, own: Hello, other: Hello, certificate: dict[str, Any] | None) -> Refusal | None:
         """Return why a peer is refused, or None. A peer without a broker's certificate learns nothing else."""
@@ -425,10 +427,15 @@ class Links:
         history = other.history or (untold if incarnation == other.incarnation else None)
         refusal = self._histories.meet(other.node_id, history)
         is_foreign = refusal or check_cluster(self._hello, other.node_id, other.cluster_id)
-        claimant = other.cluster_id if is_foreign and other.to == self.node_id else None
+        claimant = other.cluster_id if is_foreign and self._is_meant_by(other) else None
         if claimant and self._on_claimed(other.node_id, claimant, history.lineage if history else ()):
             return Refusal(Kind.BUSY, f"broker {self.node_id} gives up the cluster that it has founded")
         return refusal
+
+    def _is_meant_by(self, caller: Hello) -> bool:
+        """Tell whether a caller looks for this broker, and not for one that had its id and its IP address before."""
+        advertised = {(at.host, at.port) for at in self._hello.endpoints}
+        return caller.to == self.node_id and not advertised.isdisjoint(caller.to_addresses)
 
     def _replaced(self) -> None:
         self._on_replaced()

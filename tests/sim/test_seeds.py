@@ -8,7 +8,7 @@ from kbroker.cluster import commands as c
 from kbroker.errors import StartError
 from kbroker.peers.links import Links
 from kbroker.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
-from tests.sim.broker import PORT
+from tests.sim.broker import PORT, host_of
 from tests.sim.cluster import SimCluster
 from tests.sim.world.bucket import URL
 
@@ -318,6 +318,27 @@ def test_an_open_broker_that_has_stored_records_meanwhile_stops_and_keeps_them(s
     sim.move(sim[0], port=PORT + 1)
     sim.start(sim[0])
     assert {0: b"astray"} == sim[0].records("t", 0)
+
+
+@pytest.mark.parametrize("has_topic", [True, False], ids=["with records", "empty"])
+def test_an_open_broker_that_gets_the_ip_address_of_another_clusters_broker_0_stays(has_topic):
+    """Pods get the addresses of pods that have ended, and members call a missing broker where they saw it last."""
+    with SimCluster(3, named=True) as sim:
+        sim.start()
+        stranger = sim.add_broker(OPEN | {"node.id": "0", "kbroker.cluster.voters": ""})
+        sim.start(stranger)
+        cluster_id = stranger.state.cluster_id
+        if has_topic:
+            sim.wait(sim.client.create_topic("own", replicas=[[0]], at=stranger))
+        sim.stop(stranger, sim[0])
+        stranger.ip, sim.network.names[host_of(0)] = sim[0].ip, []
+        stranger.options["listeners"] = sim[0].options["listeners"]
+
+        stranger.start()
+        sim.run(10)
+
+        assert (None, True, cluster_id) == (stranger.error, stranger.serving, stranger.state.cluster_id)
+        assert "belongs to cluster" in stranger.lines("link between brokers refused")[0]
 
 
 def test_a_restored_open_broker_and_the_members_of_its_source_do_not_stop_each_other():
