@@ -320,6 +320,27 @@ def test_an_open_broker_that_has_stored_records_meanwhile_stops_and_keeps_them(s
     assert {0: b"astray"} == sim[0].records("t", 0)
 
 
+def test_a_reopened_broker_that_a_removed_one_has_stopped_names_the_way_that_keeps_its_data(single):
+    sim = single
+    open_up(sim)
+    sim.stop(removed := join(sim, sim[0]))
+    sim.propose(sim[0], c.UnregisterBroker(removed.id))
+    sim.stop(sim[0])
+    del sim[0].options["kbroker.cluster.open"]
+    sim.start(sim[0])
+    sim.stop(sim[0])
+    sim[0].options |= OPEN
+    sim.start(sim[0])
+
+    removed.start()
+    sim.until(lambda: not sim[0].running, 5)
+
+    assert "delete nothing: stop broker 1, and start this one again" in str(sim[0].error)
+    sim.stop(removed)
+    sim.start(sim[0])
+    assert [b"alone"] == sim.wait(sim.client.values("t"))
+
+
 @pytest.mark.parametrize("has_topic", [True, False], ids=["with records", "empty"])
 def test_an_open_broker_that_gets_the_ip_address_of_another_clusters_broker_0_stays(has_topic):
     """Pods get the addresses of pods that have ended, and members call a missing broker where they saw it last."""
