@@ -551,11 +551,9 @@ class Links:
         )
         # The address of a broker without a vote may be another cluster's by now.
         counts = not self._links and (wanted is None or wanted in self.voters)
-        if (
-            gives_way
-            or refusal.kind == Kind.ID_DEFAULT
-            or (counts and self._refusals.is_rejected(refusal, by))
-        ):
+        # A member that has called a broker without a node.id gets its own refusal here.
+        lacks_id = refusal.kind == Kind.ID_DEFAULT and self._hello.unnamed_directory is not None
+        if gives_way or lacks_id or (counts and self._refusals.is_rejected(refusal, by)):
             rejected, self._on_rejected = self._on_rejected, None
             if rejected is not None:
                 rejected(sentence_of(refusal))

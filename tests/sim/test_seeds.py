@@ -404,6 +404,22 @@ def test_a_broker_without_an_id_takes_the_place_of_broker_0_only_when_it_is_told
     sim.start(newcomer)
 
 
+def test_a_starting_member_that_calls_a_broker_without_an_id_refuses_it_and_goes_on(sim):
+    sim.stop()
+    sim[0].wipe()
+    sim[0].options |= seed_of(sim[2])
+    del sim[0].options["node.id"]
+    sim[0].start()
+
+    sim[1].start()
+    sim.run(3)
+
+    assert None is sim[1].error
+    sim.start(sim[2])
+    sim.until(lambda: sim[1].serving and not sim[0].running, 10)
+    assert "--set node.id=0 if it replaces that broker" in str(sim[0].error)
+
+
 def test_broker_0_needs_no_id_on_its_own_directory_or_where_the_id_is_free():
     with SimCluster(2, voters=0) as sim:
         sim[1].options |= OPEN
