@@ -34,5 +34,8 @@ def after_earlier(responses: ResponseQueue, clock: Clock, handle: Callable[[], A
         timer.cancel()
     if not responses.open:
         return NO_RESPONSE
+    slot = responses.waiting[-1]  # its own: no later request has been read
+    if slot.meter is not None:  # as in Kafka, the time of a request leaves out the wait for those before it
+        slot.measure(slot.meter, slot.meter.now())
     answer = handle()
     return (yield from answer) if is_work(answer) else answer

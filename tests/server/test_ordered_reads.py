@@ -8,8 +8,11 @@ from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.server import ordered_reads
 from kbroker.server.apis import APIS, OWN_APIS
+from kbroker.server.dispatch import Dispatcher, Peer
+from kbroker.server.request_meters import RequestMeters
 from tests.server.handlers.test_waiting_fetches import wires
-from tests.support.services import House
+from tests.support.fake_net import Wire
+from tests.support.services import CALLER, House
 
 METADATA = b"".join(encode_request(MetadataRequest(topics=[]), 12, 1, None))
 
@@ -43,6 +46,24 @@ def test_a_read_begins_after_a_minute_at_the_latest(house, wire):
 
     assert 0 == waiting_reads(house)
     assert wire.connection.responses.waiting[1].encoded is not None
+
+
+def test_the_duration_of_a_read_leaves_out_its_wait_for_earlier_responses(house):
+    clock = house.broker.clock
+    meters, earlier = RequestMeters(clock), Slot()
+    wire = Wire(on_frame=Dispatcher(house.services, APIS, meters=meters).on_frame, turn=house.broker.turn)
+    wire.connection.context = Peer(CALLER["listener"], CALLER["principal"])
+    earlier.bind(wire.connection.responses, 0, 0)
+    wire.connection.responses.put(earlier)
+    wire.arrive(METADATA)
+    clock.advance(500)
+
+    earlier.fill_encoded(b"earlier")
+    house.broker.turn.run()
+
+    assert 0 == waiting_reads(house)
+    durations = meters.of(MetadataRequest.API_KEY).durations
+    assert (1, 0) == (sum(durations.counts), durations.sum)
 
 
 def test_a_read_ends_with_its_connection(house, wire):
