@@ -88,6 +88,31 @@ def test_a_topic_that_is_created_while_the_first_assignment_waits_begins_at_offs
     assert ([NO_START, NO_START], [0]) == (scene.starts("t"), scene.starts("late"))
 
 
+def test_a_topic_that_is_deleted_before_the_first_assignment_and_created_again_begins_at_offset_0():
+    scene = Scene(moves=False, interval_ms=1000)
+    scene.join("t")
+    scene.house.delete_topic("t")
+    scene.house.clock.advance(1000)
+    scene.join("t")
+    scene.house.create("t")
+
+    scene.house.clock.advance(1000)
+    scene.join("t")
+
+    assert [0] == scene.starts("t")
+
+
+def test_members_that_wait_for_the_same_topics_share_one_set_of_their_names():
+    """200 copies of 10,000 names take 100 MB."""
+    scene = Scene(moves=False)
+
+    for member in ("anne", "bob"):
+        scene.handle(ShareHeartbeat(None, member, 0, frozenset(["t", "late"])))
+
+    of_anne, of_bob = scene.house.groups.group("g")._missed.values()
+    assert of_anne is of_bob
+
+
 @pytest.mark.parametrize("meanwhile", [[], ["t"], ["other"]], ids=["nobody", "its member", "another topic"])
 def test_a_topic_that_is_created_again_begins_at_offset_0(scene, meanwhile):
     scene.house.create("other")
@@ -108,6 +133,17 @@ def test_an_older_topic_that_a_running_group_adds_to_its_subscription_is_a_first
     scene.join("t", "older")
 
     assert [NO_START] == scene.starts("older")
+
+
+def test_start_offsets_for_a_part_of_a_topic_let_its_other_partitions_begin_at_offset_0(scene):
+    """As in Kafka 4.4, which cannot tell them from added partitions either."""
+    scene.join()
+    scene.leave()
+    scene.handle(ChangePartitions(None, {scene.house.state.topics["t"].id.bytes: frozenset([0])}))
+
+    scene.join("t")
+
+    assert 0 == scene.starts("t")[1]
 
 
 def test_a_topic_whose_offsets_were_deleted_is_a_first_start_again(scene):

@@ -181,7 +181,7 @@ class ShareGroup:
         """Count a subscription. Note its missing topics now: they may have records before the next plan begins."""
         self._target.resubscribe(before, after)
         if missed := self._env.topics.missing(after) | (self._missed.pop(member_id, frozenset()) & after):
-            self._missed[member_id] = missed
+            self._missed[member_id] = self._env.topics.shared(missed)
 
     def _renew_session(self, member_id: str, now: Now) -> None:
         timeout_ms = self._env.config_of(self.group_id).share_session_timeout_ms
@@ -208,7 +208,7 @@ class ShareGroup:
     def _plan(self, now: Now, interval_ms: int) -> None:
         if (plan := self._target.plan(now.wall_ms, interval_ms)) is not None:
             members = sorted(self._members.values())
-            missed = [*self._missed.values(), self._env.topics.missing(self._target.subscribed())]
+            missed = list(self._missed.values())
             basis = planning.Basis(self.group_id, members, self.listing, missed, self._env.batch_bytes())
             self._changes.run(planning.compute(plan, basis, self._env.topics))
 

@@ -19,7 +19,7 @@ class Basis(NamedTuple):
     group_id: str
     members: list[Member]
     listing: Listing
-    missed: list[frozenset[str]]  # names that have no topic, or had none when a member subscribed
+    missed: list[frozenset[str]]  # names that had no topic when a member subscribed
     batch_bytes: int
 
 
@@ -41,7 +41,7 @@ class _Subscription(NamedTuple):
 def compute(plan: Plan[Assignment], basis: Basis, catalog: TopicCatalog) -> Work[SharePlanned]:
     """Add new partitions to the group's list, and run the assignor."""
     pace, grown_list = Pace(), None
-    listing = yield from _with_missed(basis, pace)
+    listing = yield from _with_missed(basis, catalog, pace)
     counts: dict[bytes, int] = {}
     known: dict[frozenset[str], _Subscription] = {}  # most members subscribe alike
     subscribers = []
@@ -66,12 +66,13 @@ def compute(plan: Plan[Assignment], basis: Basis, catalog: TopicCatalog) -> Work
     return SharePlanned(basis, planned, grown_list)
 
 
-def _with_missed(basis: Basis, pace: Pace) -> Work[Listing]:
+def _with_missed(basis: Basis, catalog: TopicCatalog, pace: Pace) -> Work[Listing]:
     """Return the group's listing with the names that its members wait for. The same object if it has them all."""
     listing, new = basis.listing, set[str]()
-    for names in basis.missed:
+    missed = dict.fromkeys(basis.missed)
+    for names in missed | dict.fromkeys(member.profile.topics for member in basis.members):
         if len(new) < AWAITED_MAX:
-            new |= names.difference(listing.names)
+            new |= (names if names in missed else catalog.missing(names)).difference(listing.names)
         if pace.over(len(names) // 10):
             yield
     return listing._replace(names={**dict.fromkeys(sorted(new)), **listing.names}) if new else listing
