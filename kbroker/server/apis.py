@@ -7,7 +7,6 @@ tests of each version and the docs derive from this table.
 from __future__ import annotations
 
 import importlib
-import re
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
@@ -56,14 +55,13 @@ def _function(named: T | str) -> T:
     return cast(T, getattr(importlib.import_module(f"kbroker.server.{module}"), name))
 
 
-# The handlers that only show state, by their names.
-_READS = re.compile(
-    r"\.handle_(list_|.*describe|metadata$|find_coordinator$|offset_fetch$|offset_for_leader_epoch$)"
-)
-
-
 def _api(handler: str, first: int, last: int, needs: Needs) -> Api:
-    return Api(handler, (first, last), (first, last), needs, is_read=bool(_READS.search(handler)))
+    return Api(handler, (first, last), (first, last), needs)
+
+
+def _read(handler: str, first: int, last: int, needs: Needs) -> Api:
+    """Return the row of an API that only shows the broker's state."""
+    return _api(handler, first, last, needs)._replace(is_read=True)
 
 
 TOPIC, GROUP, CLUSTER = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER
@@ -82,11 +80,11 @@ APIS: dict[int, Api] = {
         fast_path_of="produce_fast_path.fast_path_of",
     ),
     1: _api("handlers.fetch.handle_fetch", 4, 18, on_each(Op.READ, TOPIC)),
-    2: _api("handlers.list_offsets.handle_list_offsets", 1, 11, on_each(Op.DESCRIBE, TOPIC)),
-    3: _api("handlers.metadata.handle_metadata", 0, 13, on_each(Op.DESCRIBE, TOPIC)),
+    2: _read("handlers.list_offsets.handle_list_offsets", 1, 11, on_each(Op.DESCRIBE, TOPIC)),
+    3: _read("handlers.metadata.handle_metadata", 0, 13, on_each(Op.DESCRIBE, TOPIC)),
     8: _api("handlers.offsets.handle_offset_commit", 2, 10, on_group(Op.READ, topics=Op.READ)),
-    9: _api("handlers.offset_fetch.handle_offset_fetch", 1, 10, on_each(Op.DESCRIBE, GROUP, TOPIC)),
-    10: _api(
+    9: _read("handlers.offset_fetch.handle_offset_fetch", 1, 10, on_each(Op.DESCRIBE, GROUP, TOPIC)),
+    10: _read(
         "handlers.coordinators.handle_find_coordinator",
         0,
         6,
@@ -96,8 +94,8 @@ APIS: dict[int, Api] = {
     12: _api("handlers.groups.handle_heartbeat", 0, 4, on_group(Op.READ)),
     13: _api("handlers.groups.handle_leave_group", 0, 5, on_group(Op.READ)),
     14: _api("handlers.groups.handle_sync_group", 0, 5, on_group(Op.READ)),
-    15: _api("handlers.group_views.handle_describe_groups", 0, 6, on_each(Op.DESCRIBE, GROUP)),
-    16: _api(
+    15: _read("handlers.group_views.handle_describe_groups", 0, 6, on_each(Op.DESCRIBE, GROUP)),
+    16: _read(
         "handlers.group_views.handle_list_groups", 0, 5, on_each(Op.DESCRIBE, GROUP, or_cluster=Op.DESCRIBE)
     ),
     17: _api("handlers.sasl.handle_sasl_handshake", 0, 1, NOTHING),
@@ -123,7 +121,7 @@ APIS: dict[int, Api] = {
         5,
         on_each(Op.WRITE, TOPIC, or_cluster=Op.IDEMPOTENT_WRITE),
     ),
-    23: _api(
+    23: _read(
         "handlers.leader_epochs.handle_offset_for_leader_epoch",
         2,
         4,
@@ -155,10 +153,10 @@ APIS: dict[int, Api] = {
         6,
         Needs({TRANSACTIONAL_ID: Op.WRITE, GROUP: Op.READ, TOPIC: Op.READ}),
     ),
-    29: _api("handlers.acls.handle_describe_acls", 1, 3, on_cluster(Op.DESCRIBE)),
+    29: _read("handlers.acls.handle_describe_acls", 1, 3, on_cluster(Op.DESCRIBE)),
     30: _api("handlers.acls.handle_create_acls", 1, 3, on_cluster(Op.ALTER, audited=True)),
     31: _api("handlers.acls.handle_delete_acls", 1, 3, on_cluster(Op.ALTER, audited=True)),
-    32: _api(
+    32: _read(
         "handlers.configs.handle_describe_configs", 1, 4, on_each(Op.DESCRIBE_CONFIGS, TOPIC, GROUP, CLUSTER)
     ),
     33: _api(
@@ -168,7 +166,7 @@ APIS: dict[int, Api] = {
         on_each(Op.ALTER_CONFIGS, TOPIC, GROUP, CLUSTER, audited=True),
     ),
     34: _api("handlers.cluster.handle_alter_replica_log_dirs", 1, 2, on_cluster(Op.ALTER)),
-    35: _api("handlers.cluster.handle_describe_log_dirs", 1, 5, on_cluster(Op.DESCRIBE)),
+    35: _read("handlers.cluster.handle_describe_log_dirs", 1, 5, on_cluster(Op.DESCRIBE)),
     36: _api("handlers.sasl.handle_sasl_authenticate", 0, 2, NOTHING),
     37: _api("handlers.topics.handle_create_partitions", 0, 3, on_each(Op.ALTER, TOPIC, audited=True)),
     42: _api("handlers.group_views.handle_delete_groups", 0, 3, on_each(Op.DELETE, GROUP, audited=True)),
@@ -185,28 +183,28 @@ APIS: dict[int, Api] = {
         1,
         on_cluster(Op.ALTER, audited=True),
     ),
-    46: _api("handlers.reassignments.handle_list_partition_reassignments", 0, 0, on_cluster(Op.DESCRIBE)),
+    46: _read("handlers.reassignments.handle_list_partition_reassignments", 0, 0, on_cluster(Op.DESCRIBE)),
     47: _api(
         "handlers.offsets.handle_offset_delete", 0, 0, on_group(Op.DELETE, topics=Op.READ, audited=True)
     ),
-    48: _api("handlers.quotas.handle_describe_client_quotas", 0, 1, on_cluster(Op.DESCRIBE_CONFIGS)),
+    48: _read("handlers.quotas.handle_describe_client_quotas", 0, 1, on_cluster(Op.DESCRIBE_CONFIGS)),
     49: _api("handlers.quotas.handle_alter_client_quotas", 0, 1, on_cluster(Op.ALTER_CONFIGS, audited=True)),
-    50: _api("handlers.security.handle_describe_user_scram_credentials", 0, 0, on_cluster(Op.DESCRIBE)),
+    50: _read("handlers.security.handle_describe_user_scram_credentials", 0, 0, on_cluster(Op.DESCRIBE)),
     51: _api(
         "handlers.security.handle_alter_user_scram_credentials", 0, 0, on_cluster(Op.ALTER, audited=True)
     ),
-    55: _api("handlers.quorum.handle_describe_quorum", 0, 2, on_cluster(Op.DESCRIBE)),
+    55: _read("handlers.quorum.handle_describe_quorum", 0, 2, on_cluster(Op.DESCRIBE)),
     57: _api("handlers.features.handle_update_features", 0, 2, on_cluster(Op.ALTER, audited=True)),
-    60: _api("handlers.metadata.handle_describe_cluster", 0, 2, NOTHING),
-    61: _api("handlers.transaction_views.handle_describe_producers", 0, 0, on_each(Op.READ, TOPIC)),
+    60: _read("handlers.metadata.handle_describe_cluster", 0, 2, NOTHING),
+    61: _read("handlers.transaction_views.handle_describe_producers", 0, 0, on_each(Op.READ, TOPIC)),
     64: _api("handlers.quorum.handle_unregister_broker", 0, 0, on_cluster(Op.ALTER, audited=True)),
-    65: _api(
+    65: _read(
         "handlers.transaction_views.handle_describe_transactions",
         0,
         0,
         on_each(Op.DESCRIBE, TRANSACTIONAL_ID, TOPIC),
     ),
-    66: _api(
+    66: _read(
         "handlers.transaction_views.handle_list_transactions", 0, 2, on_each(Op.DESCRIBE, TRANSACTIONAL_ID)
     ),
     68: _api(
@@ -215,15 +213,17 @@ APIS: dict[int, Api] = {
         1,
         on_group(Op.READ, topics=Op.DESCRIBE),
     ),
-    69: _api(
+    69: _read(
         "handlers.consumer_groups.handle_consumer_group_describe", 0, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)
     ),
-    74: _api("handlers.configs.handle_list_config_resources", 0, 1, on_cluster(Op.DESCRIBE_CONFIGS)),
-    75: _api("handlers.topic_partitions.handle_describe_topic_partitions", 0, 0, on_each(Op.DESCRIBE, TOPIC)),
+    74: _read("handlers.configs.handle_list_config_resources", 0, 1, on_cluster(Op.DESCRIBE_CONFIGS)),
+    75: _read(
+        "handlers.topic_partitions.handle_describe_topic_partitions", 0, 0, on_each(Op.DESCRIBE, TOPIC)
+    ),
     76: _api(
         "handlers.share_groups.handle_share_group_heartbeat", 1, 1, on_group(Op.READ, topics=Op.DESCRIBE)
     ),
-    77: _api("handlers.share_groups.handle_share_group_describe", 1, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)),
+    77: _read("handlers.share_groups.handle_share_group_describe", 1, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)),
     78: _api("handlers.share_fetch.handle_share_fetch", 1, 2, on_group(Op.READ, topics=Op.READ)),
     79: _api("handlers.share_acknowledge.handle_share_acknowledge", 1, 2, on_group(Op.READ, topics=Op.READ)),
     80: _api("handlers.voters.handle_add_raft_voter", 0, 1, on_cluster(Op.ALTER, audited=True)),
@@ -231,10 +231,10 @@ APIS: dict[int, Api] = {
     88: _api(
         "handlers.streams_groups.handle_streams_group_heartbeat", 0, 1, on_group(Op.READ, topics=Op.DESCRIBE)
     ),
-    89: _api(
+    89: _read(
         "handlers.streams_views.handle_streams_group_describe", 0, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)
     ),
-    90: _api(
+    90: _read(
         "handlers.share_offsets.handle_describe_share_group_offsets", 0, 1, on_each(Op.DESCRIBE, GROUP, TOPIC)
     ),
     91: _api(
@@ -253,15 +253,15 @@ APIS: dict[int, Api] = {
 
 # APIs that Kafka does not have. ApiVersions names them only to kbroker's command line.
 OWN_APIS: dict[int, Api] = {
-    27500: _api("handlers.refusals.handle_describe_refusals", 0, 0, on_cluster(Op.DESCRIBE)),
-    27501: _api("handlers.moves.handle_describe_moves", 0, 0, on_cluster(Op.DESCRIBE)),
+    27500: _read("handlers.refusals.handle_describe_refusals", 0, 0, on_cluster(Op.DESCRIBE)),
+    27501: _read("handlers.moves.handle_describe_moves", 0, 0, on_cluster(Op.DESCRIBE)),
     27502: _api("handlers.moves.handle_alter_moves", 0, 0, on_cluster(Op.ALTER, audited=True)),
-    27503: _api("handlers.backup.handle_describe_backup", 0, 0, on_cluster(Op.DESCRIBE)),
-    27504: _api("handlers.history.handle_describe_history", 0, 0, NOTHING),
-    27510: _api(
+    27503: _read("handlers.backup.handle_describe_backup", 0, 0, on_cluster(Op.DESCRIBE)),
+    27504: _read("handlers.history.handle_describe_history", 0, 0, NOTHING),
+    27510: _read(
         "handlers.dead_letters.handle_describe_dead_letters", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)
     ),
-    27511: _api("handlers.retries.handle_describe_retries", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)),
+    27511: _read("handlers.retries.handle_describe_retries", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)),
 }
 
 
