@@ -338,7 +338,7 @@ class Links:
         """Return this broker's introduction, for the broker that it looks for."""
         if to is None:
             return self._hello
-        return replace(self._hello, to=to, to_addresses=self._book.of(BrokerId(to)))
+        return replace(self._hello, to=to, to_addresses=tuple(self._book.of(BrokerId(to))))
 
     def admit(self, own: Hello, other: Hello, certificate: dict[str, Any] | None) -> Refusal | None:
         """Return why a peer is refused, or None. A peer without a broker's certificate learns nothing else."""

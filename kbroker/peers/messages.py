@@ -64,7 +64,7 @@ class Hello(msgspec.Struct, frozen=True, tag=1):
     purpose: int = 0  # of a further connection: one of `cluster.peers.Purpose`, or a later version's
     history: History | None = None  # None: it has no Raft journal, or is of a version before 0.10.0
     unnamed_directory: UUID | None = None  # its directory, while it joins with the default for its node.id
-    to_addresses: Sequence[tuple[str, int]] = ()  # of broker `to`, as configured or advertised
+    to_addresses: tuple[tuple[str, int], ...] = ()  # of broker `to`, as configured or advertised
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=2):
