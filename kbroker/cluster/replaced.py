@@ -28,6 +28,6 @@ def sentence(folder: str) -> str:
     """Say why a broker does not serve, and how it does again."""
     return (
         f"{folder} holds a log that `kbroker recover` has replaced: remove that folder, and this broker joins the "
-        "recovered cluster with its partitions. If the recovery was a mistake, delete nothing, and undo it as "
-        "docs/recovery.md says"
+        "recovered cluster with its partitions. Leave it off if a broker with its id has joined since. If the recovery "
+        "was a mistake, delete nothing, and undo it as docs/recovery.md says"
     )

@@ -206,7 +206,8 @@ class Enrollment:
         if no_log and self._has_heard_all(ALONE_LISTEN_SECONDS):
             return self._damage or StartError(
                 f"the data directory holds partitions, and neither {self._folder} nor another broker has a log that "
-                "knows their topics: put that folder back, or start this broker once alone so that it adopts them"
+                "knows their topics: start a member of its cluster first, or put that folder back. Without either, "
+                "start this broker once alone so that it adopts them"
             )
         why = forming.refusal(node_id, voters, standings, self._folder)
         return None if why is None else StartError(why)
