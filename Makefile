@@ -263,6 +263,7 @@ many-power-cuts:
 many-seeds:
 	@$(MAKE) seeds SEEDS=2000 SIM_LIMIT=7200
 	@$(MAKE) seeds SEEDS=500 SEED_OPTIONS=--backup SIM_LIMIT=7200
+	@$(MAKE) seeds SEEDS=1000 SEED_OPTIONS=--histories SIM_LIMIT=7200
 
 # These mostly wait for clients, so more of them run than there are cores.
 recipes-and-chaos: $(DEV_STAMP)
