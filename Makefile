@@ -42,7 +42,7 @@ COMPILED := .cache/compiled
 OPTIMIZATION := 2
 ifeq ($(SHORT),yes)
 SELECTED := -m 'not long$(if $(MARKED), and $(MARKED))' --hypothesis-profile=short
-# The same generated C, built in less than half the time. The image, and so Kubernetes, has the optimised build.
+# The same generated C, compiled in a quarter of the time. The image, and so Kubernetes, has the optimised build.
 COMPILED := .cache/compiled-short
 OPTIMIZATION := 0
 endif
@@ -88,7 +88,7 @@ UNIT_SPREAD := -n $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 SIDE_BY_SIDE := -n 4 --dist loadfile
 STAGES := $(BIN)/python -m tools.stages
 # Lanes of tools/stages.py. At most two that depend on the real clock run side by side; the simulation fills their idle time.
-WITH_CLIENTS := compiled-cluster-tenth,browser
+WITH_CLIENTS := compiled-tenth,compiled-cluster-tenth,browser
 WITH_FAULTS := compiled-faults,compiled-power-cuts
 SLOW := slow-unit,python-clients
 # The Python of Debian 13, which docker/Dockerfile builds on.
@@ -118,13 +118,12 @@ slow: $(DEV_STAMP)  ## the unit tests that `make test` leaves out, and the scena
 	@SHORT=yes $(STAGES) --keep-going $(SLOW)
 
 integration: $(DEV_STAMP)  ## `make slow`, the compiled build with all clients and faults, the image, Kubernetes (CONTRIBUTING.md lists what it needs)
-	@SHORT=yes $(STAGES) --keep-going compiled,oldest,readme+drivers,kubernetes-programs,python-clients+image \
-		compiled-compat+aimed-others,compiled-tenth \
-		kubernetes,$(WITH_CLIENTS)+containers,slow-unit,$(WITH_FAULTS)+more-seeds
+	@SHORT=yes $(STAGES) --keep-going compiled,oldest,readme+drivers,kubernetes-programs+image \
+		compiled-compat+aimed-others,python-clients+more-seeds $(WITH_FAULTS)+$(WITH_CLIENTS) kubernetes+containers,slow-unit
 
 # The three parts of `make integration`. Each builds what it needs, so that it can run on a machine of its own.
 integration-clients: $(DEV_STAMP)
-	@SHORT=yes $(STAGES) --keep-going compiled+drivers compiled-compat+aimed-others,compiled-tenth $(WITH_CLIENTS) oldest+readme
+	@SHORT=yes $(STAGES) --keep-going compiled+drivers compiled-compat+aimed-others $(WITH_CLIENTS) oldest+readme
 
 integration-faults: $(DEV_STAMP)
 	@SHORT=yes $(STAGES) --keep-going compiled+jars+more-seeds $(WITH_FAULTS) $(SLOW)
