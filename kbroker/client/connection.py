@@ -130,7 +130,12 @@ class Connection:
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self._waiting.append(_Waiting(self._number, RESPONSES[request.API_KEY], version, answer))
         self._send(encode_request(request, version, self._number, self._client_id))
-        await self._drain()
+        try:
+            await self._drain()
+        except BaseException:
+            if not answer.cancel():
+                answer.exception()  # asyncio logs a traceback for a failure that nobody has read
+            raise
         try:
             async with asyncio.timeout(
                 within
