@@ -47,6 +47,25 @@ def follow(recipe, folder):
     subprocess.run(["sh", "-ec", typed], cwd=folder, check=True, capture_output=True, timeout=LIMIT_S)
 
 
+def assert_one_test_passes(file, environment, limit_s):
+    """Run a page's test as its reader would: by pytest, in the file's own folder."""
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-q",
+        "-p",
+        "no:cacheprovider",
+        "--rootdir",
+        file.parent,
+        file.name,
+    ]
+    done = subprocess.run(
+        command, cwd=file.parent, env=environment, capture_output=True, text=True, timeout=limit_s
+    )
+    assert "1 passed" in done.stdout, done.stdout + done.stderr
+
+
 def recipe_with(text):
     (found,) = [block for block in blocks(CERTIFICATES, "With openssl", "console") if text in block]
     return found
@@ -146,26 +165,7 @@ def test_the_first_test_of_a_text_passes_in_a_folder_of_its_own(text, tmp_path):
     (tmp_path / "test_first.py").write_text(test)
     env = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "KBROKER_"))}
 
-    done = subprocess.run(
-        [
-            sys.executable,
-            "-m",
-            "pytest",
-            "-q",
-            "-p",
-            "no:cacheprovider",
-            "--rootdir",
-            tmp_path,
-            "test_first.py",
-        ],
-        cwd=tmp_path,
-        env=env,
-        capture_output=True,
-        text=True,
-        timeout=LIMIT_S,
-    )
-
-    assert "1 passed" in done.stdout, done.stdout + done.stderr
+    assert_one_test_passes(tmp_path / "test_first.py", env, LIMIT_S)
 
 
 def anchors(text):

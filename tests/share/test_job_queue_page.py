@@ -11,7 +11,7 @@ import pytest
 
 from kbroker.testing import Broker
 from tests.support.waiting import LIMIT_S, eventually
-from tests.test_docs import ROOT, blocks
+from tests.test_docs import ROOT, assert_one_test_passes, blocks
 
 pytestmark = pytest.mark.slow
 
@@ -73,20 +73,5 @@ def test_a_job_fails_gets_its_letter_and_is_done_after_it_is_sent_again(tmp_path
 def test_the_test_of_the_page_passes_beside_its_worker(tmp_path):
     (tmp_path / "worker.py").write_text(WORKER)
     (tmp_path / "test_worker.py").write_text(*blocks(PAGE, "Test it", "python"))
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-q",
-        "-p",
-        "no:cacheprovider",
-        "--rootdir",
-        tmp_path,
-        "test_worker.py",
-    ]
 
-    done = subprocess.run(
-        command, cwd=tmp_path, env=ENVIRONMENT, capture_output=True, text=True, timeout=2 * LIMIT_S
-    )
-
-    assert "1 passed" in done.stdout, done.stdout + done.stderr
+    assert_one_test_passes(tmp_path / "test_worker.py", ENVIRONMENT, 2 * LIMIT_S)
