@@ -42,7 +42,7 @@ COMPILED := .cache/compiled
 OPTIMIZATION := 2
 ifeq ($(SHORT),yes)
 SELECTED := -m 'not long$(if $(MARKED), and $(MARKED))' --hypothesis-profile=short
-# The same generated C, compiled in a quarter of the time. The image, and so Kubernetes, has the optimised build.
+# The same generated C, built in less than half the time. The image, and so Kubernetes, has the optimised build.
 COMPILED := .cache/compiled-short
 OPTIMIZATION := 0
 endif

@@ -6,12 +6,9 @@ import json
 import os
 import subprocess
 from functools import partial
-from typing import TypeVar
 
 from tests.kubernetes import programs
 from tests.support import waiting
-
-T = TypeVar("T")
 
 # Allows for a cloud that has to add a node or a load balancer first.
 LIMIT_S = 300
