@@ -23,9 +23,9 @@ from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectD
 from kbroker.cli.common import Failure, stdout_written
 from kbroker.cli.output import json_text, printable, size_cell, table
 from kbroker.cli.progress import Progress
-from kbroker.client.position_text import parse_time
-from kbroker.client.sizes import size_text
 from kbroker.config.bucket_url import parse_bucket_url
+from kbroker.sizes import size_text
+from kbroker.times import parse_time
 
 T = TypeVar("T")
 R = TypeVar("R")

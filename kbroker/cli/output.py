@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from kbroker.client.sizes import size_text
+from kbroker.sizes import size_text
 
 # C0 and C1 controls, and what turns text around (bidirectional overrides and isolates).
 _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]")

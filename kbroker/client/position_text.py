@@ -1,40 +1,14 @@
-"""Start positions as users write them (beginning, end, an offset, the last N records, a time).
-
-beginning   end   42   -10 (the last ten)   15m (ago; s m h d w)   2026-11-24T10:00:00Z   @1700000000 (seconds, or finer)
-"""
+"""Start positions as users write them: beginning, end, an offset, -10 (the last ten records), or a time."""
 
 from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime, time, timedelta
 
 from kbroker.client.positions import BEGINNING, END, Position
+from kbroker.times import parse_time
 
-_UNITS_MS = {
-    "ms": 1,
-    **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1_000),
-    **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), 60_000),
-    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours"), 3_600_000),
-    **dict.fromkeys(("d", "day", "days"), 86_400_000),
-    **dict.fromkeys(("w", "week", "weeks"), 604_800_000),
-}
 _NUMBER = re.compile(r"[0-9]{1,19}")
-_PART = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,6})?)\s*([a-z]+)\s*")
-_AGO = re.compile(rf"-?((?:{_PART.pattern})+?)(?:ago)?")
-# ISO 8601, as Kafka's tool for groups takes a duration: P1D, PT1H30M. A month has no length.
-_ISO_AGO = re.compile(r"-?p((?:[0-9]+[wd])*)(?:t((?:[0-9.]+[hms])+))?")
-# What stands behind an @: a number counts the units that make it a time between 1973 and 5138. Below, it is milliseconds:
-# records of tests have such times.
-_SINCE_1970 = re.compile(r"@([0-9]{1,20})(\.[0-9]*)?")
-_TIME_MS_MAX = (1 << 63) - 1
-_SECONDS_FROM = 10**8
-MILLISECONDS_FROM = 10**11
-_FINER_FROM = (
-    (10**17, 10**6),
-    (10**14, 10**3),
-    (MILLISECONDS_FROM, 1),
-)  # nano-, micro-, milliseconds: what a millisecond has of them
 # An offset from here on may well be meant as a time. That is enough for a hint, and too little for a guess.
 LIKE_A_TIME_FROM = 10**7
 AS_A_TIME = "a time is written as @1766069000 or 2026-11-24T10:00:00Z"
@@ -55,23 +29,9 @@ def parse(text: str, now_ms: int) -> Position:
         return Position(offset=int(word))
     if word[:1] == "-" and _NUMBER.fullmatch(word, 1):
         return Position(last=int(word[1:]))
-    readers = () if word.isdigit() else (_since_1970, _ago, _of_the_calendar)  # so many digits are no date
-    for read in readers:
-        try:
-            time_ms = read(word, now_ms)
-        except (ValueError, OverflowError, OSError):  # a date that no clock has
-            break
-        if time_ms is not None:
-            return Position(time_ms=min(max(time_ms, 0), _TIME_MS_MAX))
-    raise ValueError(f"{text!r} is none of {FORMS}")
-
-
-def parse_time(text: str, now_ms: int) -> int:
-    """Parse a time as `parse` does. ValueError for any other text."""
     with suppress(ValueError):
-        if (time_ms := parse(text, now_ms).time_ms) is not None:
-            return time_ms
-    raise ValueError(f"{text!r} is no time: write 2026-11-24T10:00:00Z, @SECONDS, or 15m (ago; s m h d w)")
+        return Position(time_ms=parse_time(text, now_ms))
+    raise ValueError(f"{text!r} is none of {FORMS}")
 
 
 def mistaken_end(until: Position, end: int) -> str | None:
@@ -79,43 +39,3 @@ def mistaken_end(until: Position, end: int) -> str | None:
     if until.offset is None or until.offset < LIKE_A_TIME_FROM or until.offset <= end:
         return None
     return f"offset {until.offset} is beyond the end, {end}; {AS_A_TIME}"
-
-
-def _since_1970(word: str, now_ms: int) -> int | None:
-    found = _SINCE_1970.fullmatch(word)
-    if found is None:
-        return None
-    number = int(found[1])
-    if found[2] is not None:  # as `date +%s.%N` prints it
-        return number * 1000 + int(float(f"0{found[2]}0") * 1000)
-    for least, of_a_ms in _FINER_FROM:
-        if number >= least:
-            return number // of_a_ms
-    return number * 1000 if number >= _SECONDS_FROM else number
-
-
-def _ago(word: str, now_ms: int) -> int | None:
-    iso = _ISO_AGO.fullmatch(word)
-    found = _AGO.fullmatch(word if iso is None else (iso[1] or "") + (iso[2] or ""))
-    if found is None:
-        return None
-    parts = [(part[1], _UNITS_MS.get(part[2])) for part in _PART.finditer(found[1])]
-    if any(unit is None for _, unit in parts):
-        return None
-    return now_ms - sum(round(float(count) * (unit or 0)) for count, unit in parts)
-
-
-def _of_the_calendar(word: str, now_ms: int) -> int:
-    """A date, with or without a time; a time of this day. Without a zone they are the clock's on this machine's wall."""
-    midnight = datetime.combine(datetime.fromtimestamp(now_ms / 1000).date(), time())  # noqa: DTZ006
-    day = re.fullmatch(r"(today|yesterday)(?:\s+(?:at\s+)?([0-9]{1,2}:.*))?", word)
-    if day is not None:
-        clock = time.fromisoformat((day[2] or "00:00").zfill(5))
-        moment = datetime.combine(midnight - timedelta(days=day[1] == "yesterday"), clock)
-    elif re.match(r"[0-9]{1,2}:", word):
-        moment = datetime.combine(midnight, time.fromisoformat(word.zfill(5)))
-    else:
-        word = re.sub(r"\s*(?:utc|gmt|z)$", "+00:00", word)
-        word = re.sub(r"\s+(?=[+-][0-9:]+$)", "", word)
-        moment = datetime.fromisoformat(re.sub(r"^([0-9]{4})/([0-9]{2})/", r"\1-\2-", word).upper())
-    return int(moment.astimezone(UTC).timestamp() * 1000)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kbroker.cli.output import on_terminal, size_cell, table
-from kbroker.client.sizes import size_text
+from kbroker.sizes import size_text
 
 if TYPE_CHECKING:
     from kbroker.protocol.messages.own import DescribeMovesResponse, Obstacle

@@ -16,6 +16,7 @@ from kbroker.client.positions import Position, offsets_of
 from kbroker.client.record_filters import ByExpression, ByKey, ByShownKey, ByText
 from kbroker.console.page import Page
 from kbroker.console.record_form import bytes_of_hex
+from kbroker.times import MILLISECONDS_FROM
 
 SEARCHES = {"text": "Text", "jmespath": "JMESPath", "key": "Key", "key-hex": "Key in hex"}
 OFFSET_DIGITS_MAX = 19
@@ -113,7 +114,7 @@ async def _cursor_at(page: Page, field: str, reader: LogReader) -> Cursor | None
     if where is None:
         return None
     end = max((each.end for each in reader.bounds.values()), default=0)
-    if (where.offset or 0) > max(position_text.MILLISECONDS_FROM, end):
+    if (where.offset or 0) > max(MILLISECONDS_FROM, end):
         where = position_text.parse(f"@{where.offset}", page.now_ms)
     if field == "until" and reader.bounds and (words := position_text.mistaken_end(where, end)):
         raise ClientError(words)

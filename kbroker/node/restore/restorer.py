@@ -20,8 +20,6 @@ from kbroker.bucket.restore import points, reads
 from kbroker.bucket.restore.filling import Filling
 from kbroker.bucket.restore.source import Source
 from kbroker.bucket.store import Bucket, BucketError, BucketUnavailable, ObjectDamaged, ObjectMissing
-from kbroker.client import position_text
-from kbroker.client.sizes import size_text
 from kbroker.cluster import commands as c
 from kbroker.cluster import features, lineage, restored_state, snapshot
 from kbroker.cluster.entities import Broker
@@ -35,7 +33,9 @@ from kbroker.node.restore import own_bucket
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads
 from kbroker.server.services import Services
+from kbroker.sizes import size_text
 from kbroker.storage.directory import Opened
+from kbroker.times import parse_time
 
 logger = logs.get_logger("backup")
 
@@ -360,7 +360,7 @@ def _time_of(settings: Settings, clock: Clock) -> int | None:
     if not (text := settings.kbroker_restore_at):
         return None
     try:
-        return position_text.parse_time(text, clock.wall_ms())
+        return parse_time(text, clock.wall_ms())
     except ValueError as error:
         raise StartError(
             f"--at (kbroker.restore.at): {error}; `kbroker backup list` has each point's time"

@@ -1,0 +1,82 @@
+"""Times as users write them: 15m (ago; s m h d w), 2026-11-24T10:00:00Z, @1700000000 (seconds, or finer)."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from datetime import UTC, datetime, time, timedelta
+
+_UNITS_MS = {
+    "ms": 1,
+    **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1_000),
+    **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), 60_000),
+    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours"), 3_600_000),
+    **dict.fromkeys(("d", "day", "days"), 86_400_000),
+    **dict.fromkeys(("w", "week", "weeks"), 604_800_000),
+}
+_PART = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,6})?)\s*([a-z]+)\s*")
+_AGO = re.compile(rf"-?((?:{_PART.pattern})+?)(?:ago)?")
+# ISO 8601, as Kafka's tool for groups takes a duration: P1D, PT1H30M. A month has no length.
+_ISO_AGO = re.compile(r"-?p((?:[0-9]+[wd])*)(?:t((?:[0-9.]+[hms])+))?")
+# What stands behind an @: a number counts the units that make it a time between 1973 and 5138. Below, it is milliseconds:
+# records of tests have such times.
+_SINCE_1970 = re.compile(r"@([0-9]{1,20})(\.[0-9]*)?")
+_TIME_MS_MAX = (1 << 63) - 1
+_SECONDS_FROM = 10**8
+MILLISECONDS_FROM = 10**11
+_FINER_FROM = (
+    (10**17, 10**6),
+    (10**14, 10**3),
+    (MILLISECONDS_FROM, 1),
+)  # nano-, micro-, milliseconds: what a millisecond has of them
+
+
+def parse_time(text: str, now_ms: int) -> int:
+    """Return a time in milliseconds since 1970. ValueError if the text has none of the known forms."""
+    word = text.strip().lower()
+    readers = () if word.isdigit() else (_since_1970, _ago, _of_the_calendar)  # digits alone are no date
+    with suppress(ValueError, OverflowError, OSError):  # a date that no clock has
+        for read in readers:
+            if (time_ms := read(word, now_ms)) is not None:
+                return min(max(time_ms, 0), _TIME_MS_MAX)
+    raise ValueError(f"{text!r} is no time: write 2026-11-24T10:00:00Z, @SECONDS, or 15m (ago; s m h d w)")
+
+
+def _since_1970(word: str, now_ms: int) -> int | None:
+    found = _SINCE_1970.fullmatch(word)
+    if found is None:
+        return None
+    number = int(found[1])
+    if found[2] is not None:  # as `date +%s.%N` prints it
+        return number * 1000 + int(float(f"0{found[2]}0") * 1000)
+    for least, of_a_ms in _FINER_FROM:
+        if number >= least:
+            return number // of_a_ms
+    return number * 1000 if number >= _SECONDS_FROM else number
+
+
+def _ago(word: str, now_ms: int) -> int | None:
+    iso = _ISO_AGO.fullmatch(word)
+    found = _AGO.fullmatch(word if iso is None else (iso[1] or "") + (iso[2] or ""))
+    if found is None:
+        return None
+    parts = [(part[1], _UNITS_MS.get(part[2])) for part in _PART.finditer(found[1])]
+    if any(unit is None for _, unit in parts):
+        return None
+    return now_ms - sum(round(float(count) * (unit or 0)) for count, unit in parts)
+
+
+def _of_the_calendar(word: str, now_ms: int) -> int:
+    """A date, with or without a time; a time of this day. Without a zone they are the clock's on this machine's wall."""
+    midnight = datetime.combine(datetime.fromtimestamp(now_ms / 1000).date(), time())  # noqa: DTZ006
+    day = re.fullmatch(r"(today|yesterday)(?:\s+(?:at\s+)?([0-9]{1,2}:.*))?", word)
+    if day is not None:
+        clock = time.fromisoformat((day[2] or "00:00").zfill(5))
+        moment = datetime.combine(midnight - timedelta(days=day[1] == "yesterday"), clock)
+    elif re.match(r"[0-9]{1,2}:", word):
+        moment = datetime.combine(midnight, time.fromisoformat(word.zfill(5)))
+    else:
+        word = re.sub(r"\s*(?:utc|gmt|z)$", "+00:00", word)
+        word = re.sub(r"\s+(?=[+-][0-9:]+$)", "", word)
+        moment = datetime.fromisoformat(re.sub(r"^([0-9]{4})/([0-9]{2})/", r"\1-\2-", word).upper())
+    return int(moment.astimezone(UTC).timestamp() * 1000)
