@@ -32,8 +32,9 @@ KAFKA_4_4 = 13  # the features that came with Kafka 4.4
 DEAD_LETTERS = KAFKA_4_4  # dead-letter topics (KIP-1191), and their calls between brokers
 STREAMS_GROUPS = KAFKA_4_4  # streams groups (KIP-1071) and their records
 RETRY_PAUSES = 14  # pauses before the retries of share groups, and their call between brokers
+TOPIC_RESTORE = 15  # topics that are restored in a running cluster, and restores from damaged backups
 
-LEVEL = RETRY_PAUSES  # the highest that this version knows
+LEVEL = TOPIC_RESTORE  # the highest that this version knows
 
 
 class FirstUse(NamedTuple):
