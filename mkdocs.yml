@@ -62,7 +62,9 @@ nav:
           - Add and remove brokers: resizing.md
           - Voters: voters.md
           - Upgrade: upgrading.md
-          - Back up and restore: backup.md
+          - Back up: backup.md
+          - Restore a cluster: restore.md
+          - Get a deleted topic back: deleted-topic.md
           - Recover: recovery.md
           - Change a Helm release: kubernetes-changes.md
   - Reference:
